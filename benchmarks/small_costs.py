@@ -24,7 +24,7 @@ from peers.ours import program
 from testbed.cluster import Cluster, make_cluster
 from testbed.ports import free_port
 
-from quaestor_actors.adapters.records.counter_file import CounterFile
+from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import Candidate, IncrementalRanking, LeastLoaded, RankingUpdate
 from quaestor_actors.core.location import Location
@@ -73,9 +73,9 @@ def _ranking(count: int) -> Iterator[Figure]:
 
 
 def _counting(directory: Path) -> Figure:
-    tally = CounterFile(directory / "answers.tally")
+    tally = MetricCounterFile(directory / "answers.tally")
     return _cpu_us(
-        lambda: tally.observe(DISCOVER_LATENCY_BUCKETS, 0.001), 20_000
+        lambda: tally.record_duration_in_histogram(DISCOVER_LATENCY_BUCKETS, 0.001), 20_000
     ), "us  count one answer of the balancer"
 
 

@@ -26,7 +26,7 @@ from quaestor_actors.actors.messages.user_actor import (
     pack_message,
     unpack_message,
 )
-from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
+from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason
 from quaestor_actors.errors import (
     ActorFailedError,
     AskError,
@@ -36,7 +36,7 @@ from quaestor_actors.errors import (
     NotRunningError,
 )
 from quaestor_actors.transport import settings
-from quaestor_actors.transport.actor_system import ActorSystemConnection, attach
+from quaestor_actors.transport.actor_system import ActorSystemConnection, attach_to_actor_system
 from quaestor_actors.transport.host_endpoint import MAX_HOST_CLOCK_SKEW_S
 from quaestor_actors.transport.running_clusters import find_cluster_of_user, load_cluster_cookie, require_system_record
 
@@ -62,10 +62,10 @@ LOOK_PATIENCE_S = LOOKUP_TIMEOUT_S
 SLICE_S = CHECK_S
 
 _ERROR_CLASS_BY_ACTOR_PROBLEM = {
-    ActorProblem.UNKNOWN: NoSuchActorError,
-    ActorProblem.LOST: HostLostError,
-    ActorProblem.AWAY: NoAnswerError,
-    ActorProblem.ENDED: ActorFailedError,
+    ActorUnavailableReason.UNKNOWN: NoSuchActorError,
+    ActorUnavailableReason.LOST: HostLostError,
+    ActorUnavailableReason.AWAY: NoAnswerError,
+    ActorUnavailableReason.ENDED: ActorFailedError,
 }
 
 
@@ -92,14 +92,14 @@ class RemoteCluster:
             NotRunningError: the cluster has stopped, or does not answer.
             OperationError: the cookie cannot be read.
         """
-        self._directory = directory
+        self._runtime_directory = directory
         record = require_system_record(directory)
         interface = settings.NetworkInterface(address=record.address)
         if record.host:
             # Actors on other hosts answer directly, and their clocks may differ.
             interface = replace(interface, clock_skew_s=MAX_HOST_CLOCK_SKEW_S)
-        settings.configure(cookie=load_cluster_cookie(directory, record), interface=interface)
-        self._connection = ActorSystemConnection(attach(record.admin_port))
+        settings.configure_transport(cookie=load_cluster_cookie(directory, record), interface=interface)
+        self._connection = ActorSystemConnection(attach_to_actor_system(record.admin_port))
 
     def __enter__(self) -> Self:
         """Return this connection."""
@@ -162,7 +162,7 @@ class RemoteCluster:
 
     def _find_actor(self, name: str, deadline: float, timeout_s: float) -> FindActorReply:
         """Look up an actor repeatedly until it is running, and return the reply with its address."""
-        last_error = f"its cluster {self._directory.name!r} does not answer"
+        last_error = f"its cluster {self._runtime_directory.name!r} does not answer"
         while (now := time.monotonic()) < deadline:
             located = self._look_up_actor_once(name, min(deadline, now + LOOKUP_TIMEOUT_S))
             if located is not None and located.address is not None:
@@ -188,12 +188,12 @@ class RemoteCluster:
         """
         try:
             # The root may have been replaced since the last lookup.
-            record = require_system_record(self._directory)
+            record = require_system_record(self._runtime_directory)
         except NotRunningError:
             return None
         request_id = _generate_request_id()
         root = self._connection.parse_address(record.root_address)
-        self._connection.start_send(root, FindActor(request_id=request_id, name=name))
+        self._connection.send_without_waiting(root, FindActor(request_id=request_id, name=name))
         return request_id
 
     # Asking the actor
@@ -202,7 +202,7 @@ class RemoteCluster:
         self, name: str, found: FindActorReply, envelope: ActorEnvelope, deadline: float, timeout_s: float
     ) -> ActorAnswer | None:
         """Send a message to an actor and return its answer, or None if the actor ended before getting it."""
-        is_address_gone = self._connection.start_send(found.address, envelope)
+        is_address_gone = self._connection.send_without_waiting(found.address, envelope)
         lookup_id, lookup_at = None, time.monotonic() + LOOKUP_S
         while (now := time.monotonic()) < deadline:
             match self._connection.receive(max(0.0, min(CHECK_S, deadline - now))):
@@ -222,7 +222,7 @@ class RemoteCluster:
 
 
 def _raise_if_actor_will_not_return(name: str, status: ActorAvailability) -> None:
-    if status.trouble is not None and status.trouble is not ActorProblem.AWAY:
+    if status.trouble is not None and status.trouble is not ActorUnavailableReason.AWAY:
         raise _build_ask_error(name, status)
 
 

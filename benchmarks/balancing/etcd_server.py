@@ -13,7 +13,7 @@ from pathlib import Path
 from measure.follower import DeadlineError
 
 from balancing.deployed_balancer import HOST_NAME, free_port
-from quaestor_actors.adapters.etcd.program import choose_etcd
+from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, build_etcd_arguments
 
 _START_DEADLINE_S = 20.0
@@ -30,12 +30,12 @@ def etcd_server(directory: Path) -> Iterator[int]:
         NoEtcdError: There is no etcd.
         DeadlineError: It does not serve in time.
     """
-    program = choose_etcd(directory / "data", search_path=os.environ.get("PATH", os.defpath)).path
+    program = select_and_record_etcd_program(directory / "data", search_path=os.environ.get("PATH", os.defpath)).path
     clients, peers = free_port(), free_port()
     member = EtcdMember(
         client_listener=EtcdListener(advertised_host=HOST_NAME, listen_address=HOST_NAME, port=clients),
         peer_listener=EtcdListener(advertised_host=HOST_NAME, listen_address=HOST_NAME, port=peers),
-        hosts=(HOST_NAME,),
+        all_member_hosts=(HOST_NAME,),
         data_directory=str(directory / "data"),
         token="benchmark",  # noqa: S106 - no secret: it tells one cluster from another
     )

@@ -27,7 +27,7 @@ from balancing.children import answer, questions
 from balancing.deployed_balancer import HOST_NAME
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.location_key import PREFIX, build_location_key
+from quaestor_actors.core.registry.location_key import LOCATION_KEY_PREFIX, build_location_key
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import MAX_OPERATIONS, Put
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest
@@ -142,7 +142,7 @@ async def _change(
 async def _list_s(registered: _Registered) -> float:
     loop = asyncio.get_running_loop()
     begun = loop.time()
-    await registered.store.range(PREFIX)
+    await registered.store.range(LOCATION_KEY_PREFIX)
     return loop.time() - begun
 
 

@@ -31,8 +31,8 @@ from quaestor_actors.actors.environment import ActorEnvironment
 from quaestor_actors.actors.messages.supervision import (
     ActorCrashed,
     ActorIdentity,
+    CarriedActorAddress,
     CarriedActorMessage,
-    CarriedAddress,
     LivenessCheck,
     LivenessReply,
     MessageBatch,
@@ -42,7 +42,7 @@ from quaestor_actors.actors.wakeups import WakeupQueue
 from quaestor_actors.adapters.machine.descriptors import DescriptorSet
 from quaestor_actors.adapters.machine.timer import Timer
 
-MAX_BATCH_SIZE = 100
+MAX_MESSAGES_PER_BATCH = 100
 """The maximum number of messages that are sent together in one batch.
 
 It keeps a batch well below the size limit of the transport.
@@ -112,7 +112,7 @@ class TreeActor:
         """End this actor as soon as its messages are delivered."""
         raise NotImplementedError
 
-    def to_epoch(self, at: float) -> float:
+    def to_wall_clock_time(self, at: float) -> float:
         """Convert a time of the monotonic clock to seconds since the epoch."""
         return self.env.wall_clock() - (self.env.clock() - at)
 
@@ -169,14 +169,14 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
 
     # Messages
 
-    def send(self, target: ActorAddress | CarriedAddress, message: Any) -> None:
+    def send(self, target: ActorAddress | CarriedActorAddress, message: Any) -> None:
         """Send a message to an actor, which may run inside a carrier."""
-        if isinstance(target, CarriedAddress):
-            self.queue_message(target.carrier_address, CarriedActorMessage(name=target.name, message=message))
+        if isinstance(target, CarriedActorAddress):
+            self.queue_message_for_batch(target.carrier_address, CarriedActorMessage(name=target.name, message=message))
         else:
             super().send(target, message)
 
-    def queue_message(self, process: ActorAddress, message: Any) -> None:
+    def queue_message_for_batch(self, process: ActorAddress, message: Any) -> None:
         """Queue a message for another actor, to be sent in a batch after the current handler returns.
 
         Batching saves time: a carrier and its parent exchange hundreds of messages at once, and each separate
@@ -192,8 +192,8 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         """Send the queued messages now instead of at the end of the current handler."""
         batches, self._outgoing_batches = self._outgoing_batches, []
         for process, messages in batches:
-            for first in range(0, len(messages), MAX_BATCH_SIZE):
-                part = messages[first : first + MAX_BATCH_SIZE]
+            for first in range(0, len(messages), MAX_MESSAGES_PER_BATCH):
+                part = messages[first : first + MAX_MESSAGES_PER_BATCH]
                 self.send(process, part[0] if len(part) == 1 else MessageBatch(messages=tuple(part)))
 
     # Descriptors and time

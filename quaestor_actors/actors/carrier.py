@@ -19,9 +19,9 @@ from quaestor_actors.actors.messages.supervision import (
     ActorIdentity,
     ActorReady,
     ActorStopped,
+    CarriedActorAddress,
     CarriedActorEnded,
     CarriedActorMessage,
-    CarriedAddress,
     CreateCarriedActor,
     DiscardCarriedActor,
     StartCarrier,
@@ -29,7 +29,7 @@ from quaestor_actors.actors.messages.supervision import (
 )
 from quaestor_actors.adapters.machine import file_limit
 
-SharedObject = TypeVar("SharedObject")
+SingletonT = TypeVar("SingletonT")
 
 
 class CarriedActor(TreeActor):
@@ -50,12 +50,12 @@ class CarriedActor(TreeActor):
         self._carrier = carrier
         self.begin(identity, carrier.parent)
 
-    def send(self, target: ActorAddress | CarriedAddress, message: Any) -> None:
+    def send(self, target: ActorAddress | CarriedActorAddress, message: Any) -> None:
         """Queue a message, which the carrier sends in a batch after the current handler returns."""
-        if isinstance(target, CarriedAddress):
+        if isinstance(target, CarriedActorAddress):
             self._carrier.send(target, message)
         else:
-            self._carrier.queue_message(target, message)
+            self._carrier.queue_message_for_batch(target, message)
 
     def flush_messages(self) -> None:
         """Send the queued messages now instead of at the end of the current handler."""
@@ -79,14 +79,14 @@ class CarriedActor(TreeActor):
         self._wake_keys.add(key)
         self._carrier.wake_at((self, key), at)
 
-    def compute_once_per_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
+    def cache_result_during_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
         """Return a function's result, cached for all actors of the carrier while it handles one message.
 
         Scanning the whole machine for each of hundreds of actors would take seconds.
         """
-        return self._carrier.compute_once_per_message(key, compute)
+        return self._carrier.cache_result_during_message(key, compute)
 
-    def get_shared_part(self, factory: Callable[[Carrier], SharedObject]) -> SharedObject:
+    def get_shared_part(self, factory: Callable[[Carrier], SingletonT]) -> SingletonT:
         """Return an object that all actors of this carrier share, creating it on first use."""
         return self._carrier.get_shared_part(factory)
 
@@ -116,7 +116,7 @@ class Carrier(ProcessActor):
         self._actors_with_readable_fds: dict[CarriedActor, None] = {}
         """The actors that had a readable descriptor during the current handler."""
         self._per_message_cache: dict[Hashable, Any] = {}
-        self._shared_objects: dict[Callable[[Carrier], Any], Any] = {}
+        self._singletons_by_factory: dict[Callable[[Carrier], Any], Any] = {}
 
     @property
     def carried_actors(self) -> dict[str, CarriedActor]:
@@ -182,20 +182,20 @@ class Carrier(ProcessActor):
         for actor in actors:
             self._run_for_actor(actor, actor.on_descriptors_handled)
 
-    def compute_once_per_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
+    def cache_result_during_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
         """Return a function's result, cached by key while the carrier handles the current message."""
         if key not in self._per_message_cache:
             self._per_message_cache[key] = compute()
         return self._per_message_cache[key]
 
-    def get_shared_part(self, factory: Callable[[Carrier], SharedObject]) -> SharedObject:
+    def get_shared_part(self, factory: Callable[[Carrier], SingletonT]) -> SingletonT:
         """Return the shared object that a factory creates, calling the factory on first use.
 
         The object lasts as long as the carrier.
         """
-        if factory not in self._shared_objects:
-            self._shared_objects[factory] = factory(self)
-        return self._shared_objects[factory]  # type: ignore[no-any-return]  # the key says what it is
+        if factory not in self._singletons_by_factory:
+            self._singletons_by_factory[factory] = factory(self)
+        return self._singletons_by_factory[factory]  # type: ignore[no-any-return]  # the key says what it is
 
     def end_carried_actor(self, actor: CarriedActor) -> None:
         """End a carried actor, and report that to the parent."""
@@ -207,7 +207,7 @@ class Carrier(ProcessActor):
         except Exception:
             # The other actors keep running, and the next incarnation does not need what this one still holds.
             actor.log.exception("could not give everything back")
-        self.queue_message(self.parent, CarriedActorEnded(identity=actor.identity))
+        self.queue_message_for_batch(self.parent, CarriedActorEnded(identity=actor.identity))
 
     def _run_for_actor(self, actor: CarriedActor, action: Callable[[], None]) -> None:
         """Run a function for a carried actor, so that an exception ends only that actor."""
@@ -218,5 +218,5 @@ class Carrier(ProcessActor):
         except Exception as error:
             reason = actor.describe_exception(error)
             actor.log.exception("crashed: %s", reason)
-            self.queue_message(self.parent, ActorCrashed(identity=actor.identity, reason=reason))
+            self.queue_message_for_batch(self.parent, ActorCrashed(identity=actor.identity, reason=reason))
             self.end_carried_actor(actor)

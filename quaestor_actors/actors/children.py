@@ -19,8 +19,8 @@ from quaestor_actors.actors.messages.supervision import (
     ActorIdentity,
     ActorReady,
     ActorStopped,
+    CarriedActorAddress,
     CarriedActorEnded,
-    CarriedAddress,
     CreateCarriedActor,
     DiscardCarriedActor,
     LivenessCheck,
@@ -33,7 +33,7 @@ from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import ChildSpec, SupervisorState
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
-WAKE_KEY = "children"
+CHILD_DEADLINE_WAKE_KEY = "children"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,26 +53,26 @@ class ChildActors:
     """Creates, watches and stops the child actors of one parent actor.
 
     The parent passes each message that it does not know to `handle_lifecycle_message`, and calls `check_deadlines` when
-    the timer `WAKE_KEY` fires. Callbacks notify the parent of changes.
+    the timer `CHILD_DEADLINE_WAKE_KEY` fires. Callbacks notify the parent of changes.
     """
 
     def __init__(
         self,
         owner: ProcessActor,
         *,
-        on_ready: Callable[[str, ActorAddress | CarriedAddress], None],
+        on_ready: Callable[[str, ActorAddress | CarriedActorAddress], None],
         on_change: Callable[[], None],
         on_stopped: Callable[[], None],
     ) -> None:
         """Begin without children; `start` creates them."""
-        self._owner = owner
+        self._parent_actor = owner
         self._plans: dict[str, ChildActorPlan] = {}
-        self._addresses: dict[str, ActorAddress | CarriedAddress] = {}
+        self._addresses: dict[str, ActorAddress | CarriedActorAddress] = {}
         self._processes: dict[str, WatchedProcess] = {}
         """The processes of the children that do not run in a carrier, by name."""
         self._on_ready = on_ready
         self._on_change = on_change
-        self._on_stopped = on_stopped
+        self._on_all_children_stopped = on_stopped
         self.state: SupervisorState = child_actors.create_supervisor_state(())
 
     def start(self, plans: Sequence[ChildActorPlan], *, previous: Sequence[ChildActorPlan]) -> None:
@@ -98,7 +98,7 @@ class ChildActors:
 
     def check_deadlines(self) -> None:
         """Check which child actors have missed a deadline, and read the activity of their processes."""
-        env, now = self._owner.env, self._owner.env.clock()
+        env, now = self._parent_actor.env, self._parent_actor.env.clock()
         overdue = {name: self._find_process(name) for name in child_actors.list_overdue_children(self.state, now)}
         # Hundreds of actors may share a process.
         processes = {process.process for process in overdue.values() if process is not None}
@@ -109,7 +109,8 @@ class ChildActors:
             if process is not None and (activity := found[process.process]) is not None
         }
         event = child_actors.ActorDeadlinePassed(
-            activities=MappingProxyType(activities), supervisor_awake_s=env.measure_own_busy_s() if activities else 0.0
+            activities=MappingProxyType(activities),
+            supervisor_busy_time_s=env.measure_own_busy_s() if activities else 0.0,
         )
         # An actor whose deadline has passed only since `now` was not checked, and must not be judged.
         self._apply_event(event, now)
@@ -128,7 +129,7 @@ class ChildActors:
     def send(self, name: str, message: object) -> None:
         """Send a message to a child if it runs."""
         if (address := self.find_address(name)) is not None:
-            self._owner.send(address, message)
+            self._parent_actor.send(address, message)
 
     def broadcast(self, message: object) -> None:
         """Send a message to every running child that has a process of its own."""
@@ -148,19 +149,19 @@ class ChildActors:
         """Send a liveness check to a child now, unless an earlier check is still unanswered."""
         self._apply_event(child_actors.PingRequested(name=name))
 
-    def read_activity(self, name: str) -> ProcessActivity | None:
+    def read_child_cpu_activity(self, name: str) -> ProcessActivity | None:
         """Return the current activity of a child's process, or None if it has no process."""
         watched = self._find_process(name)
-        return None if watched is None else self._owner.env.read_activity(watched.process)
+        return None if watched is None else self._parent_actor.env.read_activity(watched.process)
 
-    def find_address(self, name: str) -> ActorAddress | CarriedAddress | None:
+    def find_address(self, name: str) -> ActorAddress | CarriedActorAddress | None:
         """Return the address of a running child, or None."""
         child = self.state.children.get(name)
         if child is None or child.state is not ActorState.RUNNING:
             return None
         return self._addresses[name]
 
-    def list_addresses(self, names: Iterable[str]) -> list[ActorAddress | CarriedAddress]:
+    def list_addresses(self, names: Iterable[str]) -> list[ActorAddress | CarriedActorAddress]:
         """Return the addresses of the named children that are running."""
         return [address for name in names if (address := self.find_address(name)) is not None]
 
@@ -193,40 +194,40 @@ class ChildActors:
         if child.incarnation == identity.incarnation and child.state is ActorState.RUNNING:
             # The sender is the real address of the child's process; createActor returned only a placeholder.
             is_carried = bool(child.carrier_name)
-            address = CarriedAddress(carrier_address=sender, name=identity.name) if is_carried else sender
+            address = CarriedActorAddress(carrier_address=sender, name=identity.name) if is_carried else sender
             self._addresses[identity.name] = address
             self._on_ready(identity.name, address)
 
     def _on_child_exited(self, name: str, incarnation: int) -> None:
         ended = self._processes.pop(name)
-        self._owner.unwatch(ended.pidfd)
-        self._owner.env.processes.forget(ended)
+        self._parent_actor.unwatch(ended.pidfd)
+        self._parent_actor.env.processes.forget(ended)
         self._apply_event(child_actors.ChildEnded(name=name, incarnation=incarnation))
 
     def _apply_event(self, event: child_actors.Event, now: float | None = None) -> None:
-        now = self._owner.env.clock() if now is None else now
+        now = self._parent_actor.env.clock() if now is None else now
         self.state, effects = child_actors.decide(self.state, event, now)
         self._on_change()
         for effect in effects:
             self._perform_effect(effect)
-        self._owner.wake_at(WAKE_KEY, child_actors.compute_next_deadline(self.state))
+        self._parent_actor.wake_at(CHILD_DEADLINE_WAKE_KEY, child_actors.compute_next_deadline(self.state))
 
     def _perform_effect(self, effect: child_actors.Effect) -> None:
         match effect:
             case child_actors.CreateChild(name=name, incarnation=incarnation):
                 self._create_child(name, incarnation)
-            case child_actors.StopChild(name=name, force=force, is_removed=removed):
-                self._owner.send(self._addresses[name], StopActor(force=force, is_removed_for_good=removed))
+            case child_actors.StopChild(name=name, force=force, is_removed_from_config=removed):
+                self._parent_actor.send(self._addresses[name], StopActor(force=force, is_removed_for_good=removed))
             case child_actors.PingChild(name=name):
-                self._owner.send(self._addresses[name], LivenessCheck())
+                self._parent_actor.send(self._addresses[name], LivenessCheck())
             case child_actors.KillChild(name=name, incarnation=incarnation):
                 self._kill_child(name, incarnation)
-            case child_actors.AbandonChild(name=name, incarnation=incarnation):
+            case child_actors.TreatKilledChildAsEnded(name=name, incarnation=incarnation):
                 self._abandon_child(name, incarnation)
             case child_actors.GiveUpSupervision(reason=reason):
                 raise GaveUpError(reason)
             case child_actors.ReportAllStopped():
-                self._on_stopped()
+                self._on_all_children_stopped()
             case _:
                 assert_never(effect)
 
@@ -238,35 +239,39 @@ class ChildActors:
         if plan.spec.carrier_name:
             self._create_in_carrier(plan, incarnation)
             return
-        self._addresses[name] = self._owner.createActor(plan.actor_class)
-        env = self._owner.env
-        started = env.processes.watch_child(env.get_newest_child_pid(self._owner))
+        self._addresses[name] = self._parent_actor.createActor(plan.actor_class)
+        env = self._parent_actor.env
+        started = env.processes.watch_child(env.get_newest_child_pid(self._parent_actor))
         self._processes[name] = started
-        self._owner.watch(started.pidfd, lambda: self._on_child_exited(name, incarnation))
-        self._owner.send(self._addresses[name], plan.first_message(incarnation))
+        self._parent_actor.watch(started.pidfd, lambda: self._on_child_exited(name, incarnation))
+        self._parent_actor.send(self._addresses[name], plan.first_message(incarnation))
 
     def _create_in_carrier(self, plan: ChildActorPlan, incarnation: int) -> None:
         name, process = plan.spec.name, self._addresses[plan.spec.carrier_name]
-        own = self._owner.identity
+        own = self._parent_actor.identity
         identity = ActorIdentity(cluster=own.cluster, name=name, incarnation=incarnation, log_level=own.log_level)
-        self._addresses[name] = CarriedAddress(carrier_address=process, name=name)
+        self._addresses[name] = CarriedActorAddress(carrier_address=process, name=name)
         first_message = plan.first_message(incarnation)
-        self._owner.queue_message(
+        self._parent_actor.queue_message_for_batch(
             process, CreateCarriedActor(identity=identity, actor_class=plan.actor_class, first_message=first_message)
         )
 
     def _kill_child(self, name: str, incarnation: int) -> None:
-        if isinstance(address := self._addresses.get(name), CarriedAddress):
-            self._owner.log.warning("actor %s has to end at once: %s", name, self.state.children[name].reason)
-            self._owner.queue_message(address.carrier_address, DiscardCarriedActor(name=name, incarnation=incarnation))
+        if isinstance(address := self._addresses.get(name), CarriedActorAddress):
+            self._parent_actor.log.warning(
+                "actor %s has to end at once: %s", name, self.state.children[name].state_reason
+            )
+            self._parent_actor.queue_message_for_batch(
+                address.carrier_address, DiscardCarriedActor(name=name, incarnation=incarnation)
+            )
             return
         if process := self._processes.get(name):
-            self._owner.log.warning("actor %s (pid %d) missed its deadline: killed", name, process.process.pid)
-            self._owner.env.processes.kill(process)
+            self._parent_actor.log.warning("actor %s (pid %d) missed its deadline: killed", name, process.process.pid)
+            self._parent_actor.env.processes.kill(process)
 
     def _abandon_child(self, name: str, incarnation: int) -> None:
         pid = self._processes[name].process.pid
-        self._owner.log.warning(
+        self._parent_actor.log.warning(
             "actor %s (pid %d) was killed, and has not ended: the tree continues without it", name, pid
         )
         self._on_child_exited(name, incarnation)

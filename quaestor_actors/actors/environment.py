@@ -23,15 +23,15 @@ from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.cpu_waits import measure_longest_cpu_wait_s
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess, measure_own_busy_s, read_activity
-from quaestor_actors.adapters.output.own_output import wrap_nonblocking
+from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import ports
-from quaestor_actors.util.ports import PortHolder
+from quaestor_actors.util.ports import ListeningProcess
 
-P = ParamSpec("P")
-Adapter = TypeVar("Adapter")
+AdapterParams = ParamSpec("AdapterParams")
+AdapterT = TypeVar("AdapterT")
 
 
 class ProcessOperations(Protocol):
@@ -106,7 +106,7 @@ class PortOperations(Protocol):
     def free_port(self, host_name: str) -> int:
         """Return a free port."""
 
-    def holder_of(self, port: int) -> PortHolder:
+    def holder_of(self, port: int) -> ListeningProcess:
         """Return the process that listens on a port."""
 
 
@@ -119,7 +119,7 @@ def log_to_stderr(level: str = "info") -> None:
     This replaces Thespian's root logger, which sends every record to its logger process, at 1.5 ms a line.
     """
     root = logging.RootLogger(logging.getLevelNamesMapping()[level.upper()])
-    handler = logging.StreamHandler(wrap_nonblocking(sys.stderr))
+    handler = logging.StreamHandler(make_stream_nonblocking(sys.stderr))
     handler.setFormatter(logging.Formatter(LOG_FORMAT))
     root.addHandler(handler)
     logging.root = root
@@ -169,6 +169,8 @@ class ActorEnvironment:
     """The function that sets the title of the actor's process, for ps and top."""
     log_to_stderr: Callable[[str], None] = log_to_stderr
 
-    def create_adapter(self, adapter: Callable[P, Adapter], /, *args: P.args, **kwargs: P.kwargs) -> Adapter:
+    def create_adapter(
+        self, adapter: Callable[AdapterParams, AdapterT], /, *args: AdapterParams.args, **kwargs: AdapterParams.kwargs
+    ) -> AdapterT:
         """Create an adapter, such as a timer, a mailbox, a thread or a connection."""
         return adapter(*args, **kwargs)

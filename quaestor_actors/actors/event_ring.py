@@ -19,7 +19,7 @@ Older ones are dropped, and an event records how many.
 """
 
 WRITE_RETRY_INTERVAL_S = 1.0
-WAKE_KEY = "events"
+EVENT_WRITE_RETRY_WAKE_KEY = "events"
 
 
 class EventRecorder:
@@ -28,13 +28,14 @@ class EventRecorder:
     def __init__(self, owner: TreeActor, path: Path) -> None:
         """Create a recorder that writes the events of the actor `owner` to a file, and logs write errors.
 
-        After a failed write, the actor's timer `WAKE_KEY` fires, and the actor must call `write(())` to retry.
+        After a failed write, the actor's timer `EVENT_WRITE_RETRY_WAKE_KEY` fires, and the actor must call `write(())`
+        to retry.
         """
-        self._owner = owner
+        self._owning_actor = owner
         self._log = EventLog(path)
         self._pending_events: deque[Event] = deque(maxlen=MAX_PENDING_EVENTS)
-        self._dropped_count = 0
-        self._unconfirmed_events: tuple[Event, ...] = ()
+        self._dropped_event_count = 0
+        self._events_of_timed_out_write: tuple[Event, ...] = ()
         """The events whose write to the file timed out, but may still succeed in the background.
 
         The recorder learns the outcome only by repeating the write with the same events.
@@ -44,51 +45,51 @@ class EventRecorder:
     @property
     def now(self) -> float:
         """The timestamp for a new event, in seconds since the epoch."""
-        return self._owner.env.wall_clock()
+        return self._owning_actor.env.wall_clock()
 
     def write(self, events: Iterable[Event]) -> None:
         """Append these events and any buffered ones to the event log file.
 
         If writing fails, the events stay buffered for a retry. Of consecutive failures, only the first is logged.
         """
-        had_failed = bool(self._pending_events or self._unconfirmed_events)
+        had_failed = bool(self._pending_events or self._events_of_timed_out_write)
         for event in events:
-            self._dropped_count += len(self._pending_events) == MAX_PENDING_EVENTS
+            self._dropped_event_count += len(self._pending_events) == MAX_PENDING_EVENTS
             self._pending_events.append(event)
-        now = self._owner.env.clock()
+        now = self._owning_actor.env.clock()
         if now < self._retry_at:
             return
         try:
-            while self._unconfirmed_events or self._pending_events:
+            while self._events_of_timed_out_write or self._pending_events:
                 self._write_next_batch()
         except OSError as error:
             self._retry_at = now + WRITE_RETRY_INTERVAL_S
-            self._owner.wake_at(WAKE_KEY, self._retry_at)
+            self._owning_actor.wake_at(EVENT_WRITE_RETRY_WAKE_KEY, self._retry_at)
             if not had_failed:
-                self._owner.log.error("cannot write events to %s: %s", self._log.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+                self._owning_actor.log.error("cannot write events to %s: %s", self._log.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
 
     def _write_next_batch(self) -> None:
-        if self._unconfirmed_events:
-            bounded.write_with_timeout(self._log.path, self._log.append, self._unconfirmed_events)
-            self._unconfirmed_events = ()
+        if self._events_of_timed_out_write:
+            bounded.write_with_timeout(self._log.path, self._log.append, self._events_of_timed_out_write)
+            self._events_of_timed_out_write = ()
             return
         events = (*self._iter_dropped_events_notice(), *self._pending_events)
         try:
             bounded.write_with_timeout(self._log.path, self._log.append, events)
         except UnresponsiveError:
-            self._unconfirmed_events, self._dropped_count = events, 0
+            self._events_of_timed_out_write, self._dropped_event_count = events, 0
             self._pending_events.clear()
             raise
         self._pending_events.clear()
-        self._dropped_count = 0
+        self._dropped_event_count = 0
 
     def _iter_dropped_events_notice(self) -> Iterator[Event]:
-        if self._dropped_count:
+        if self._dropped_event_count:
             yield Event(
                 at=self._pending_events[0].at,
                 kind=EventKind.ACTOR,
-                subject=self._owner.identity.name,
+                subject=self._owning_actor.identity.name,
                 before=None,
                 after="events lost",
-                reason=f"{self._dropped_count} events before this could not be written to {self._log.path}",
+                reason=f"{self._dropped_event_count} events before this could not be written to {self._log.path}",
             )

@@ -8,7 +8,7 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.supervision import ListenStatusReported
 from quaestor_actors.errors import ConflictError, OperationError
 
-WAKE_KEY = "listen"
+LISTEN_RETRY_WAKE_KEY = "listen"
 LISTEN_RETRY_S = 5.0
 """The time between two attempts to listen on a port that is taken."""
 
@@ -22,14 +22,14 @@ class PortListener:
     def __init__(self, owner: TreeActor, start: Callable[[], None], address: str) -> None:
         """Create the listener without opening the port.
 
-        The actor must call `listen` when it starts, and again whenever its timer `WAKE_KEY` fires.
+        The actor must call `listen` when it starts, and again whenever its timer `LISTEN_RETRY_WAKE_KEY` fires.
 
         Args:
             owner: the actor.
             start: makes the server listen; raises a ConflictError or an OperationError if that is impossible.
             address: the URL at which the server answers.
         """
-        self._owner = owner
+        self._owning_actor = owner
         self._start_server = start
         self._address = address
         self._last_error: str | None = None
@@ -41,13 +41,15 @@ class PortListener:
             self._start_server()
         except (ConflictError, OperationError) as error:
             problem = str(error)
-            self._owner.wake_at(WAKE_KEY, self._owner.env.clock() + LISTEN_RETRY_S)
+            self._owning_actor.wake_at(LISTEN_RETRY_WAKE_KEY, self._owning_actor.env.clock() + LISTEN_RETRY_S)
         if problem == self._last_error:
             return
         self._last_error = problem
         if problem:
-            self._owner.log.error("%s", problem)
+            self._owning_actor.log.error("%s", problem)
         else:
-            self._owner.log.info("listening at %s", self._address)
-        name = self._owner.identity.name
-        self._owner.send(self._owner.parent, ListenStatusReported(name=name, address=self._address, error=problem))
+            self._owning_actor.log.info("listening at %s", self._address)
+        name = self._owning_actor.identity.name
+        self._owning_actor.send(
+            self._owning_actor.parent, ListenStatusReported(name=name, address=self._address, error=problem)
+        )

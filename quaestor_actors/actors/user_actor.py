@@ -22,9 +22,9 @@ from quaestor_actors.actors.messages.user_actor import (
     unpack_message,
 )
 from quaestor_actors.adapters.members.actor_class import load_actor_class
-from quaestor_actors.core.hosts.finding import ActorProblem
+from quaestor_actors.core.hosts.finding import ActorUnavailableReason
 from quaestor_actors.errors import ActorClassError, MessageError
-from quaestor_actors.util.directory_names import resolve_release_directory
+from quaestor_actors.util.directory_names import choose_release_or_symlinked_dir
 
 DELIVERY_TIMEOUT_S = 5.0
 """The seconds that a message waits for a recipient that is not running, before its delivery fails."""
@@ -52,7 +52,7 @@ class _Recipient:
     address_expires_at: float = 0.0
     request_id: str = ""
     """The id of the pending lookup of the recipient's address, or empty if there is none."""
-    next_lookup_at: float | None = None
+    next_address_lookup_at: float | None = None
     give_up_at: float = 0.0
     last_error: str = "no answer"
 
@@ -61,7 +61,7 @@ class UserActor(ProcessActor):
     """The actor that runs one instance of a user's actor class."""
 
     name: str
-    _actor: Actor
+    _user_class_instance: Actor
 
     def __init__(self) -> None:
         """Create the actor without the user's object; StartUserActor brings the specification."""
@@ -81,7 +81,7 @@ class UserActor(ProcessActor):
             case FindActorReply():
                 self._handle_lookup_result(message)
             case StopActor():
-                self._actor.on_stop()
+                self._user_class_instance.on_stop()
                 self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
@@ -91,15 +91,15 @@ class UserActor(ProcessActor):
         if key == _LOOKUP_WAKE_KEY:
             self._retry_address_lookups()
         else:
-            self._actor.on_wake(key.removeprefix(_USER_WAKE_KEY_PREFIX))
+            self._user_class_instance.on_wake(key.removeprefix(_USER_WAKE_KEY_PREFIX))
 
     def _start(self, message: StartUserActor, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self.name = message.name
         spec = message.spec
-        directory = resolve_release_directory(spec.folder, spec.release)
+        directory = choose_release_or_symlinked_dir(spec.folder, spec.release)
         actor_class = load_actor_class(spec.class_name, directory=directory, settings=spec.settings)
-        self._actor = made(actor_class, dict(spec.settings), self)
+        self._user_class_instance = made(actor_class, dict(spec.settings), self)
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
     def _deliver_envelope(self, envelope: ActorEnvelope, address: ActorAddress) -> None:
@@ -118,7 +118,7 @@ class UserActor(ProcessActor):
             self.send(address, ActorAnswer(request_id=envelope.request_id, payload=pack_message(None)))
             sender = replace(sender, request_id="")
         self._sender = sender
-        self._actor.receive(message, sender)
+        self._user_class_instance.receive(message, sender)
         self._sender = None
 
     def receiveMessage(self, message: Any, sender: ActorAddress) -> ThespianWatch | None:  # noqa: N802 - Thespian's name
@@ -187,7 +187,7 @@ class UserActor(ProcessActor):
         if not recipient.unsent_messages:
             recipient.give_up_at = now + DELIVERY_TIMEOUT_S
         recipient.unsent_messages.append((message, payload))
-        if not recipient.request_id and recipient.next_lookup_at is None:
+        if not recipient.request_id and recipient.next_address_lookup_at is None:
             self._look_up_recipient(to, recipient)
 
     def _send_envelope(self, to: str, address: ActorAddress, payload: bytes) -> None:
@@ -197,7 +197,7 @@ class UserActor(ProcessActor):
         self._lookup_count += 1
         recipient.request_id = f"{self._lookup_count} {name}"
         # If the actor that should answer ends, the answer is lost.
-        recipient.next_lookup_at = self.env.clock() + ADDRESS_CACHE_S + LOOKUP_RETRY_INTERVAL_S
+        recipient.next_address_lookup_at = self.env.clock() + ADDRESS_CACHE_S + LOOKUP_RETRY_INTERVAL_S
         self.send(self.parent, FindActor(request_id=recipient.request_id, name=name))
         self._schedule_address_lookups()
 
@@ -207,7 +207,7 @@ class UserActor(ProcessActor):
         if recipient is None or recipient.request_id != found.request_id:
             return
         now = self.env.clock()
-        recipient.request_id, recipient.next_lookup_at = "", None
+        recipient.request_id, recipient.next_address_lookup_at = "", None
         if found.address is not None:
             recipient.name, recipient.address, recipient.address_expires_at = (
                 found.name,
@@ -217,8 +217,11 @@ class UserActor(ProcessActor):
             unsent, recipient.unsent_messages = recipient.unsent_messages, []
             for _, payload in unsent:
                 self._send_envelope(found.name, found.address, payload)
-        elif found.standing.trouble is ActorProblem.AWAY:
-            recipient.last_error, recipient.next_lookup_at = found.standing.reason, now + LOOKUP_RETRY_INTERVAL_S
+        elif found.standing.trouble is ActorUnavailableReason.AWAY:
+            recipient.last_error, recipient.next_address_lookup_at = (
+                found.standing.reason,
+                now + LOOKUP_RETRY_INTERVAL_S,
+            )
         else:
             self._give_up_delivery(name, recipient, found.standing.reason)
         self._schedule_address_lookups()
@@ -226,7 +229,7 @@ class UserActor(ProcessActor):
     def _retry_address_lookups(self) -> None:
         now = self.env.clock()
         for name, recipient in list(self._recipients.items()):
-            if recipient.next_lookup_at is None or recipient.next_lookup_at > now:
+            if recipient.next_address_lookup_at is None or recipient.next_address_lookup_at > now:
                 continue
             if now >= recipient.give_up_at:
                 self._give_up_delivery(name, recipient, f"{recipient.last_error}, for {DELIVERY_TIMEOUT_S:g} s")
@@ -237,10 +240,12 @@ class UserActor(ProcessActor):
     def _give_up_delivery(self, name: str, recipient: _Recipient, reason: str) -> None:
         del self._recipients[name]
         for message, _ in recipient.unsent_messages:
-            self._actor.on_undelivered(Undelivered(to=name, message=message, reason=reason))
+            self._user_class_instance.on_undelivered(Undelivered(to=name, message=message, reason=reason))
 
     def _schedule_address_lookups(self) -> None:
         times = [
-            recipient.next_lookup_at for recipient in self._recipients.values() if recipient.next_lookup_at is not None
+            recipient.next_address_lookup_at
+            for recipient in self._recipients.values()
+            if recipient.next_address_lookup_at is not None
         ]
         self.wake_at(_LOOKUP_WAKE_KEY, min(times, default=None))

@@ -27,7 +27,7 @@ class WakeupQueue:
 
         An entry is valid only while its key still has that time.
         """
-        self._sequence_numbers = count()
+        self._heap_tiebreak_counter = count()
 
     def set(self, key: Hashable, at: float | None) -> None:
         """Set or replace the wakeup time of a key, or remove the key if the time is None."""
@@ -38,10 +38,10 @@ class WakeupQueue:
             return
         self._times[key] = at
         if len(self._heap) > 2 * len(self._times) + _MAX_STALE_HEAP_ENTRIES:
-            self._heap = [(time, next(self._sequence_numbers), other) for other, time in self._times.items()]
+            self._heap = [(time, next(self._heap_tiebreak_counter), other) for other, time in self._times.items()]
             heapq.heapify(self._heap)
         else:
-            heapq.heappush(self._heap, (at, next(self._sequence_numbers), key))
+            heapq.heappush(self._heap, (at, next(self._heap_tiebreak_counter), key))
 
     @property
     def earliest_time(self) -> float | None:

@@ -20,12 +20,12 @@ from quaestor_actors.core.states import (
     StoreConnectionState,
 )
 
-MAX_STALE_ANSWER_S = 2.0
+DEAD_MEMBER_HANDOUT_GRACE_S = 2.0
 """The seconds for which the balancer may still hand out a dead member.
 
 Milliseconds are usual, but machines get busy.
 """
-BALANCER_CHECK_DELAY_S = 1.0
+BALANCER_RECHECKS_LOCATION_AFTER_S = 1.0
 """The seconds that a balancer waits for a report from a location that it has handed out, before it checks it.
 
 The chaos checks add this to the time for which a hung member may still be handed out. See docs/balancer.md.
@@ -61,12 +61,14 @@ class StaleAnswerChecker:
         Args:
             response_timeout_s: the balancer omits a location that does not answer it within this time.
         """
-        self._max_hung_answer_age_s = MAX_STALE_ANSWER_S + BALANCER_CHECK_DELAY_S + response_timeout_s
-        self._live_ports: frozenset[int] = frozenset()
+        self._hung_member_handout_grace_s = (
+            DEAD_MEMBER_HANDOUT_GRACE_S + BALANCER_RECHECKS_LOCATION_AFTER_S + response_timeout_s
+        )
+        self._ports_of_running_members: frozenset[int] = frozenset()
         self._dead_since_by_port: dict[int, float] = {}
         self._hung_since_by_port: dict[int, float] = {}
         self._unchecked_answers: deque[DiscoveryAnswer] = deque()
-        self.checks_valid_since = -math.inf
+        self.answers_must_be_correct_since = -math.inf
         """The time from which the balancer's answers must be correct again after a fault.
 
         For a member that died before this time, the grace period starts at this time instead of at its death.
@@ -74,39 +76,44 @@ class StaleAnswerChecker:
 
     def add_answer(self, answer: DiscoveryAnswer) -> None:
         """Queue a balancer's answer, to be checked against the next process snapshot."""
-        for port in answer.ports - self._live_ports - self._dead_since_by_port.keys() - self._hung_since_by_port.keys():
+        for port in (
+            answer.ports
+            - self._ports_of_running_members
+            - self._dead_since_by_port.keys()
+            - self._hung_since_by_port.keys()
+        ):
             # In no snapshot yet: a new member's port, or one without a process.
             self._dead_since_by_port[port] = answer.asked_at
         self._unchecked_answers.append(answer)
 
-    def add_snapshot(self, snapshot: ProcessSnapshot) -> list[str]:
+    def check_answers_against_processes(self, snapshot: ProcessSnapshot) -> list[str]:
         """Record a process snapshot, check the answers from before it, and return the violations."""
         members = [each for each in snapshot.processes if each.port is not None]
         running = frozenset(each.port for each in members if each.port and not each.is_stopped)
         hung = frozenset(each.port for each in members if each.port) - running
-        for port in self._live_ports - running - hung:
-            self._dead_since_by_port.setdefault(port, snapshot.at)
+        for port in self._ports_of_running_members - running - hung:
+            self._dead_since_by_port.setdefault(port, snapshot.taken_at)
         for port in hung:
-            self._hung_since_by_port.setdefault(port, snapshot.at)
+            self._hung_since_by_port.setdefault(port, snapshot.taken_at)
             self._dead_since_by_port.pop(port, None)
         for port in self._hung_since_by_port.keys() - hung - running:
-            self._dead_since_by_port.setdefault(port, snapshot.at)
+            self._dead_since_by_port.setdefault(port, snapshot.taken_at)
         self._hung_since_by_port = {port: at for port, at in self._hung_since_by_port.items() if port in hung}
         self._dead_since_by_port = {port: at for port, at in self._dead_since_by_port.items() if port not in running}
-        self._live_ports = running
+        self._ports_of_running_members = running
         violations: list[str] = []
-        while self._unchecked_answers and self._unchecked_answers[0].answered_at < snapshot.at:
+        while self._unchecked_answers and self._unchecked_answers[0].answered_at < snapshot.taken_at:
             violations.extend(self._check_answer(self._unchecked_answers.popleft()))
         return violations
 
     def _check_answer(self, answer: DiscoveryAnswer) -> list[str]:
         violations = []
         for how, since_by_port, limit_s in (
-            ("dead", self._dead_since_by_port, MAX_STALE_ANSWER_S),
-            ("hung", self._hung_since_by_port, self._max_hung_answer_age_s),
+            ("dead", self._dead_since_by_port, DEAD_MEMBER_HANDOUT_GRACE_S),
+            ("hung", self._hung_since_by_port, self._hung_member_handout_grace_s),
         ):
             for port in answer.ports & since_by_port.keys():
-                age_s = answer.asked_at - max(since_by_port[port], self.checks_valid_since)
+                age_s = answer.asked_at - max(since_by_port[port], self.answers_must_be_correct_since)
                 if age_s > limit_s:
                     violations.append(
                         f"an answer for {answer.service} names port {port}, which had been {how} for {age_s:.1f} s "
@@ -133,10 +140,12 @@ def describe_duplicate_members(before: ProcessSnapshot, now: ProcessSnapshot) ->
 
 def list_discoverable_services(spec: ClusterSpec) -> list[str]:
     """Return the services that clients can ask for."""
-    return sorted({service for agent in _list_managed_agents(spec) for service in _list_registered_services(agent)})
+    return sorted(
+        {service for agent in _list_agents_except_balancer(spec) for service in _list_registered_services(agent)}
+    )
 
 
-def _list_managed_agents(spec: ClusterSpec) -> list[AgentSpec]:
+def _list_agents_except_balancer(spec: ClusterSpec) -> list[AgentSpec]:
     return [agent for agent in spec.agents if not agent.is_builtin_balancer]
 
 
@@ -158,19 +167,19 @@ def explain_unhealthy_cluster(
     if tree is None:
         return "the cluster does not answer"
     return (
-        _find_member_problem(spec, tree, snapshot)
-        or _find_process_problem(tree, snapshot)
-        or _find_registry_problem(tree)
-        or (_find_discovery_problem(spec, tree, answers) if answers is not None else None)
+        _explain_unhealthy_members(spec, tree, snapshot)
+        or _explain_unhealthy_processes(tree, snapshot)
+        or _explain_unhealthy_registry(tree)
+        or (_explain_wrong_discovery_answers(spec, tree, answers) if answers is not None else None)
     )
 
 
-def _find_member_problem(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
+def _explain_unhealthy_members(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
     # An agent that has done its work has no members.
     done = {each.agent for each in tree.agents if each.phase == AgentPhase.DONE}
     expected = {
         name: agent
-        for agent in _list_managed_agents(spec)
+        for agent in _list_agents_except_balancer(spec)
         if agent.agent_type not in done
         for name in list_member_names(agent.agent_type, agent.process_count)
     }
@@ -188,7 +197,7 @@ def _find_member_problem(spec: ClusterSpec, tree: TreeView, snapshot: ProcessSna
     return None
 
 
-def _find_process_problem(tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
+def _explain_unhealthy_processes(tree: TreeView, snapshot: ProcessSnapshot) -> str | None:
     counted = Counter(each.name for each in snapshot.processes if each.role is not None)
     if many := [name for name, count in counted.items() if count > 1]:
         return f"{many[0]} runs {counted[many[0]]} times"
@@ -204,10 +213,10 @@ def _find_process_problem(tree: TreeView, snapshot: ProcessSnapshot) -> str | No
     )
     if system.parent_pid != launcher.pid:
         return f"{system} belongs to pid {system.parent_pid}, not to {launcher}"
-    return next((why for actor in tree.actors if (why := _find_actor_problem(actor, snapshot))), None)
+    return next((why for actor in tree.actors if (why := _explain_unhealthy_actor(actor, snapshot))), None)
 
 
-def _find_actor_problem(actor: ActorView, snapshot: ProcessSnapshot) -> str | None:
+def _explain_unhealthy_actor(actor: ActorView, snapshot: ProcessSnapshot) -> str | None:
     if actor.state != ActorState.RUNNING:
         return f"{actor.name} is {actor.state.replace('_', ' ')}: {actor.reason}"
     seen = snapshot.find_actor_process(actor.name)
@@ -216,7 +225,7 @@ def _find_actor_problem(actor: ActorView, snapshot: ProcessSnapshot) -> str | No
     return None
 
 
-def _find_registry_problem(tree: TreeView) -> str | None:
+def _explain_unhealthy_registry(tree: TreeView) -> str | None:
     registry = tree.registry
     if registry is None:
         return "the status lacks the registry"
@@ -225,10 +234,14 @@ def _find_registry_problem(tree: TreeView) -> str | None:
     return None
 
 
-def _find_discovery_problem(spec: ClusterSpec, tree: TreeView, answers: Mapping[str, frozenset[int]]) -> str | None:
+def _explain_wrong_discovery_answers(
+    spec: ClusterSpec, tree: TreeView, answers: Mapping[str, frozenset[int]]
+) -> str | None:
     for service in list_discoverable_services(spec):
         agents = {
-            agent.agent_type for agent in _list_managed_agents(spec) if service in _list_registered_services(agent)
+            agent.agent_type
+            for agent in _list_agents_except_balancer(spec)
+            if service in _list_registered_services(agent)
         }
         members = (each for each in tree.members if each.agent in agents)
         wanted = frozenset(each.port for each in members if each.port)

@@ -30,17 +30,17 @@ class DiscoveryClient:
     ) -> None:
         """Start the thread that sends discovery requests and calls `on_answer` with each answer."""
         self._services = services
-        self._on_answer = on_answer
+        self._answer_callback = on_answer
         self._channel = grpc.insecure_channel(join_address(balancer.host_name, balancer.port), options=_CHANNEL_OPTIONS)
         self._stub = service_discovery_pb2_grpc.ServiceDiscoveryGrpcStub(self._channel)
         self._stop_event = threading.Event()
         self._lock = threading.Lock()
         self._last_answer_at = time.monotonic()
-        self._longest_answer_gap_s = 0.0
+        self._longest_time_without_answer_s = 0.0
         self._latest_answers: dict[str, DiscoveryAnswer] = {}
         self.request_count = 0
         self.answer_count = 0
-        self._thread = threading.Thread(target=self._send_requests_until_stopped, name="client")
+        self._thread = threading.Thread(target=self._run_discovery_request_loop, name="client")
         self._thread.start()
 
     def close(self) -> None:
@@ -61,19 +61,19 @@ class DiscoveryClient:
         """Restart the measurement of the longest time without an answer."""
         with self._lock:
             self._last_answer_at = time.monotonic()
-            self._longest_answer_gap_s = 0.0
+            self._longest_time_without_answer_s = 0.0
 
     def measure_longest_answer_gap_s(self) -> float:
         """Return the longest time without an answer since `reset_longest_answer_gap`."""
         with self._lock:
-            return max(self._longest_answer_gap_s, time.monotonic() - self._last_answer_at)
+            return max(self._longest_time_without_answer_s, time.monotonic() - self._last_answer_at)
 
     def get_latest_ports(self, *, since: float) -> Mapping[str, frozenset[int]]:
         """Return the ports in each service's latest answer, ignoring requests before the monotonic time `since`."""
         with self._lock:
             return {name: answer.ports for name, answer in self._latest_answers.items() if answer.asked_at >= since}
 
-    def _send_requests_until_stopped(self) -> None:
+    def _run_discovery_request_loop(self) -> None:
         while True:
             for service in self._services:
                 if self._stop_event.wait(_REQUEST_INTERVAL_S):
@@ -94,7 +94,7 @@ class DiscoveryClient:
         ports = frozenset(each.port for each in response.service_locations)
         answer = DiscoveryAnswer(asked_at=asked_at, answered_at=now, service=service, ports=ports)
         with self._lock:
-            self._longest_answer_gap_s = max(self._longest_answer_gap_s, now - self._last_answer_at)
+            self._longest_time_without_answer_s = max(self._longest_time_without_answer_s, now - self._last_answer_at)
             self._last_answer_at = now
             self._latest_answers[service] = answer
-        self._on_answer(answer)
+        self._answer_callback(answer)

@@ -23,16 +23,21 @@ from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.chaos.clock import AdjustableClock
-from quaestor_actors.chaos.configuration import PREMATURE_EXITS_FILE, ConfigurationCopy, copy_configuration
+from quaestor_actors.chaos.configuration import EARLY_CHILD_EXITS_FILE_NAME, ConfigurationCopy, copy_configuration
 from quaestor_actors.chaos.disk import DISK_FILLER_FILE_NAME, FillableDisk, make_disk
 from quaestor_actors.chaos.plan import FaultNotPossibleError, FaultTargetRole
-from quaestor_actors.chaos.processes import ClusterIdentity, ObservedProcess, ProcessSnapshot, scan_processes
+from quaestor_actors.chaos.processes import (
+    ClusterProcessMatchCriteria,
+    ObservedProcess,
+    ProcessSnapshot,
+    scan_processes,
+)
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError, QuaestorError
 from quaestor_actors.util import system_calls
 
-_LAUNCHER_BOOTSTRAP_CODE = (
+_FAKE_CLOCK_LAUNCHER_SCRIPT = (
     "import sys; from quaestor_actors.chaos.clock import install_wall_clock; install_wall_clock(sys.argv.pop(1)); "
     "from quaestor_actors.cli.main import main; main()"
 )
@@ -43,7 +48,7 @@ It has its own cookie, and no service manager.
 """
 CLUSTER_STOP_TIMEOUT_S = 60.0
 _SUSPEND_TIMEOUT_S = 2.0
-_KILL_ATTEMPTS = 50
+_MAX_KILL_ALL_PROCESSES_ATTEMPTS = 50
 _KILL_RETRY_DELAY_S = 0.1
 
 
@@ -75,7 +80,7 @@ class ChaosCluster:
             ConfigError: the configuration cannot be used.
             OperationError: it registers in an etcd that does not belong to it.
         """
-        self._fetch_tree = fetch_tree
+        self._fetch_supervision_tree = fetch_tree
         self.directory = Path(tempfile.mkdtemp(prefix="quaestor-chaos-")).resolve()
         self.name = f"chaos-{uuid.uuid4().hex[:8]}"
         configuration = self.directory / "conf"
@@ -96,7 +101,7 @@ class ChaosCluster:
             "QUAESTOR_LOG_DIR": str(self.disk.path / "log"),
             "QUAESTOR_SECRETS_DIR": str(self.directory / "secrets"),
         }
-        self._identity = ClusterIdentity(cluster=self.name, runtime_directory=self.runtime_root)
+        self._identity = ClusterProcessMatchCriteria(cluster=self.name, runtime_directory=self.runtime_root)
         self._launcher: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> Self:
@@ -125,7 +130,7 @@ class ChaosCluster:
                     sys.executable,
                     "-P",
                     "-c",
-                    _LAUNCHER_BOOTSTRAP_CODE,
+                    _FAKE_CLOCK_LAUNCHER_SCRIPT,
                     str(self.clock.path),
                     "cluster",
                     "-c",
@@ -172,7 +177,7 @@ class ChaosCluster:
         if self._launcher is not None and self._launcher.poll() is None:
             self._launcher.kill()
             self._launcher.wait()
-        for _ in range(_KILL_ATTEMPTS):
+        for _ in range(_MAX_KILL_ALL_PROCESSES_ATTEMPTS):
             left = self.scan_processes().processes
             if not left:
                 return
@@ -190,7 +195,7 @@ class ChaosCluster:
 
     def save_logs_and_state(self) -> Path:
         """Save the logs and state for debugging, and return the cluster's directory, which contains them."""
-        shutil.copytree(self.disk.path, self.saved_state_directory, ignore=_select_files_not_to_save)
+        shutil.copytree(self.disk.path, self.saved_state_directory, ignore=_select_files_to_omit_from_copy)
         return self.directory
 
     # The state of the cluster
@@ -214,9 +219,9 @@ class ChaosCluster:
             raise FaultNotPossibleError(f"no {role} runs now")
         return found[index % len(found)]
 
-    def read_premature_child_exits(self) -> list[str]:
+    def read_early_child_exit_reports(self) -> list[str]:
         """Return the test member's reports of child processes that ended before the member itself."""
-        file = self.config_copy.directory / PREMATURE_EXITS_FILE
+        file = self.config_copy.directory / EARLY_CHILD_EXITS_FILE_NAME
         return file.read_text(encoding="utf-8").splitlines() if file.exists() else []
 
     def fetch_status(self) -> TreeView | None:
@@ -225,7 +230,7 @@ class ChaosCluster:
         if not runtime_directory.is_cluster_running(directory):
             return None
         try:
-            return self._fetch_tree(directory)
+            return self._fetch_supervision_tree(directory)
         except QuaestorError:
             return None
 
@@ -260,14 +265,14 @@ class ChaosCluster:
                 return True
         return False
 
-    def reload(self) -> None:
+    def request_config_reload(self) -> None:
         """Tell the launcher to read the configuration again."""
         if self._launcher is not None:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self._launcher.pid, signal.SIGHUP)
 
 
-def _select_files_not_to_save(directory: str, names: list[str]) -> set[str]:
+def _select_files_to_omit_from_copy(directory: str, names: list[str]) -> set[str]:
     """Return the files to skip when logs and state are saved: the cookie, the disk filler and sockets."""
     paths = {name: Path(directory) / name for name in names}
     return {

@@ -23,7 +23,7 @@ from quaestor_actors.config.locate import select_config_file, select_main_config
 from quaestor_actors.config.store import is_etcd_client_installed
 from quaestor_actors.config.yaml.document import read_document
 from quaestor_actors.config.yaml.lists import expand_port_ranges, to_list_node
-from quaestor_actors.config.yaml.loader import PLAIN_TAG, LimitedYamlLoader
+from quaestor_actors.config.yaml.loader import UNQUOTED_SCALAR_TAG, LimitedYamlLoader
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
@@ -31,7 +31,7 @@ from quaestor_actors.errors import ConfigError, OperationError
 from quaestor_actors.util import ports
 from quaestor_actors.util.etcd_program import find_any_etcd
 
-PREMATURE_EXITS_FILE = "ended-jobs"
+EARLY_CHILD_EXITS_FILE_NAME = "ended-jobs"
 """The name of the file in which the test member from `chaos/jobs.py` reports a child process that has ended.
 
 Its children must live as long as the member, so each line in the file is a failure.
@@ -95,8 +95,8 @@ class ConfigurationCopy:
     original_directory: Path
     """The directory of the user's original configuration."""
     directory: Path
-    spec: ClusterSpec
-    cluster_file_text: str
+    cluster_spec: ClusterSpec
+    intact_config_file_text: str
     """The text of the copied cluster configuration file, before any fault changes it."""
 
     @property
@@ -106,11 +106,11 @@ class ConfigurationCopy:
 
     def build_valid_variant(self) -> str:
         """Return the configuration text with a valid change that affects no member."""
-        return self.cluster_file_text.replace("logLevel: info", "logLevel: warning", 1)
+        return self.intact_config_file_text.replace("logLevel: info", "logLevel: warning", 1)
 
     def build_invalid_variant(self) -> str:
         """Return the configuration with a misspelled key."""
-        return self.cluster_file_text.replace("logLevel: info", "logLevle: info", 1)
+        return self.intact_config_file_text.replace("logLevel: info", "logLevle: info", 1)
 
 
 def copy_configuration(
@@ -131,7 +131,7 @@ def copy_configuration(
     found = find_config_directory(original, CLUSTER_FILE, cwd=Path.cwd())
     loaded = load_cluster(found, environ=environ)
     spec = loaded.spec
-    _refuse_foreign_etcd(spec, found)
+    _reject_config_with_external_etcd(spec, found)
     has_etcd = any(agent.agent_type == KEY_VALUE_STORE for agent in spec.agents)
     program = find_any_etcd(search_path=environ.get("PATH", os.defpath)) if is_etcd_client_installed() else None
     adds_etcd = original is None and not has_etcd and program is not None
@@ -141,17 +141,21 @@ def copy_configuration(
     )
     extra_agents = [_ETCD_AGENT_YAML] if adds_etcd else []
     if original is None:
-        extra_agents.append(_JOBS_AGENT_YAML.format(python=sys.executable, ended_jobs=directory / PREMATURE_EXITS_FILE))
+        extra_agents.append(
+            _JOBS_AGENT_YAML.format(python=sys.executable, ended_jobs=directory / EARLY_CHILD_EXITS_FILE_NAME)
+        )
     cluster_file = editor.rewrite_cluster_file(root, name, extra_agents=extra_agents)
     (directory / CLUSTER_FILE).write_text(cluster_file, encoding="utf-8")
     if (balancer_file := select_config_file(found, LOAD_BALANCER_FILE)).exists():
         text = editor.rewrite_balancer_file(_read_expanded_yaml(balancer_file, environ))
         (directory / LOAD_BALANCER_FILE).write_text(text, encoding="utf-8")
     copied = load_cluster(directory, environ=environ).spec
-    return ConfigurationCopy(original_directory=found, directory=directory, spec=copied, cluster_file_text=cluster_file)
+    return ConfigurationCopy(
+        original_directory=found, directory=directory, cluster_spec=copied, intact_config_file_text=cluster_file
+    )
 
 
-def _refuse_foreign_etcd(spec: ClusterSpec, found: Path) -> None:
+def _reject_config_with_external_etcd(spec: ClusterSpec, found: Path) -> None:
     """Reject a configuration that uses an external etcd, into which the chaos run must not write."""
     etcd = (agent for agent in spec.agents if agent.agent_type == KEY_VALUE_STORE and agent.process_count)
     own = {port for agent in etcd for port in agent.ports}
@@ -170,7 +174,7 @@ class _ConfigurationEditor:
         self._agents_by_type = {agent.agent_type: agent for agent in spec.agents}
         self._balancer_port = spec.balancer.port if spec.balancer else None
         self._original_directory = original
-        self._directory = directory
+        self._copy_directory = directory
         used = {port for agent in spec.agents for port in agent.ports} | {self._balancer_port}
         self._unused_ports = (port for port in _iter_free_ports() if port not in used)
         self._new_ports_by_old: dict[int, int] = {}
@@ -229,7 +233,7 @@ class _ConfigurationEditor:
         if agent_type == KEY_VALUE_STORE:
             if _get_yaml_value(agent, "ports") is None:
                 _set_yaml_value(agent, "ports", "[2379]")
-            _set_yaml_value(agent, "dataDirectory", str(self._directory / "etcd-data"))
+            _set_yaml_value(agent, "dataDirectory", str(self._copy_directory / "etcd-data"))
             if _get_yaml_value(agent, "executablePath") is None:
                 _set_yaml_value(agent, "peerPort", str(next(self._unused_ports)))
         self._remap_ports(agent)
@@ -321,7 +325,7 @@ def _get_yaml_value(mapping: yaml.MappingNode, name: str) -> yaml.Node | None:
 def _set_yaml_value(mapping: yaml.MappingNode, name: str, text: str) -> None:
     value = yaml.compose(text, Loader=LimitedYamlLoader)
     kept = [(key, old) for key, old in mapping.value if key.value.casefold() != name.casefold()]
-    mapping.value = [*kept, (yaml.ScalarNode(PLAIN_TAG, name), value)]
+    mapping.value = [*kept, (yaml.ScalarNode(UNQUOTED_SCALAR_TAG, name), value)]
 
 
 def _ensure_yaml_mapping(root: yaml.MappingNode, name: str) -> yaml.MappingNode:
@@ -329,7 +333,7 @@ def _ensure_yaml_mapping(root: yaml.MappingNode, name: str) -> yaml.MappingNode:
     if not isinstance(found, yaml.MappingNode):
         found = yaml.MappingNode("tag:yaml.org,2002:map", [])
         root.value = [*((key, old) for key, old in root.value if key.value.casefold() != name.casefold())]
-        root.value.append((yaml.ScalarNode(PLAIN_TAG, name), found))
+        root.value.append((yaml.ScalarNode(UNQUOTED_SCALAR_TAG, name), found))
     return found
 
 

@@ -36,30 +36,30 @@ These are the balancer itself, and the processes whose exit also ends the balanc
 
 _SIGNAL_BY_FAULT = {FaultKind.KILL: signal.SIGKILL, FaultKind.TERMINATE: signal.SIGTERM}
 
-_RETRY_TIMEOUT_S = 5.0
-_RETRY_INTERVAL_S = 0.01
+_FAULT_INJECTION_RETRY_TIMEOUT_S = 5.0
+_PORT_BIND_RETRY_INTERVAL_S = 0.01
 _CLOCK_OFFSETS_S = (-86_400.0, -3_600.0, -2.0, 2.0, 3_600.0, 86_400.0)
 """The offsets, in seconds, from which the clock fault chooses."""
 
 _CONNECT_TIMEOUT_S = 1.0
-_GARBAGE_STREAMS_PER_SECOND = 100
+_GARBAGE_CONNECTIONS_PER_SECOND = 100
 """The number of connections per second, over all ports together, through which the garbage fault sends data.
 
 A higher rate would test only how much CPU time the cluster has.
 """
-_GARBAGE_STREAMS_PER_PORT_SCAN = 30
-_SLOW_CONNECTIONS_PER_PORT = 20
-_SLOW_CONNECTIONS_ON_ONE_PORT = 100
+_GARBAGE_SENDS_PER_PORT_LOOKUP = 30
+_SLOW_CONNECTIONS_PER_OTHER_PORT = 20
+_SLOW_CONNECTIONS_TO_FLOODED_PORT = 100
 """The number of slow connections that the slow-peers fault opens to one randomly chosen port.
 
 This is more connections than an actor keeps open, so it forces an actor to close its oldest ones.
 """
-_SLOW_BYTE_INTERVAL_S = 1.0
+_SLOW_CONNECTION_BYTE_INTERVAL_S = 1.0
 _HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ExpectedReaction:
+class ExpectedClusterReaction:
     """A reaction that the cluster must show while the fault lasts."""
 
     description: str
@@ -74,10 +74,10 @@ class InjectedFault:
     description: str
     """The description of the fault for the report, including the target's pid."""
     duration_s: float = 0.0
-    undo: Callable[[], None] | None = None
+    undo_fault: Callable[[], None] | None = None
     """The function that undoes the fault. It is also called if the run is interrupted."""
-    expected_reaction: ExpectedReaction | None = None
-    may_disrupt_discovery: bool = False
+    expected_reaction: ExpectedClusterReaction | None = None
+    may_disrupt_balancer_answers: bool = False
     """Whether the balancer may give no answers or outdated ones until the fault is undone."""
     must_not_restart_members: bool = False
     """Whether every member must survive the fault without a restart."""
@@ -100,7 +100,7 @@ def end_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     target = _find_target_process(cluster, action)
     _send_signal(cluster, target, _SIGNAL_BY_FAULT[action.fault])
     return InjectedFault(
-        description=f"{action.fault} {target}", may_disrupt_discovery=target.role in _ROLES_NEEDED_FOR_DISCOVERY
+        description=f"{action.fault} {target}", may_disrupt_balancer_answers=target.role in _ROLES_NEEDED_FOR_DISCOVERY
     )
 
 
@@ -109,14 +109,14 @@ def hang_process(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     target = _find_target_process(cluster, action)
     _send_signal(cluster, target, signal.SIGSTOP)
 
-    def resume() -> None:
+    def resume_process() -> None:
         cluster.signal(target, signal.SIGCONT)
 
     return InjectedFault(
         description=f"hang {target} for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo=resume,
-        may_disrupt_discovery=target.role in _ROLES_NEEDED_FOR_DISCOVERY,
+        undo_fault=resume_process,
+        may_disrupt_balancer_answers=target.role in _ROLES_NEEDED_FOR_DISCOVERY,
     )
 
 
@@ -145,15 +145,15 @@ def limit_file_descriptors(cluster: ChaosCluster, action: PlannedFault) -> Injec
     return InjectedFault(
         description=f"no descriptors beyond {used} for {target} for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo=restore_descriptor_limits,
-        may_disrupt_discovery=target.role in _ROLES_NEEDED_FOR_DISCOVERY,
+        undo_fault=restore_descriptor_limits,
+        may_disrupt_balancer_answers=target.role in _ROLES_NEEDED_FOR_DISCOVERY,
     )
 
 
 def _find_target_process(cluster: ChaosCluster, action: PlannedFault) -> ObservedProcess:
     if action.target_role is None:
         raise FaultNotPossibleError("it names no process")
-    return cluster.find_process(action.target_role, action.target_index)
+    return cluster.find_process(action.target_role, action.target_or_variant_index)
 
 
 def _send_signal(cluster: ChaosCluster, target: ObservedProcess, number: signal.Signals) -> None:
@@ -166,16 +166,18 @@ def _send_signal(cluster: ChaosCluster, target: ObservedProcess, number: signal.
 
 def fill_disk(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Fill the disk that holds state and logs, and kill a process whose replacement needs space there."""
-    victim = None if action.target_role is None else cluster.find_process(action.target_role, action.target_index)
+    victim = (
+        None if action.target_role is None else cluster.find_process(action.target_role, action.target_or_variant_index)
+    )
     how = cluster.disk.fill()
     if victim is not None:
         cluster.signal(victim, signal.SIGKILL)
     return InjectedFault(
         description=f"{how} for {action.duration_s:g} s" + (f", and kill {victim}" if victim else ""),
         duration_s=action.duration_s,
-        undo=cluster.disk.free,
+        undo_fault=cluster.disk.free,
         # A worker that cannot write its output may fail.
-        may_disrupt_discovery=True,
+        may_disrupt_balancer_answers=True,
     )
 
 
@@ -184,7 +186,9 @@ def shift_wall_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFau
 
     This tests that the member's restart does not depend on the wall clock.
     """
-    victim = None if action.target_role is None else cluster.find_process(action.target_role, action.target_index)
+    victim = (
+        None if action.target_role is None else cluster.find_process(action.target_role, action.target_or_variant_index)
+    )
     ahead_s = random.Random(action.seed).choice(_CLOCK_OFFSETS_S)  # noqa: S311 - to be repeated
     cluster.clock.set_offset(ahead_s)
     if victim is not None:
@@ -195,7 +199,7 @@ def shift_wall_clock(cluster: ChaosCluster, action: PlannedFault) -> InjectedFau
         )
         + (f", and kill {victim}" if victim else ""),
         duration_s=action.duration_s,
-        undo=lambda: cluster.clock.set_offset(0.0),
+        undo_fault=lambda: cluster.clock.set_offset(0.0),
     )
 
 
@@ -204,8 +208,8 @@ def remove_runtime_directory(cluster: ChaosCluster, action: PlannedFault) -> Inj
 
     This simulates the end of a login session, at which the system removes that directory.
     """
-    directory = cluster.runtime_root if action.target_index % 2 else cluster.runtime_root / cluster.name
-    give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
+    directory = cluster.runtime_root if action.target_or_variant_index % 2 else cluster.runtime_root / cluster.name
+    give_up_at = time.monotonic() + _FAULT_INJECTION_RETRY_TIMEOUT_S
     while directory.exists() and time.monotonic() < give_up_at:
         # A process may be writing there.
         shutil.rmtree(directory, ignore_errors=True)
@@ -219,11 +223,11 @@ def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
 
     The member's supervisor is suspended until the port is taken. Otherwise it would restart the member first.
     """
-    member = cluster.find_process(FaultTargetRole.MEMBER, action.target_index)
+    member = cluster.find_process(FaultTargetRole.MEMBER, action.target_or_variant_index)
     supervisor = cluster.scan_processes().find_actor_process(f"agent/{MemberName.parse(member.name).agent}")
     if member.port is None or supervisor is None:
         raise FaultNotPossibleError(f"{member} has no port, or no supervisor now")
-    if not any(member.port in agent.ports for agent in cluster.config_copy.spec.agents):
+    if not any(member.port in agent.ports for agent in cluster.config_copy.cluster_spec.agents):
         raise FaultNotPossibleError(f"{member} has another free port after each start")
     if not cluster.suspend(supervisor):
         cluster.signal(supervisor, signal.SIGCONT)
@@ -248,8 +252,8 @@ def steal_port(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     return InjectedFault(
         description=f"kill {member}, and take its port {member.port} for at least {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo=foreign_socket.close,
-        expected_reaction=ExpectedReaction(
+        undo_fault=foreign_socket.close,
+        expected_reaction=ExpectedClusterReaction(
             description=f"{member.name} to give the reason {named!r}", is_met=reports_port_conflict
         ),
     )
@@ -260,14 +264,14 @@ def _bind_when_free(foreign_socket: socket.socket, port: int) -> None:
 
     A process that was just killed keeps its port until its last thread has ended.
     """
-    give_up_at = time.monotonic() + _RETRY_TIMEOUT_S
+    give_up_at = time.monotonic() + _FAULT_INJECTION_RETRY_TIMEOUT_S
     while True:
         try:
             foreign_socket.bind(("127.0.0.1", port))
         except OSError as error:
             if error.errno != errno.EADDRINUSE or time.monotonic() > give_up_at:
                 raise
-            time.sleep(_RETRY_INTERVAL_S)
+            time.sleep(_PORT_BIND_RETRY_INTERVAL_S)
         else:
             return
 
@@ -278,11 +282,11 @@ def _bind_when_free(foreign_socket: socket.socket, port: int) -> None:
 def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     """Switch the configuration file between a test variant and the intact text, while the launcher reloads it."""
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
-    path, good = cluster.config_copy.path, cluster.config_copy.cluster_file_text
+    path, good = cluster.config_copy.path, cluster.config_copy.intact_config_file_text
     text = _build_config_variant_text(cluster.config_copy, action.config_variant, rng)
     stop_event = threading.Event()
 
-    def rewrite_config_repeatedly() -> None:
+    def swap_test_and_intact_config() -> None:
         until = time.monotonic() + action.duration_s
         while not stop_event.wait(rng.uniform(0.01, 0.3)) and time.monotonic() < until:
             if action.config_variant is ConfigVariant.HALF:
@@ -290,28 +294,28 @@ def replace_configuration(cluster: ChaosCluster, action: PlannedFault) -> Inject
                 path.write_text(text, encoding="utf-8")
             else:
                 write_atomically(cluster.config_copy.path, text)
-            cluster.reload()
+            cluster.request_config_reload()
             stop_event.wait(rng.uniform(0.0, 0.2))
             write_atomically(cluster.config_copy.path, good)
             if rng.random() < 0.5:  # noqa: PLR2004 - half of the time
-                cluster.reload()
+                cluster.request_config_reload()
 
-    writing = threading.Thread(target=rewrite_config_repeatedly)
+    writing = threading.Thread(target=swap_test_and_intact_config)
     writing.start()
 
     def restore_configuration() -> None:
         stop_event.set()
         writing.join()
         write_atomically(cluster.config_copy.path, good)
-        cluster.reload()
+        cluster.request_config_reload()
 
     is_harmless = action.config_variant is not ConfigVariant.HALF
     return InjectedFault(
         description=f"the configuration is {action.config_variant}, again and again for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo=restore_configuration,
+        undo_fault=restore_configuration,
         # Half of a configuration may be valid, with fewer agents.
-        may_disrupt_discovery=not is_harmless,
+        may_disrupt_balancer_answers=not is_harmless,
         must_not_restart_members=is_harmless,
     )
 
@@ -323,7 +327,7 @@ def _build_config_variant_text(copy: ConfigurationCopy, variant: ConfigVariant, 
         case ConfigVariant.INVALID:
             return copy.build_invalid_variant()
         case ConfigVariant.HALF:
-            return copy.cluster_file_text[: rng.randrange(len(copy.cluster_file_text))]
+            return copy.intact_config_file_text[: rng.randrange(len(copy.intact_config_file_text))]
 
 
 # Hostile clients on every port.
@@ -336,14 +340,14 @@ def send_garbage(cluster: ChaosCluster, action: PlannedFault) -> InjectedFault:
     sending = threading.Thread(target=_send_garbage_streams, args=(cluster, action, stop_event))
     sending.start()
 
-    def stop() -> None:
+    def stop_sending_garbage() -> None:
         stop_event.set()
         sending.join()
 
     return InjectedFault(
         description=f"garbage on {len(found)} ports for {action.duration_s:g} s",
         duration_s=action.duration_s,
-        undo=stop,
+        undo_fault=stop_sending_garbage,
     )
 
 
@@ -356,7 +360,8 @@ def open_slow_connections(cluster: ChaosCluster, action: PlannedFault) -> Inject
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
     favourite = rng.choice(found) if found else None
     counts = {
-        port: _SLOW_CONNECTIONS_ON_ONE_PORT if port == favourite else _SLOW_CONNECTIONS_PER_PORT for port in found
+        port: _SLOW_CONNECTIONS_TO_FLOODED_PORT if port == favourite else _SLOW_CONNECTIONS_PER_OTHER_PORT
+        for port in found
     }
     connections = [
         each for port, count in counts.items() for _ in range(count) if (each := _connect_to_local_port(port))
@@ -365,14 +370,14 @@ def open_slow_connections(cluster: ChaosCluster, action: PlannedFault) -> Inject
     sending = threading.Thread(target=_send_bytes_slowly, args=(connections, rng, stop_event))
     sending.start()
 
-    def stop() -> None:
+    def close_slow_connections() -> None:
         stop_event.set()
         sending.join()
         for each in connections:
             each.close()
 
     what = f"{len(connections)} slow connections to {len(found)} ports for {action.duration_s:g} s"
-    return InjectedFault(description=what, duration_s=action.duration_s, undo=stop)
+    return InjectedFault(description=what, duration_s=action.duration_s, undo_fault=close_slow_connections)
 
 
 def list_listening_ports(cluster: ChaosCluster) -> list[int]:
@@ -386,20 +391,20 @@ def list_listening_ports(cluster: ChaosCluster) -> list[int]:
 def _send_garbage_streams(cluster: ChaosCluster, action: PlannedFault, stop_event: threading.Event) -> None:
     rng = random.Random(action.seed)  # noqa: S311 - to be repeated
     until = time.monotonic() + action.duration_s
-    streams = _generate_garbage(rng)
+    streams = _generate_malformed_payloads(rng)
     while time.monotonic() < until:
         # Scan again: another program may soon have a port that the cluster has given back.
         open_ports = list_listening_ports(cluster)
-        for _ in range(_GARBAGE_STREAMS_PER_PORT_SCAN):
+        for _ in range(_GARBAGE_SENDS_PER_PORT_LOOKUP):
             if open_ports and (connection := _connect_to_local_port(rng.choice(open_ports))) is not None:
                 # The server should close the connection in the middle of a stream.
                 with connection, contextlib.suppress(OSError):
                     connection.sendall(next(streams))
-            if stop_event.wait(1 / _GARBAGE_STREAMS_PER_SECOND):
+            if stop_event.wait(1 / _GARBAGE_CONNECTIONS_PER_SECOND):
                 return
 
 
-def _generate_garbage(rng: random.Random) -> Iterator[bytes]:
+def _generate_malformed_payloads(rng: random.Random) -> Iterator[bytes]:
     while True:
         some = rng.randbytes(rng.randrange(1, 2000))
         yield some
@@ -418,7 +423,7 @@ def _generate_garbage(rng: random.Random) -> Iterator[bytes]:
 
 def _send_bytes_slowly(connections: list[socket.socket], rng: random.Random, stop_event: threading.Event) -> None:
     sending = connections[::2]
-    while not stop_event.wait(_SLOW_BYTE_INTERVAL_S):
+    while not stop_event.wait(_SLOW_CONNECTION_BYTE_INTERVAL_S):
         for each in sending:
             with contextlib.suppress(OSError):
                 each.send(rng.choice((b"1", b"P", b"\x00")))

@@ -16,12 +16,12 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.parent_process import die_with_parent
 
-CHILD_PROCESS_COUNT = 2
+TEST_MEMBER_CHILD_COUNT = 2
 
 
 def main(file: str) -> None:
     """Start the child processes, wait until one of them ends, and report that in `file`."""
-    for _ in range(CHILD_PROCESS_COUNT):
+    for _ in range(TEST_MEMBER_CHILD_COUNT):
         subprocess.Popen(
             ["/bin/sleep", "infinity"],
             start_new_session=True,

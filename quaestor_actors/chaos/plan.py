@@ -83,7 +83,7 @@ class PlannedFault:
     fault: FaultKind
     target_role: FaultTargetRole | None = None
     """The role of the target process; None if the fault does not concern a single process."""
-    target_index: int = 0
+    target_or_variant_index: int = 0
     """A random number that picks the target among the processes with `target_role`, modulo their count.
 
     The `config` fault has no target process, and uses the number to pick a `ConfigVariant`.
@@ -99,13 +99,13 @@ class PlannedFault:
             case FaultKind.CONFIG:
                 target = f": {self.config_variant}"
             case _:
-                target = f" {self.target_role} {self.target_index}" if self.target_role else ""
+                target = f" {self.target_role} {self.target_or_variant_index}" if self.target_role else ""
         return f"{self.fault}{target}"
 
     @property
     def config_variant(self) -> ConfigVariant:
         """The kind of configuration that a `config` fault writes."""
-        return tuple(ConfigVariant)[self.target_index % len(ConfigVariant)]
+        return tuple(ConfigVariant)[self.target_or_variant_index % len(ConfigVariant)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,7 +121,7 @@ class ChaosStep:
 
 ALL_FAULTS = tuple(FaultKind)
 
-_FAULT_WEIGHTS = {FaultKind.KILL: 4, FaultKind.HANG: 2, FaultKind.TERMINATE: 2}
+_CHOICE_WEIGHT_BY_FAULT_KIND = {FaultKind.KILL: 4, FaultKind.HANG: 2, FaultKind.TERMINATE: 2}
 """The relative probability with which each kind of fault is chosen.
 
 Kinds that are not listed have the weight 1. They are chosen less often because they take longer to run.
@@ -150,7 +150,7 @@ _ROLES_BY_FAULT = {
 }
 _DURATION_RANGES_S = {FaultKind.KILL: (0.0, 0.0), FaultKind.TERMINATE: (0.0, 0.0), FaultKind.HANG: (0.5, 8.0)}
 _DEFAULT_DURATION_RANGE_S = (1.0, 4.0)
-_ONCE_PER_STEP_FAULTS = frozenset(
+_FAULT_KINDS_ALLOWED_ONCE_PER_STEP = frozenset(
     {
         FaultKind.FULL_DISK,
         FaultKind.CONFIG,
@@ -160,21 +160,21 @@ _ONCE_PER_STEP_FAULTS = frozenset(
         FaultKind.SLOW_PEERS,
     }
 )
-_FAULT_COUNT_WEIGHTS = ((1, 7), (2, 2), (3, 1))
+_FAULTS_PER_STEP_CHOICE_WEIGHTS = ((1, 7), (2, 2), (3, 1))
 """The possible numbers of faults in one step, each with its weight for the random choice."""
-_TARGET_INDEX_LIMIT = 1000
+_RANDOM_TARGET_INDEX_UPPER_BOUND = 1000
 
 
 def plan_chaos_step(seed: int, number: int, faults: Sequence[FaultKind] = ALL_FAULTS) -> ChaosStep:
     """Return the faults for one step of a chaos run, determined only by the arguments."""
     rng = random.Random(f"{seed}/{number}")  # noqa: S311 - to be repeated
-    counts, weights = zip(*_FAULT_COUNT_WEIGHTS, strict=True)
+    counts, weights = zip(*_FAULTS_PER_STEP_CHOICE_WEIGHTS, strict=True)
     count = rng.choices(counts, weights)[0]
     delay_s = round(rng.choice((0.0, rng.uniform(0.0, 1.0))), 2)
     return ChaosStep(
         number=number,
         delay_s=delay_s,
-        planned_faults=_drop_exclusive_duplicates(_choose_fault(rng, faults) for _ in range(count)),
+        planned_faults=_drop_repeated_once_per_step_faults(_choose_fault(rng, faults) for _ in range(count)),
     )
 
 
@@ -187,24 +187,24 @@ def generate_chaos_steps(seed: int, faults: Sequence[FaultKind] = ALL_FAULTS, *,
 
 
 def _choose_fault(rng: random.Random, faults: Sequence[FaultKind]) -> PlannedFault:
-    fault = rng.choices(faults, [_FAULT_WEIGHTS.get(each, 1) for each in faults])[0]
+    fault = rng.choices(faults, [_CHOICE_WEIGHT_BY_FAULT_KIND.get(each, 1) for each in faults])[0]
     lowest, highest = _DURATION_RANGES_S.get(fault, _DEFAULT_DURATION_RANGE_S)
     return PlannedFault(
         fault=fault,
         target_role=rng.choice(_ROLES_BY_FAULT[fault]) if fault in _ROLES_BY_FAULT else None,
-        target_index=rng.randrange(_TARGET_INDEX_LIMIT),
+        target_or_variant_index=rng.randrange(_RANDOM_TARGET_INDEX_UPPER_BOUND),
         duration_s=round(rng.uniform(lowest, highest), 2),
         seed=rng.randrange(2**32),
     )
 
 
-def _drop_exclusive_duplicates(actions: Iterator[PlannedFault]) -> tuple[PlannedFault, ...]:
+def _drop_repeated_once_per_step_faults(actions: Iterator[PlannedFault]) -> tuple[PlannedFault, ...]:
     """Return a step's faults without repeats of the kinds that cannot be injected twice at the same time.
 
     For example, the cluster has only one disk to fill and one configuration to replace.
     """
     chosen: dict[object, PlannedFault] = {}
     for number, action in enumerate(actions):
-        is_single = action.fault in _ONCE_PER_STEP_FAULTS
+        is_single = action.fault in _FAULT_KINDS_ALLOWED_ONCE_PER_STEP
         chosen.setdefault(action.fault if is_single else number, action)
     return tuple(chosen.values())

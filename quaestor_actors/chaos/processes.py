@@ -24,12 +24,12 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE
 
 _STOPPED_PROC_STATES = (b"T", b"t")
 _DEAD_PROC_STATES = (b"Z", b"X")
-_AGENTS_ACTOR_NAME = "agents"
+_SUPERVISOR_CARRIER_ACTOR_NAME = "agents"
 """The name of the actor whose process runs the supervisors of all agents."""
 _ROLES_BY_PROCESS_TITLE = {
     "actor system": FaultTargetRole.ACTOR_SYSTEM,
     "root": FaultTargetRole.ROOT,
-    _AGENTS_ACTOR_NAME: FaultTargetRole.AGENT,
+    _SUPERVISOR_CARRIER_ACTOR_NAME: FaultTargetRole.AGENT,
     "prober": FaultTargetRole.PROBER,
     "registry": FaultTargetRole.REGISTRY,
     "balancer": FaultTargetRole.BALANCER,
@@ -66,7 +66,7 @@ class ObservedProcess:
 class ProcessSnapshot:
     """All live processes of a cluster at one moment."""
 
-    at: float
+    taken_at: float
     """The time of the snapshot in monotonic seconds, before the first process was read."""
     processes: tuple[ObservedProcess, ...]
 
@@ -86,10 +86,13 @@ class ProcessSnapshot:
         carriers: tuple[str, ...] = ()
         if name.startswith("agent/"):
             # A supervisor that waits for the system has a process of its own.
-            carriers = (f"{_AGENTS_ACTOR_NAME}/{name.removeprefix('agent/')}", _AGENTS_ACTOR_NAME)
+            carriers = (
+                f"{_SUPERVISOR_CARRIER_ACTOR_NAME}/{name.removeprefix('agent/')}",
+                _SUPERVISOR_CARRIER_ACTOR_NAME,
+            )
         elif name == FaultTargetRole.REGISTRY:
             # Without etcd, it runs beside the supervisors.
-            carriers = (_AGENTS_ACTOR_NAME,)
+            carriers = (_SUPERVISOR_CARRIER_ACTOR_NAME,)
         return next((seen for each in (name, *carriers) if (seen := self.find_by_name(each)) is not None), None)
 
     def find_duplicate_members(self) -> dict[str, frozenset[tuple[int, int]]]:
@@ -102,7 +105,7 @@ class ProcessSnapshot:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterIdentity:
+class ClusterProcessMatchCriteria:
     """The values by which the processes of a cluster are recognized."""
 
     cluster: str
@@ -111,7 +114,7 @@ class ClusterIdentity:
     """The value of QUAESTOR_RUNTIME_DIR in the environment of the cluster's processes."""
 
 
-def scan_processes(identity: ClusterIdentity, launcher_pid: int | None) -> ProcessSnapshot:
+def scan_processes(identity: ClusterProcessMatchCriteria, launcher_pid: int | None) -> ProcessSnapshot:
     """Return all processes of a cluster."""
     at = time.monotonic()
     own = os.getpid()
@@ -122,7 +125,7 @@ def scan_processes(identity: ClusterIdentity, launcher_pid: int | None) -> Proce
         for each in select_member_processes(tagged_leader for _, tagged_leader in found if tagged_leader is not None)
     }
     return ProcessSnapshot(
-        at=at,
+        taken_at=at,
         processes=tuple(
             seen if tagged_leader is None or tagged_leader.process in started else replace(seen, role=None, port=None)
             for seen, tagged_leader in found
@@ -131,7 +134,7 @@ def scan_processes(identity: ClusterIdentity, launcher_pid: int | None) -> Proce
 
 
 def _read_process(
-    pid: int, identity: ClusterIdentity, launcher_pid: int | None
+    pid: int, identity: ClusterProcessMatchCriteria, launcher_pid: int | None
 ) -> tuple[ObservedProcess, TaggedProcess | None] | None:
     """Read a process from /proc, or return None if it does not belong to the test cluster.
 

@@ -30,7 +30,7 @@ EXPECTED_REACTION_TIMEOUT_S = 20.0
 LEFTOVER_PROCESS_TIMEOUT_S = 5.0
 _POLL_INTERVAL_S = 0.1
 
-LinePrinter = Callable[[str], None]
+TimelineLinePrinter = Callable[[str], None]
 
 
 class CheckFailedError(Exception):
@@ -41,7 +41,7 @@ class CheckFailedError(Exception):
 class ChaosRunResult:
     """The steps, failed checks and statistics of a finished chaos run."""
 
-    seconds: float
+    duration_s: float
     steps: tuple[ChaosStepReport, ...]
     failed_checks: tuple[str, ...]
     usage_trends: tuple[UsageTrend, ...]
@@ -51,7 +51,7 @@ class ChaosRunResult:
 
 
 def run_chaos_plan(
-    cluster: ChaosCluster, plan: Iterable[ChaosStep], *, seconds: float | None, print_line: LinePrinter
+    cluster: ChaosCluster, plan: Iterable[ChaosStep], *, seconds: float | None, print_line: TimelineLinePrinter
 ) -> ChaosRunResult:
     """Run chaos steps until they end, the time is up or a check fails, and then stop the cluster.
 
@@ -64,11 +64,13 @@ def run_chaos_plan(
             plan is carried out to its end.
         print_line: called with each line of the timeline.
     """
-    balancer = cluster.config_copy.spec.balancer
+    balancer = cluster.config_copy.cluster_spec.balancer
     watcher = InvariantWatcher(cluster, response_timeout_s=balancer.response_timeout_s if balancer else 0.0)
-    services = list_discoverable_services(cluster.config_copy.spec)
+    services = list_discoverable_services(cluster.config_copy.cluster_spec)
     can_ask = balancer is not None and balancer.certificate is None and services
-    client = DiscoveryClient(balancer, services, watcher.add_answer) if balancer is not None and can_ask else None
+    client = (
+        DiscoveryClient(balancer, services, watcher.queue_balancer_answer) if balancer is not None and can_ask else None
+    )
     try:
         with treat_sigterm_as_ctrl_c():
             return _ChaosRun(cluster, watcher, client, print_line).execute(plan, seconds)
@@ -80,11 +82,15 @@ def run_chaos_plan(
 
 class _ChaosRun:
     def __init__(
-        self, cluster: ChaosCluster, watcher: InvariantWatcher, client: DiscoveryClient | None, print_line: LinePrinter
+        self,
+        cluster: ChaosCluster,
+        watcher: InvariantWatcher,
+        client: DiscoveryClient | None,
+        print_line: TimelineLinePrinter,
     ) -> None:
         self._cluster = cluster
         self._invariant_watcher = watcher
-        self._discovery_client = client
+        self._balancer_polling_client = client
         self._print_line = print_line
         self._started_at = time.monotonic()
         self._usage_sampler = UsageTrendSampler()
@@ -109,8 +115,8 @@ class _ChaosRun:
             self._print_timeline_entry(f"BROKEN: {error}")
         self._undo_all_faults()
         asked, answered = (
-            (self._discovery_client.request_count, self._discovery_client.answer_count)
-            if self._discovery_client
+            (self._balancer_polling_client.request_count, self._balancer_polling_client.answer_count)
+            if self._balancer_polling_client
             else (0, 0)
         )
         broken += [
@@ -119,7 +125,7 @@ class _ChaosRun:
         trends = tuple(self._usage_sampler.compute_trends())
         broken += [each.growth for each in trends if each.growth is not None]
         return ChaosRunResult(
-            seconds=self._measure_elapsed_s(),
+            duration_s=self._measure_elapsed_s(),
             steps=tuple(self._step_reports),
             failed_checks=tuple(broken),
             usage_trends=trends,
@@ -140,8 +146,8 @@ class _ChaosRun:
         self._invariant_watcher.pause_answer_checks()
         self._cluster.launch()
         took = self._wait_until_healthy(CLUSTER_START_TIMEOUT_S)
-        if self._discovery_client is not None:
-            self._discovery_client.reset_counters()
+        if self._balancer_polling_client is not None:
+            self._balancer_polling_client.reset_counters()
         members = sum(
             each.role in {FaultTargetRole.MEMBER, FaultTargetRole.ETCD}
             for each in self._cluster.scan_processes().processes
@@ -149,7 +155,7 @@ class _ChaosRun:
         self._print_timeline_entry(f"{self._cluster.name} serves after {took:.1f} s: {members} members")
 
     def _run_step(self, step: ChaosStep) -> None:
-        self._sleep(step.delay_s)
+        self._sleep_if_positive(step.delay_s)
         at_s, before = self._measure_elapsed_s(), self._cluster.scan_processes()
         done, skipped = self._inject_faults(step)
         ends_launcher = any(_is_fatal_to_launcher(action) for action in done)
@@ -179,15 +185,15 @@ class _ChaosRun:
         skipped: list[str] = []
         # Whether the faults prevent answers is known only after the injection.
         self._invariant_watcher.pause_answer_checks()
-        if self._discovery_client is not None:
-            self._discovery_client.reset_longest_answer_gap()
+        if self._balancer_polling_client is not None:
+            self._balancer_polling_client.reset_longest_answer_gap()
         for action in step.planned_faults:
             try:
                 self._active_faults.append(inject_fault(self._cluster, action))
                 done.append(action)
             except FaultNotPossibleError as error:
                 skipped.append(f"{action}: {error}")
-        if not any(fault.may_disrupt_discovery for fault in self._active_faults):
+        if not any(fault.may_disrupt_balancer_answers for fault in self._active_faults):
             self._invariant_watcher.resume_answer_checks()
         return done, skipped
 
@@ -197,9 +203,9 @@ class _ChaosRun:
         for fault in sorted(self._active_faults, key=lambda each: each.duration_s):
             if is_alone and fault.expected_reaction is not None:
                 self._await_expected_reaction(fault)
-            self._sleep(begun + fault.duration_s - time.monotonic())
-            if fault.undo is not None:
-                fault.undo()
+            self._sleep_if_positive(begun + fault.duration_s - time.monotonic())
+            if fault.undo_fault is not None:
+                fault.undo_fault()
             self._active_faults.remove(fault)
 
     def _await_expected_reaction(self, fault: InjectedFault) -> None:
@@ -213,20 +219,20 @@ class _ChaosRun:
                 raise CheckFailedError(
                     f"{fault.description}: waited {EXPECTED_REACTION_TIMEOUT_S:g} s in vain for {expected.description}"
                 )
-            self._sleep(_POLL_INTERVAL_S)
+            self._sleep_if_positive(_POLL_INTERVAL_S)
 
     def _undo_all_faults(self) -> None:
         for fault in self._active_faults:
-            if fault.undo is not None:
-                fault.undo()
+            if fault.undo_fault is not None:
+                fault.undo_fault()
         self._active_faults = []
         # An interrupted injection may have filled the disk.
         self._cluster.disk.free()
 
     def _check_after_step(self, faults: tuple[InjectedFault, ...], before: ProcessSnapshot, *, is_alone: bool) -> None:
         self._raise_on_violations()
-        if self._discovery_client is not None and not any(each.may_disrupt_discovery for each in faults):
-            gap_s = self._discovery_client.measure_longest_answer_gap_s()
+        if self._balancer_polling_client is not None and not any(each.may_disrupt_balancer_answers for each in faults):
+            gap_s = self._balancer_polling_client.measure_longest_answer_gap_s()
             if gap_s > MAX_DISCOVERY_OUTAGE_S:
                 raise CheckFailedError(
                     f"clients were without an answer for {gap_s:.1f} s, though no fault concerned the balancer"
@@ -250,16 +256,20 @@ class _ChaosRun:
             ends_launcher = not self._relaunch_if_ended(expected=ends_launcher) and ends_launcher
             self._raise_on_violations()
             tree = self._cluster.fetch_status()
-            answers = None if self._discovery_client is None else self._discovery_client.get_latest_ports(since=begun)
+            answers = (
+                None
+                if self._balancer_polling_client is None
+                else self._balancer_polling_client.get_latest_ports(since=begun)
+            )
             waits = "the launcher has not ended, though it got a signal" if ends_launcher else None
             why = waits or explain_unhealthy_cluster(
-                self._cluster.config_copy.spec, tree, self._cluster.scan_processes(), answers
+                self._cluster.config_copy.cluster_spec, tree, self._cluster.scan_processes(), answers
             )
             if why is None:
                 return time.monotonic() - begun
             if time.monotonic() - begun > timeout_s:
                 raise CheckFailedError(f"not healthy after {timeout_s:g} s: {why}")
-            self._sleep(_POLL_INTERVAL_S)
+            self._sleep_if_positive(_POLL_INTERVAL_S)
 
     def _relaunch_if_ended(self, *, expected: bool) -> bool:
         """Launch the cluster again if its launcher has exited, and return whether it was relaunched."""
@@ -274,12 +284,12 @@ class _ChaosRun:
         return True
 
     def _raise_on_violations(self) -> None:
-        if wrong := [*self._invariant_watcher.list_violations(), *self._cluster.read_premature_child_exits()]:
+        if wrong := [*self._invariant_watcher.list_violations(), *self._cluster.read_early_child_exit_reports()]:
             raise CheckFailedError(wrong[0])
-        if self._discovery_client is not None and not self._discovery_client.is_running():
+        if self._balancer_polling_client is not None and not self._balancer_polling_client.is_running():
             raise CheckFailedError("the client has crashed, see above")
 
-    def _sleep(self, seconds: float) -> None:
+    def _sleep_if_positive(self, seconds: float) -> None:
         if seconds > 0:
             time.sleep(seconds)
 
@@ -300,7 +310,7 @@ class _ChaosRun:
             if time.monotonic() > give_up_at:
                 broken.append(f"left behind: {', '.join(map(str, left))}")
                 break
-            self._sleep(_POLL_INTERVAL_S)
+            self._sleep_if_positive(_POLL_INTERVAL_S)
         return broken
 
 

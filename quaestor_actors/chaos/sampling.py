@@ -21,12 +21,12 @@ MAX_DESCRIPTOR_GROWTH = 8
 Connections come and go.
 """
 MAX_MEMORY_GROWTH_MB = 8.0
-MAX_MEMORY_GROWTH_SHARE = 0.2
+MAX_MEMORY_GROWTH_FRACTION = 0.2
 """The fraction by which a process's memory may grow without counting as a leak.
 
 A leak must exceed both this fraction and `MAX_MEMORY_GROWTH_MB`, because allocators keep some freed memory.
 """
-_TREND_SEGMENT_COUNT = 4
+_SAMPLE_SERIES_SPLIT_COUNT = 4
 _BYTES_PER_MB = 1e6
 
 
@@ -76,10 +76,12 @@ class UsageTrendSampler:
 
     def compute_trends(self) -> list[UsageTrend]:
         """Return the descriptor and memory trend of each kind of process."""
-        return [compute_usage_trend(who, series) for who, series in sorted(self._samples_by_process_kind.items())]
+        return [
+            compute_resource_usage_trend(who, series) for who, series in sorted(self._samples_by_process_kind.items())
+        ]
 
 
-def compute_usage_trend(who: str, series: Sequence[UsageSample]) -> UsageTrend:
+def compute_resource_usage_trend(who: str, series: Sequence[UsageSample]) -> UsageTrend:
     """Compute whether the descriptors or memory of one kind of process have grown.
 
     The median of the last quarter of the samples is compared with the maximum of the first quarter.
@@ -95,13 +97,13 @@ def compute_usage_trend(who: str, series: Sequence[UsageSample]) -> UsageTrend:
 
 
 def _describe_growth(who: str, series: Sequence[UsageSample]) -> str | None:
-    quarter = len(series) // _TREND_SEGMENT_COUNT
+    quarter = len(series) // _SAMPLE_SERIES_SPLIT_COUNT
     before, after = _find_peak_usage(series[:quarter]), series[-quarter:]
     descriptors = statistics.median(each.descriptors for each in after)
     memory_mb = statistics.median(each.memory_mb for each in after)
     if descriptors > before.descriptors + MAX_DESCRIPTOR_GROWTH:
         return f"{who} has {descriptors:g} descriptors, after at most {before.descriptors} at the beginning"
-    if memory_mb > before.memory_mb + max(MAX_MEMORY_GROWTH_MB, MAX_MEMORY_GROWTH_SHARE * before.memory_mb):
+    if memory_mb > before.memory_mb + max(MAX_MEMORY_GROWTH_MB, MAX_MEMORY_GROWTH_FRACTION * before.memory_mb):
         return f"{who} has {memory_mb:.1f} MB, after at most {before.memory_mb:.1f} MB at the beginning"
     return None
 

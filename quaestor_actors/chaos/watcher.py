@@ -32,7 +32,7 @@ class InvariantWatcher:
         self._stop_event.set()
         self._thread.join()
 
-    def add_answer(self, answer: DiscoveryAnswer) -> None:
+    def queue_balancer_answer(self, answer: DiscoveryAnswer) -> None:
         """Queue a balancer's answer to the discovery client for checking."""
         with self._lock:
             self._stale_answer_checker.add_answer(answer)
@@ -43,7 +43,7 @@ class InvariantWatcher:
         This is for times when wrong answers are expected, such as during a fault that affects the balancer.
         """
         with self._lock:
-            self._stale_answer_checker.checks_valid_since = math.inf
+            self._stale_answer_checker.answers_must_be_correct_since = math.inf
 
     def resume_answer_checks(self) -> None:
         """Resume checking the balancer's answers.
@@ -51,8 +51,8 @@ class InvariantWatcher:
         For members that died during the pause, the balancer's grace period for noticing the death starts now.
         """
         with self._lock:
-            if self._stale_answer_checker.checks_valid_since == math.inf:
-                self._stale_answer_checker.checks_valid_since = time.monotonic()
+            if self._stale_answer_checker.answers_must_be_correct_since == math.inf:
+                self._stale_answer_checker.answers_must_be_correct_since = time.monotonic()
 
     def list_violations(self) -> list[str]:
         """Return the descriptions of all invariant violations found so far."""
@@ -64,7 +64,7 @@ class InvariantWatcher:
         while not self._stop_event.wait(_POLL_INTERVAL_S):
             snapshot = self._cluster.scan_processes()
             with self._lock:
-                new_violations = self._stale_answer_checker.add_snapshot(snapshot)
+                new_violations = self._stale_answer_checker.check_answers_against_processes(snapshot)
                 if self._previous_snapshot is not None:
                     new_violations += describe_duplicate_members(self._previous_snapshot, snapshot)
                 self._violations += [each for each in new_violations if each not in self._violations]

@@ -23,7 +23,7 @@ from typing import NoReturn, Protocol, TextIO
 import setproctitle
 
 from quaestor_actors.cli import handover
-from quaestor_actors.cli.loaded_code import LoadedCode
+from quaestor_actors.cli.loaded_code import LoadedCodeSnapshot
 from quaestor_actors.daemon.launcher.command_socket import is_from_same_user
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.util import system_calls
@@ -33,12 +33,12 @@ IDLE_TIMEOUT_S = 10.0
 
 It takes memory, and the launcher forks another one quickly.
 """
-REQUEST_TIMEOUT_S = 1.0
+CLIENT_REQUEST_TIMEOUT_S = 1.0
 """The seconds to wait for a client's request after it has connected.
 
 A client sends it at once.
 """
-_DESCRIPTOR_COUNT = 4
+_DESCRIPTORS_SENT_BY_CLIENT = 4
 """The number of descriptors that a client sends: standard input, output and error, and its current directory."""
 _HARMLESS_PYTHON_VARIABLES = frozenset(
     {b"PYTHONDONTWRITEBYTECODE", b"PYTHONHASHSEED", b"PYTHONSTARTUP", b"PYTHONUNBUFFERED"}
@@ -67,10 +67,10 @@ class CommandRunner(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HandoverRequest:
+class DelegatedCommandRequest:
     """A client's request that the launcher run a command for it, with the client's umask and environment."""
 
-    runtime_fingerprint: tuple[str, ...]
+    python_runtime_fingerprint: tuple[str, ...]
     umask: int
     argv: tuple[str, ...]
     environment: Mapping[bytes, bytes]
@@ -82,11 +82,16 @@ class _CommandProcess:
 
     pid: int
     pidfd: int
-    client: socket.socket
+    client_socket: socket.socket
 
 
-def serve(
-    listener: socket.socket, first_client: socket.socket, code: LoadedCode, runner: CommandRunner, *, cluster: str
+def serve_delegated_commands(
+    listener: socket.socket,
+    first_client: socket.socket,
+    code: LoadedCodeSnapshot,
+    runner: CommandRunner,
+    *,
+    cluster: str,
 ) -> None:
     """Run the CLI commands that clients delegate to the launcher, until none has come for a while.
 
@@ -102,15 +107,15 @@ def serve(
     # This must come before the environment is changed: the title is written into the same memory.
     setproctitle.setproctitle(f"quaestor: {cluster}: commands")
     launcher_pidfd = system_calls.pidfd_open(os.getppid())
-    _detach_from_launcher(kept_fds={listener.fileno(), first_client.fileno(), launcher_pidfd})
+    _drop_state_inherited_from_launcher(kept_fds={listener.fileno(), first_client.fileno(), launcher_pidfd})
     _CommandServer(listener, launcher_pidfd, code, runner).run(first_client)
 
 
-def _detach_from_launcher(kept_fds: set[int]) -> None:
+def _drop_state_inherited_from_launcher(kept_fds: set[int]) -> None:
     """Drop the launcher's session, descriptors, signal handlers and logging, which a command must not inherit."""
     os.setsid()
     os.chdir("/")
-    _close_all_but(kept_fds)
+    _close_descriptors_except(kept_fds)
     null = os.open(os.devnull, os.O_RDWR)
     for stream in range(3):
         os.dup2(null, stream)
@@ -124,7 +129,7 @@ def _detach_from_launcher(kept_fds: set[int]) -> None:
     sys.excepthook = sys.__excepthook__
 
 
-def _close_all_but(kept_fds: set[int]) -> None:
+def _close_descriptors_except(kept_fds: set[int]) -> None:
     begin = 3
     for descriptor in sorted(kept_fds):
         os.closerange(begin, descriptor)
@@ -135,15 +140,17 @@ def _close_all_but(kept_fds: set[int]) -> None:
 class _CommandServer:
     """Forks a process for each handed-over command, and watches these processes and their clients."""
 
-    def __init__(self, listener: socket.socket, launcher_pidfd: int, code: LoadedCode, runner: CommandRunner) -> None:
+    def __init__(
+        self, listener: socket.socket, launcher_pidfd: int, code: LoadedCodeSnapshot, runner: CommandRunner
+    ) -> None:
         self._listener = listener
         self._launcher_pidfd = launcher_pidfd
-        self._code = code
-        self._runner = runner
+        self._loaded_code_snapshot = code
+        self._command_runner = runner
         self._running_commands: list[_CommandProcess] = []
-        self._poll = select.poll()
-        self._poll.register(listener, select.POLLIN)
-        self._poll.register(launcher_pidfd, select.POLLIN)
+        self._descriptor_poller = select.poll()
+        self._descriptor_poller.register(listener, select.POLLIN)
+        self._descriptor_poller.register(launcher_pidfd, select.POLLIN)
 
     def run(self, first_client: socket.socket) -> None:
         """Serve commands until the idle timeout, or until the launcher and the last command have ended."""
@@ -154,13 +161,13 @@ class _CommandServer:
                 # The first command has imported only what it needs itself.
                 is_prepared = True
                 self._import_commands()
-            events = dict(self._poll.poll(None if self._running_commands else 1000 * IDLE_TIMEOUT_S))
+            events = dict(self._descriptor_poller.poll(None if self._running_commands else 1000 * IDLE_TIMEOUT_S))
             if not events:
                 return
             if self._launcher_pidfd in events:
                 has_launcher = False
-                self._poll.unregister(self._launcher_pidfd)
-                self._poll.unregister(self._listener)
+                self._descriptor_poller.unregister(self._launcher_pidfd)
+                self._descriptor_poller.unregister(self._listener)
                 self._listener.close()
             elif self._listener.fileno() in events:
                 with contextlib.suppress(OSError):
@@ -170,9 +177,9 @@ class _CommandServer:
 
     def _import_commands(self) -> None:
         for command in handover.HANDOVER_COMMANDS:
-            self._runner.import_command(command)
-        if self._code.is_current():
-            self._code = LoadedCode()
+            self._command_runner.import_command(command)
+        if self._loaded_code_snapshot.is_current():
+            self._loaded_code_snapshot = LoadedCodeSnapshot()
 
     def _fork_command(self, client: socket.socket) -> None:
         """Fork the process of a command."""
@@ -181,41 +188,41 @@ class _CommandServer:
             return
         pid = os.fork()
         if pid == 0:
-            _serve_client(client, self._code, self._runner)
-        command = _CommandProcess(pid=pid, pidfd=system_calls.pidfd_open(pid), client=client)
+            _run_client_command_and_exit(client, self._loaded_code_snapshot, self._command_runner)
+        command = _CommandProcess(pid=pid, pidfd=system_calls.pidfd_open(pid), client_socket=client)
         self._running_commands.append(command)
-        self._poll.register(command.pidfd, select.POLLIN)
+        self._descriptor_poller.register(command.pidfd, select.POLLIN)
         # Nothing is read here. The end of the client is reported without being asked for.
-        self._poll.register(client, 0)
+        self._descriptor_poller.register(client, 0)
 
     def _reap_if_finished(self, command: _CommandProcess, events: Mapping[int, int]) -> None:
-        if command.client.fileno() in events:
+        if command.client_socket.fileno() in events:
             os.kill(command.pid, signal.SIGKILL)
         elif command.pidfd not in events:
             return
         _, status = os.waitpid(command.pid, 0)
-        self._poll.unregister(command.pidfd)
-        self._poll.unregister(command.client)
+        self._descriptor_poller.unregister(command.pidfd)
+        self._descriptor_poller.unregister(command.client_socket)
         os.close(command.pidfd)
         with contextlib.suppress(OSError):
-            command.client.send(str(os.waitstatus_to_exitcode(status)).encode())
-        command.client.close()
+            command.client_socket.send(str(os.waitstatus_to_exitcode(status)).encode())
+        command.client_socket.close()
         self._running_commands.remove(command)
 
 
-def _serve_client(client: socket.socket, code: LoadedCode, runner: CommandRunner) -> NoReturn:
+def _run_client_command_and_exit(client: socket.socket, code: LoadedCodeSnapshot, runner: CommandRunner) -> NoReturn:
     """Run the command of a client in this process, which was forked for it."""
     exit_code = int(ExitCode.FAILED)
     try:
-        _close_all_but({client.fileno()})
-        client.settimeout(REQUEST_TIMEOUT_S)
+        _close_descriptors_except({client.fileno()})
+        client.settimeout(CLIENT_REQUEST_TIMEOUT_S)
         request = _parse_request(client.recv(handover.MAX_REQUEST_BYTES))
         if _has_same_runtime(request) and code.is_current():
             _apply_client_environment(request)
             client.send(b"%s %d" % (handover.LAUNCHER_READY_MESSAGE, os.getpid()))
             client.settimeout(None)
             confirmation, descriptors, _, _ = socket.recv_fds(
-                client, len(handover.CLIENT_CONFIRM_MESSAGE), _DESCRIPTOR_COUNT
+                client, len(handover.CLIENT_CONFIRM_MESSAGE), _DESCRIPTORS_SENT_BY_CLIENT
             )
             if confirmation == handover.CLIENT_CONFIRM_MESSAGE:
                 _install_client_descriptors(descriptors)
@@ -227,7 +234,7 @@ def _serve_client(client: socket.socket, code: LoadedCode, runner: CommandRunner
         os._exit(exit_code)
 
 
-def _parse_request(data: bytes) -> HandoverRequest:
+def _parse_request(data: bytes) -> DelegatedCommandRequest:
     """Return the request that a client has sent.
 
     Raises:
@@ -237,21 +244,21 @@ def _parse_request(data: bytes) -> HandoverRequest:
     fields = data.split(b"\0")
     umask, count = (int(each) for each in fields[fingerprint_length : fingerprint_length + 2])
     words, environment = fields[fingerprint_length + 2 :][:count], fields[fingerprint_length + 2 :][count:]
-    return HandoverRequest(
-        runtime_fingerprint=tuple(os.fsdecode(each) for each in fields[:fingerprint_length]),
+    return DelegatedCommandRequest(
+        python_runtime_fingerprint=tuple(os.fsdecode(each) for each in fields[:fingerprint_length]),
         umask=umask,
         argv=tuple(os.fsdecode(each) for each in words),
         environment={name: value for name, _, value in (each.partition(b"=") for each in environment)},
     )
 
 
-def _has_same_runtime(request: HandoverRequest) -> bool:
+def _has_same_runtime(request: DelegatedCommandRequest) -> bool:
     """Return whether the client runs the same Python, code and settings as this process.
 
     Only then does the command have the same outcome as in the client's own process.
     """
     is_same_python = _select_python_variables(request.environment) == _select_python_variables(os.environb)
-    return is_same_python and request.runtime_fingerprint == handover.compute_runtime_fingerprint()
+    return is_same_python and request.python_runtime_fingerprint == handover.compute_runtime_fingerprint()
 
 
 def _select_python_variables(environment: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
@@ -266,7 +273,7 @@ def _select_python_variables(environment: Mapping[bytes, bytes]) -> dict[bytes, 
     }
 
 
-def _apply_client_environment(request: HandoverRequest) -> None:
+def _apply_client_environment(request: DelegatedCommandRequest) -> None:
     os.umask(request.umask)
     os.environ.clear()
     for name, value in request.environment.items():

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 import click
 
 from quaestor_actors.errors import OperationError, QuaestorError
-from quaestor_actors.operations.advice import cluster_option_reader
+from quaestor_actors.operations.advice import cluster_option_getter_var
 from quaestor_actors.operations.exit_codes import ExitCode, choose_exit_code
 
 if TYPE_CHECKING:
@@ -39,27 +39,29 @@ class HelpSection(StrEnum):
     SERVICES = "Services"
 
 
-_ImportCommand = Callable[[], click.Command]
+_CommandImportFunction = Callable[[], click.Command]
 
 
-class CommandDeclaration(NamedTuple):
+class LazyCommandDeclaration(NamedTuple):
     """A subcommand's summary, help section and import function, available without importing it."""
 
     summary: str
     section: HelpSection | None
-    import_command: _ImportCommand
+    import_command: _CommandImportFunction
 
 
-COMMANDS: dict[str, CommandDeclaration] = {}
+COMMANDS: dict[str, LazyCommandDeclaration] = {}
 """All subcommands by name, in the order in which a new user needs them.
 
 That is the order of their declarations.
 """
 
 
-def _declare_command(name: str, summary: str, section: HelpSection | None = None) -> Callable[[_ImportCommand], None]:
+def _declare_command(
+    name: str, summary: str, section: HelpSection | None = None
+) -> Callable[[_CommandImportFunction], None]:
     """Return a decorator that registers a subcommand's import function in `COMMANDS`."""
-    return lambda import_command: COMMANDS.update({name: CommandDeclaration(summary, section, import_command)})
+    return lambda import_command: COMMANDS.update({name: LazyCommandDeclaration(summary, section, import_command)})
 
 
 @_declare_command("init", "Write a configuration for your program.", HelpSection.BEGIN)
@@ -414,7 +416,7 @@ class Dispatcher:
 
             open_missing_streams()
         try:
-            _run_and_exit(arguments)
+            _run_command_and_exit(arguments)
         finally:
             _flush_output()
 
@@ -447,7 +449,7 @@ def _handle_output_errors() -> Iterator[None]:
         raise OperationError(f"a write has failed, probably that of the output: {error.strerror}") from error
 
 
-def with_example_last(command: click.Command) -> click.Command:
+def move_example_to_end_of_help(command: click.Command) -> click.Command:
     """Move the example of a command, and of its subcommands, from the description to the end of the help.
 
     The example is the last paragraph of the command's docstring; click would print it above the options.
@@ -459,7 +461,7 @@ def with_example_last(command: click.Command) -> click.Command:
             # \b keeps click from wrapping the line, so that it can be copied.
             command.epilog = f"\b\n{EXAMPLE_PREFIX}{example}"
     for subcommand in getattr(command, "commands", {}).values():
-        with_example_last(subcommand)
+        move_example_to_end_of_help(subcommand)
     return command
 
 
@@ -477,7 +479,7 @@ class LazyGroup(click.Group):
 
     def get_command(self, _context: click.Context, name: str) -> click.Command | None:
         """Import and return one command."""
-        return with_example_last(DISPATCHER.import_command(name)) if name in COMMANDS else None
+        return move_example_to_end_of_help(DISPATCHER.import_command(name)) if name in COMMANDS else None
 
     def make_context(self, *arguments: Any, **others: Any) -> click.Context:
         """Parse the command line into a click context, which may print the help."""
@@ -486,7 +488,7 @@ class LazyGroup(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the chosen subcommand, handling errors in writing its output."""
-        cluster_option_reader.set(_read_cluster_option)
+        cluster_option_getter_var.set(_read_cluster_option)
         with _handle_output_errors():
             return super().invoke(ctx)
 
@@ -612,7 +614,7 @@ def _invoke_command(arguments: Sequence[str]) -> int | None:
     return exit_code
 
 
-def _run_and_exit(arguments: Sequence[str]) -> NoReturn:
+def _run_command_and_exit(arguments: Sequence[str]) -> NoReturn:
     """Run one command and exit with its code, printing any `QuaestorError` as a single message."""
     if not sys.platform.startswith("linux") or sys.version_info < MIN_PYTHON_VERSION:
         here = f"{sys.platform}, Python {sys.version_info[0]}.{sys.version_info[1]}"

@@ -25,27 +25,27 @@ HANDOVER_COMMANDS = frozenset(
 """The commands that can be delegated to a launcher, because they finish soon and never prompt."""
 COMMAND_ALIASES = frozenset({"describe", "ls", "ps", "tail"})
 """The aliases, such as `ps`, of the commands that can be delegated to a launcher."""
-_FOLLOW_OR_WATCH_INITIALS = "fFwW"
+_FOLLOW_OR_WATCH_OPTION_INITIALS = "fFwW"
 """The initials of `--follow` and `--watch`, the options that make a command run until Ctrl+C."""
 
-HANDOVER_VARIABLE, HANDOVER_OFF = "QUAESTOR_HANDOVER", "off"
+HANDOVER_VARIABLE, HANDOVER_DISABLED_VALUE = "QUAESTOR_HANDOVER", "off"
 """The environment variable, and its value, that disable delegating commands to a launcher.
 
 Each command then runs in its own process, and a launcher accepts none.
 """
 SOCKET_NAME = "commands.sock"
 
-MIN_HANDOVER_TIMEOUT_S = 0.1
+MIN_LAUNCHER_READY_TIMEOUT_S = 0.1
 """The minimum seconds to wait for a launcher to be ready to run a delegated command.
 
 A launcher normally needs 5 ms.
 """
-_TIMEOUT_PER_STARTUP_TIME = 2.0
+_STARTUP_TIME_TO_TIMEOUT_FACTOR = 2.0
 """The factor from this process's own start-up time to the time that it waits for a launcher.
 
-A slow start shows that the machine is busy, so the wait is longer, up to `MAX_HANDOVER_TIMEOUT_S`.
+A slow start shows that the machine is busy, so the wait is longer, up to `MAX_LAUNCHER_READY_TIMEOUT_S`.
 """
-MAX_HANDOVER_TIMEOUT_S = 1.0
+MAX_LAUNCHER_READY_TIMEOUT_S = 1.0
 LAUNCHER_READY_MESSAGE = b"ready"
 """The launcher's reply that it is ready to run the command, followed by the pid that will run it."""
 CLIENT_CONFIRM_MESSAGE = b"go"
@@ -65,10 +65,10 @@ def can_run_in_launcher(arguments: list[str]) -> bool:
     if (
         not arguments
         or arguments[0] not in HANDOVER_COMMANDS | COMMAND_ALIASES
-        or os.environ.get(HANDOVER_VARIABLE) == HANDOVER_OFF
+        or os.environ.get(HANDOVER_VARIABLE) == HANDOVER_DISABLED_VALUE
     ):
         return False
-    if any(_may_be_follow_or_watch(each) for each in arguments[1:]):
+    if any(_may_be_follow_or_watch_option(each) for each in arguments[1:]):
         return False
     streams = ((sys.stdin, sys.__stdin__), (sys.stdout, sys.__stdout__), (sys.stderr, sys.__stderr__))
     if any(stream is None or stream is not usual for stream, usual in streams):
@@ -78,11 +78,11 @@ def can_run_in_launcher(arguments: list[str]) -> bool:
     return sys.getfilesystemencoding() == "utf-8" and not is_debugged
 
 
-def _may_be_follow_or_watch(argument: str) -> bool:
+def _may_be_follow_or_watch_option(argument: str) -> bool:
     """Return whether an argument may be --follow or --watch, alone or among other short options (`-fn5`)."""
     if argument.startswith("--"):
-        return argument[2:3] in _FOLLOW_OR_WATCH_INITIALS
-    return argument.startswith("-") and any(char in argument for char in _FOLLOW_OR_WATCH_INITIALS)
+        return argument[2:3] in _FOLLOW_OR_WATCH_OPTION_INITIALS
+    return argument.startswith("-") and any(char in argument for char in _FOLLOW_OR_WATCH_OPTION_INITIALS)
 
 
 def hand_over(arguments: list[str]) -> int | None:
@@ -100,13 +100,15 @@ def hand_over(arguments: list[str]) -> int | None:
         import signal
 
         answer, _, pid = connection.recv(64).partition(b" ")
-        _forward_signals(system_calls.pidfd_open(int(pid if answer == LAUNCHER_READY_MESSAGE else b"")))
+        _forward_signals_to_command_process(
+            system_calls.pidfd_open(int(pid if answer == LAUNCHER_READY_MESSAGE else b""))
+        )
     except (OSError, ValueError):
         connection.close()
         return None
     connection.settimeout(None)
     try:
-        _confirm_request(connection)
+        _send_confirmation_and_descriptors(connection)
         exit_code = int(connection.recv(64))
     except (OSError, ValueError):
         os.write(2, b"quaestor: the process that ran this command was killed, and its outcome is not known\n")
@@ -119,7 +121,7 @@ def hand_over(arguments: list[str]) -> int | None:
     return exit_code
 
 
-def _forward_signals(command_pidfd: int) -> None:
+def _forward_signals_to_command_process(command_pidfd: int) -> None:
     """Forward Ctrl+C and Ctrl+Z to the process that runs the command.
 
     If any other signal ends this process, the command ends too.
@@ -139,15 +141,15 @@ def _forward_signals(command_pidfd: int) -> None:
             # It has ended, and its exit code is on the way.
             return
 
-    def suspend_with_command(number: int, _frame: object) -> None:
+    def suspend_self_and_command_process(number: int, _frame: object) -> None:
         """Suspend both the command's process and this one, until the user resumes this one."""
         forward_signal(signal.SIGSTOP, None)
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
-        signal.signal(number, suspend_with_command)
+        signal.signal(number, suspend_self_and_command_process)
         forward_signal(signal.SIGCONT, None)
 
-    for number, handler in ((signal.SIGINT, forward_signal), (signal.SIGTSTP, suspend_with_command)):
+    for number, handler in ((signal.SIGINT, forward_signal), (signal.SIGTSTP, suspend_self_and_command_process)):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, handler)
 
@@ -167,7 +169,7 @@ def _connect_to_launcher() -> _socket.socket | None:
                 continue
             connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET | _socket.SOCK_CLOEXEC)
             try:
-                connection.settimeout(_compute_timeout_s())
+                connection.settimeout(_compute_launcher_ready_timeout_s())
                 connection.connect(f"/proc/self/fd/{directory}/{SOCKET_NAME}")
             except OSError:
                 connection.close()
@@ -180,11 +182,14 @@ def _connect_to_launcher() -> _socket.socket | None:
     return None
 
 
-def _compute_timeout_s() -> float:
+def _compute_launcher_ready_timeout_s() -> float:
     with open("/proc/self/stat", "rb") as file:  # noqa: PTH123 - pathlib takes milliseconds
         started_at = int(file.read().rpartition(b")")[2].split()[19]) / os.sysconf("SC_CLK_TCK")
     started_within_s = time.clock_gettime(time.CLOCK_BOOTTIME) - started_at
-    return min(max(MIN_HANDOVER_TIMEOUT_S, _TIMEOUT_PER_STARTUP_TIME * started_within_s), MAX_HANDOVER_TIMEOUT_S)
+    return min(
+        max(MIN_LAUNCHER_READY_TIMEOUT_S, _STARTUP_TIME_TO_TIMEOUT_FACTOR * started_within_s),
+        MAX_LAUNCHER_READY_TIMEOUT_S,
+    )
 
 
 def _list_base_directories() -> tuple[str, ...]:
@@ -220,7 +225,7 @@ def _send_request(connection: _socket.socket, arguments: list[str]) -> None:
     connection.send(request)
 
 
-def _confirm_request(connection: _socket.socket) -> None:
+def _send_confirmation_and_descriptors(connection: _socket.socket) -> None:
     """Tell the launcher to start the command, and pass it this process's standard streams and current directory.
 
     The descriptors are sent only now that the launcher has answered. Unread in the socket of a suspended launcher, they

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.adapters.machine.standard_streams import open_missing_streams
-from quaestor_actors.adapters.output.own_output import wrap_nonblocking
+from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli import handover
-from quaestor_actors.cli.loaded_code import LoadedCode
+from quaestor_actors.cli.loaded_code import LoadedCodeSnapshot
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.callbacks import LauncherCallbacks
+from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.console import Console, TextConsole
@@ -46,13 +46,13 @@ def run_launcher(
     open_missing_streams()
     require_system_calls()
     running_code.keep_package_copy()
-    narrator = Narrator(spec, console or TextConsole(wrap_nonblocking(sys.stderr)))
+    narrator = Narrator(spec, console or TextConsole(make_stream_nonblocking(sys.stderr)))
     environ = os.environ if environ is None else environ
     launcher_loop = LauncherLoop(
         spec,
         environ=environ,
-        callbacks=LauncherCallbacks(
-            on_change=narrator.changed,
+        callbacks=LauncherProgressCallbacks(
+            on_tree_changed=narrator.changed,
             print_line=narrator.say,
             on_reload=narrator.reloaded,
             on_shutdown_wait=narrator.waiting,
@@ -68,16 +68,18 @@ def _create_command_socket(
     environ: Mapping[str, str], cluster: str, load_runner: Callable[[], CommandRunner]
 ) -> CommandSocket:
     """Create the socket on which the launcher accepts CLI commands from `cli.handover`."""
-    if environ.get(handover.HANDOVER_VARIABLE) == handover.HANDOVER_OFF:
+    if environ.get(handover.HANDOVER_VARIABLE) == handover.HANDOVER_DISABLED_VALUE:
         return CommandSocket()
-    code = LoadedCode()
+    code = LoadedCodeSnapshot()
 
-    def serve(listener: socket.socket, first: socket.socket) -> None:
+    def run_command_server(listener: socket.socket, first: socket.socket) -> None:
         # A command runs the installed code, as in its own process.
-        running_code.release_package_copy()
+        running_code.stop_importing_from_package_copy()
         # The launcher itself needs neither this module nor the commands.
         from quaestor_actors.cli import command_server
 
-        command_server.serve(listener, first, code, load_runner(), cluster=cluster)
+        command_server.serve_delegated_commands(listener, first, code, load_runner(), cluster=cluster)
 
-    return CommandSocket(runtime_directory.find_runtime_base_directory(environ) / cluster / handover.SOCKET_NAME, serve)
+    return CommandSocket(
+        runtime_directory.find_runtime_base_directory(environ) / cluster / handover.SOCKET_NAME, run_command_server
+    )

@@ -10,27 +10,29 @@ import sys
 from types import ModuleType
 
 
-class LoadedCode:
+class LoadedCodeSnapshot:
     """A snapshot of the files from which this process has loaded its code."""
 
     def __init__(self) -> None:
         """Record the files of all loaded packages, except for those that came with Python."""
         stdlib_prefix = f"{os.path.dirname(os.__file__)}{os.sep}"  # noqa: PTH120 - compared as text
         files = {_get_module_file(module) for module in tuple(sys.modules.values())}
-        self._files = tuple(file for file in files if file and _is_package_file(file, stdlib_prefix))
-        self._fingerprint = self._compute_fingerprint()
+        self._module_file_paths = tuple(file for file in files if file and _is_package_file(file, stdlib_prefix))
+        self._file_change_times_hash = self._hash_file_change_times()
 
     def is_current(self) -> bool:
         """Return whether all loaded source files are unchanged on disk.
 
         For code in an archive this cannot be known, and the result is False.
         """
-        return self._fingerprint is not None and self._compute_fingerprint() == self._fingerprint
+        return (
+            self._file_change_times_hash is not None and self._hash_file_change_times() == self._file_change_times_hash
+        )
 
-    def _compute_fingerprint(self) -> int | None:
+    def _hash_file_change_times(self) -> int | None:
         try:
             # No program can set the time of a file's last change.
-            return hash(tuple(os.stat(file).st_ctime_ns for file in self._files))  # noqa: PTH116 - there are hundreds
+            return hash(tuple(os.stat(file).st_ctime_ns for file in self._module_file_paths))  # noqa: PTH116 - there are hundreds
         except OSError:
             return None
 

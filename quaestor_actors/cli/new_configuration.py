@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.util.directory_names import build_stable_path, find_current_directory
+from quaestor_actors.util.directory_names import find_current_directory, make_absolute_keeping_symlinks
 
 directory_option = click.option(
     "-c",
@@ -34,7 +34,7 @@ def choose_new_config_path(directory: Path, *, force: bool) -> Path:
     from quaestor_actors.config import CLUSTER_FILE
     from quaestor_actors.config.locate import LEGACY_COMBINED_FILE, find_files_in_any_spelling, select_config_file
 
-    absolute_directory = build_stable_path(directory)
+    absolute_directory = make_absolute_keeping_symlinks(directory)
     file = select_config_file(absolute_directory, CLUSTER_FILE)
     there = [
         *find_files_in_any_spelling(absolute_directory, CLUSTER_FILE),
@@ -47,4 +47,8 @@ def choose_new_config_path(directory: Path, *, force: bool) -> Path:
 
 def format_config_option(directory: Path) -> str:
     """Return the text ` -c DIR` for a command line, or an empty string for the current directory."""
-    return "" if build_stable_path(directory) == find_current_directory() else f" -c {shlex.quote(str(directory))}"
+    return (
+        ""
+        if make_absolute_keeping_symlinks(directory) == find_current_directory()
+        else f" -c {shlex.quote(str(directory))}"
+    )

@@ -103,7 +103,9 @@ def add_period_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options `--since` and `--until` to a command, which gets them as the argument `period`."""
 
     @wraps(command)
-    def with_period(*arguments: Any, since: ParsedTime | None, until: ParsedTime | None, **others: Any) -> Any:
+    def call_with_parsed_period(
+        *arguments: Any, since: ParsedTime | None, until: ParsedTime | None, **others: Any
+    ) -> Any:
         try:
             period = build_period(since, until, datetime.now().timestamp())  # noqa: DTZ005 - the zone does not matter
         except ValueError as error:
@@ -121,4 +123,4 @@ def add_period_options(command: Callable[..., Any]) -> Callable[..., Any]:
     end = click.option(
         "--until", type=TimeParamType(), metavar="WHEN", help="Show nothing after this time. Same formats as --since."
     )
-    return begin(end(with_period))
+    return begin(end(call_with_parsed_period))

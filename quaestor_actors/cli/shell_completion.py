@@ -26,11 +26,11 @@ def _filter_by_prefix(names: Iterable[str], incomplete: str) -> list[str]:
 
 def complete_selectors(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return shell completions for the members and agents of the running cluster."""
-    from quaestor_actors.operations.queries.hosts import fetch_status_by_name, index_hosts_by_name
+    from quaestor_actors.operations.queries.hosts import fetch_status_by_cluster_name, index_hosts_by_name
     from quaestor_actors.operations.views.status import sort_members
 
     try:
-        hosts = index_hosts_by_name(fetch_status_by_name(context.params.get("name")))
+        hosts = index_hosts_by_name(fetch_status_by_cluster_name(context.params.get("name")))
     except QuaestorError:
         return []
     found = [
@@ -87,10 +87,10 @@ def _fetch_groups_ignoring_errors() -> tuple[GroupView, ...]:
 
 def complete_agent_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return shell completions for the agents of the running cluster on this host."""
-    from quaestor_actors.operations.queries.hosts import fetch_local_status_by_name
+    from quaestor_actors.operations.queries.hosts import fetch_local_status_by_cluster_name
 
     try:
-        tree = fetch_local_status_by_name(context.params.get("name")).tree
+        tree = fetch_local_status_by_cluster_name(context.params.get("name")).tree
     except QuaestorError:
         return []
     return _filter_by_prefix((agent.agent for agent in tree.agents), incomplete)

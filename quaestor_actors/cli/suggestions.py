@@ -25,7 +25,7 @@ _MIN_LENGTH_FOR_TWO_TYPOS = 6
 With two typos, a shorter word would match too many unrelated commands.
 """
 
-FOREIGN_COMMANDS_BY_HINT = {
+OTHER_TOOLS_COMMANDS_BY_HINT = {
     "`quaestor status` shows the members, and `quaestor explain MEMBER` all about one": (
         "list show get info stat state st l slist jlist prettylist pid pids id port ports member processes process "
         "units jobs container containers pods pod agent agents avail cluster-info clusters sysinfos numprocesses "
@@ -124,11 +124,11 @@ FOREIGN_COMMANDS_BY_HINT = {
 }
 """The command names of other tools, keyed by the hint that names the `quaestor` equivalent."""
 
-_HINTS_BY_FOREIGN_COMMAND = {
-    word: instead for instead, words in FOREIGN_COMMANDS_BY_HINT.items() for word in words.split()
+_HINTS_BY_OTHER_TOOLS_COMMAND = {
+    word: instead for instead, words in OTHER_TOOLS_COMMANDS_BY_HINT.items() for word in words.split()
 }
 
-_FOREIGN_OPTIONS = {
+_OTHER_TOOLS_OPTIONS_BY_OWN_OPTION = {
     "--lines": "--tail --number --num --limit --count --last",
     "--count": "--number --num --replicas --processes --instances --scale",
     "-c": "--config --configuration --conf --config-file --file --directory --dir -f",
@@ -145,7 +145,7 @@ _FOREIGN_OPTIONS = {
 }
 """The option names of other tools, keyed by the equivalent `quaestor` option."""
 
-_SHOW_ALL_ARGUMENTS = frozenset({"aux", "ax", "-a", "-A", "-e", "-ef", "-l", "-la", "-al", "--all"})
+_IGNORED_PS_AND_LS_ARGUMENTS = frozenset({"aux", "ax", "-a", "-A", "-e", "-ef", "-l", "-la", "-al", "--all"})
 """The "show all" arguments of `ps` and `ls`, which `quaestor ps` and `quaestor ls` ignore."""
 
 _EXTRA_ARGUMENT_HINTS = {
@@ -160,7 +160,13 @@ _EXTRA_ARGUMENT_HINTS = {
 }
 """The hint to print when a command that takes no arguments is given one, by command."""
 
-_CLUSTER_SUBCOMMANDS = {"start": "cluster", "run": "cluster", "up": "cluster", "stop": "down", "restart": "restart all"}
+_SUGGESTIONS_BY_WORD_AFTER_CLUSTER = {
+    "start": "cluster",
+    "run": "cluster",
+    "up": "cluster",
+    "stop": "down",
+    "restart": "restart all",
+}
 """The command to suggest when a user types `quaestor cluster WORD`, by WORD.
 
 Users of docker and kubectl type `cluster stop`, for example, and mean `down`. A WORD that is itself the right
@@ -168,7 +174,7 @@ Users of docker and kubectl type `cluster stop`, for example, and mean `down`. A
 command needs no entry.
 """
 
-_CLICK_NUMBER_PHRASE = re.compile(r"valid (?:float|integer)(?: range)?")
+_CLICK_NUMBER_ERROR_PATTERN = re.compile(r"valid (?:float|integer)(?: range)?")
 """The pattern of click's names for a number in its error messages."""
 
 
@@ -179,15 +185,15 @@ def suggest_command(word: str, commands: Iterable[str]) -> str:
         word: the unknown word, in lower case.
         commands: all words that are commands.
     """
-    if word in _HINTS_BY_FOREIGN_COMMAND:
-        return _HINTS_BY_FOREIGN_COMMAND[word]
+    if word in _HINTS_BY_OTHER_TOOLS_COMMAND:
+        return _HINTS_BY_OTHER_TOOLS_COMMAND[word]
     if re.fullmatch(r"[^/]+/\d+(@.+)?", word):
         return "a command comes first, such as `quaestor explain MEMBER`"
     known = set(commands)
-    typos = _generate_typos(word)
+    typos = _generate_one_typo_variants(word)
     near = sorted(known & typos, key=lambda command: (command in _MUTATING_COMMANDS, command))
     if not near and len(word) >= _MIN_LENGTH_FOR_TWO_TYPOS:
-        near = sorted(command for command in known - _MUTATING_COMMANDS if typos & _generate_typos(command))
+        near = sorted(command for command in known - _MUTATING_COMMANDS if typos & _generate_one_typo_variants(command))
     if near:
         return f"did you mean {' or '.join(f'`quaestor {command}`' for command in near)}?"
     return "`quaestor help` lists all of them"
@@ -201,7 +207,7 @@ def translate_arguments(word: str, arguments: list[str]) -> list[str]:
         arguments: such as `aux`, which shows all, as the command here does anyway.
     """
     if word in {"ps", "ls"}:
-        return [each for each in arguments if each not in _SHOW_ALL_ARGUMENTS]
+        return [each for each in arguments if each not in _IGNORED_PS_AND_LS_ARGUMENTS]
     if word == "tail":
         return ["-f" if each == "-F" else re.sub(r"^-(\d+)$", r"-n\1", each) for each in arguments]
     return arguments
@@ -216,12 +222,12 @@ def suggest_option(option: str, known: Collection[str]) -> str:
     """
     same = [
         ours
-        for ours, theirs in _FOREIGN_OPTIONS.items()
+        for ours, theirs in _OTHER_TOOLS_OPTIONS_BY_OWN_OPTION.items()
         if ours.partition(" ")[0] in known and option in theirs.split()
     ]
     near = same
     if not same and option.startswith("--"):
-        typos = _generate_typos(option)
+        typos = _generate_one_typo_variants(option)
         near = sorted(each for each in known if each in typos or each.startswith(option))
     return f"did you mean {' or '.join(f'`{each}`' for each in near)}?" if near else ""
 
@@ -248,7 +254,7 @@ def with_hint(error: click.UsageError) -> click.UsageError:
         what = error.message
         found = _suggest_for_extra_arguments(error.ctx, what.partition("(")[2].rstrip(")").split())
     elif isinstance(error, click.BadParameter):
-        what, found = _CLICK_NUMBER_PHRASE.sub("valid number", error.format_message()), ""
+        what, found = _CLICK_NUMBER_ERROR_PATTERN.sub("valid number", error.format_message()), ""
     else:
         return error
     return click.UsageError(f"{what}: {found}" if found else what, error.ctx)
@@ -258,13 +264,13 @@ def _suggest_for_extra_arguments(context: click.Context, words: Sequence[str]) -
     """Return a hint for a command that got unexpected arguments, or an empty string if there is none."""
     command, root = str(context.info_name), context.find_root()
     if command == "cluster" and isinstance(root.command, click.Group):
-        meant = _CLUSTER_SUBCOMMANDS.get(words[0], words[0])
-        if meant in _CLUSTER_SUBCOMMANDS.values() or meant in root.command.list_commands(root):
+        meant = _SUGGESTIONS_BY_WORD_AFTER_CLUSTER.get(words[0], words[0])
+        if meant in _SUGGESTIONS_BY_WORD_AFTER_CLUSTER.values() or meant in root.command.list_commands(root):
             return f"did you mean `quaestor {meant}`?"
     return _EXTRA_ARGUMENT_HINTS.get(command, "")
 
 
-def _generate_typos(word: str) -> set[str]:
+def _generate_one_typo_variants(word: str) -> set[str]:
     """Return all words that differ from a word by one character: a swapped, missing, additional or wrong one."""
     parts = [(word[:at], word[at:]) for at in range(len(word) + 1)]
     alphabet = f"{string.ascii_lowercase}-"

@@ -128,7 +128,7 @@ class _BalancedChannel(grpc.Channel):
         )
 
     def subscribe(self, callback: ConnectivityCallback, try_to_connect: bool = False) -> None:  # noqa: FBT001, FBT002 - gRPC's
-        watch = self._router.watch
+        watch = self._router.service_watch
         with self._notify_lock:
             if not self._subscribers:
                 watch.add_listener(self._notify_subscribers)
@@ -144,7 +144,7 @@ class _BalancedChannel(grpc.Channel):
 
     def close(self) -> None:
         self._subscribers.clear()
-        self._router.watch.remove_listener(self._notify_subscribers)
+        self._router.service_watch.remove_listener(self._notify_subscribers)
         for channel in self._router.connections.close_and_pop_channels():
             channel.close()
 
@@ -158,7 +158,7 @@ class _BalancedChannel(grpc.Channel):
 
     def _notify_subscribers(self) -> None:
         with self._notify_lock:
-            state = self._router.watch.connectivity
+            state = self._router.service_watch.connectivity
             for callback, last_state in list(self._subscribers.items()):
                 if last_state is not state and callback in self._subscribers:
                     self._subscribers[callback] = state
@@ -168,7 +168,7 @@ class _BalancedChannel(grpc.Channel):
                         # As in gRPC: the other subscribers must still be notified.
                         log.exception("a subscriber of a channel has failed")
             if not self._subscribers:
-                self._router.watch.remove_listener(self._notify_subscribers)
+                self._router.service_watch.remove_listener(self._notify_subscribers)
 
 
 def _make_grpc_method_factory(
@@ -216,7 +216,9 @@ class BlockingCallRouter:
             attempt: CallAttempt[grpc.Channel] = stop.value
             return attempt
 
-    def start(self, attempts: RetryBudget, start: Callable[[grpc.Channel, float | None], Any]) -> BalancedCall:
+    def start_non_blocking_call(
+        self, attempts: RetryBudget, start: Callable[[grpc.Channel, float | None], Any]
+    ) -> BalancedCall:
         """Start a non-blocking call, and return its future or response stream."""
         return BalancedCall(CallAttemptRunner(self.router, attempts, route=partial(self.route, attempts), start=start))
 
@@ -239,7 +241,7 @@ class _BalancedMethod:
         self._call_router = caller
         self._grpc_method_factory = bind
         self._max_tries = max_tries
-        self._usual_duration = usual_duration
+        self._call_duration_estimate = usual_duration
 
     def _prepare_call(
         self,
@@ -265,7 +267,7 @@ class _BalancedMethod:
             timeout_s=timeout,
             metadata=metadata,
             wait_for_ready=wait_for_ready,
-            usual_duration=self._usual_duration,
+            usual_duration=self._call_duration_estimate,
             can_repeat=self._max_tries is not None,
         )
         options = {"metadata": metadata, "credentials": credentials, "compression": compression}
@@ -298,12 +300,12 @@ class UnaryResponseMethod(_BalancedMethod):
                 code = grpc.StatusCode.OK
                 return result
             finally:
-                self._call_router.router.end_attempt(attempt, code, self._usual_duration)
+                self._call_router.router.end_attempt(attempt, code, self._call_duration_estimate)
 
     def future(self, *arguments: Any, **named: Any) -> BalancedCall:
         """Start a call that is not retried once it has reached a server, and return its future."""
         attempts, request, options = self._prepare_call(1, *arguments, **named)
-        return self._call_router.start(
+        return self._call_router.start_non_blocking_call(
             attempts,
             lambda channel, timeout_s: self._grpc_method_factory(channel).future(request, timeout=timeout_s, **options),
         )
@@ -326,4 +328,4 @@ class StreamResponseMethod(_BalancedMethod):
             with bypass_interceptors() if has_one_request else nullcontext():
                 return self._grpc_method_factory(channel)(request, timeout=timeout_s, **options)
 
-        return self._call_router.start(attempts, start)
+        return self._call_router.start_non_blocking_call(attempts, start)

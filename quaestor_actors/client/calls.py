@@ -46,9 +46,9 @@ class CallAttemptRunner:
         self._router = router
         self._route_attempt = route
         self._start_grpc_call = start
-        self._context = contextvars.copy_context()
+        self._caller_contextvars = contextvars.copy_context()
         self._change_condition = threading.Condition()
-        self._call: Any = None
+        self._current_grpc_call: Any = None
         """The current attempt's gRPC call or `ClientError`, or None while a location is being chosen."""
         self._is_final_attempt = False
         """Whether the current attempt will not be retried.
@@ -64,12 +64,14 @@ class CallAttemptRunner:
 
     def __repr__(self) -> str:
         """Return the repr of the current attempt's gRPC call."""
-        return "<call that waits for a location>" if self._call is None else repr(self._call)
+        return "<call that waits for a location>" if self._current_grpc_call is None else repr(self._current_grpc_call)
 
     @property
     def has_ended(self) -> bool:
         """Whether the call's final attempt has ended."""
-        return self._has_ended or (self._is_final_attempt and self._call is not None and bool(self._call.done()))
+        return self._has_ended or (
+            self._is_final_attempt and self._current_grpc_call is not None and bool(self._current_grpc_call.done())
+        )
 
     def read_server_output(self, read: Callable[[Any], Any]) -> Any:
         """Apply `read` to the current attempt's gRPC call, to get a message or the initial metadata.
@@ -78,8 +80,8 @@ class CallAttemptRunner:
         """
         while True:
             with self._change_condition:
-                self._change_condition.wait_for(lambda: self._call is not None)
-                call = self._call
+                self._change_condition.wait_for(lambda: self._current_grpc_call is not None)
+                call = self._current_grpc_call
             try:
                 found = read(call)
             except grpc.RpcError:
@@ -87,7 +89,7 @@ class CallAttemptRunner:
                     raise
                 continue
             with self._change_condition:
-                if self._call is call and (found or self._is_final_attempt or not call.done()):
+                if self._current_grpc_call is call and (found or self._is_final_attempt or not call.done()):
                     self._is_final_attempt = True
                     return found
             if self._wait_for_retry_decision(call):
@@ -102,14 +104,14 @@ class CallAttemptRunner:
         with self._change_condition:
             if not self._change_condition.wait_for(lambda: self._has_ended, timeout_s):
                 raise grpc.FutureTimeoutError
-            return self._call
+            return self._current_grpc_call
 
     def cancel(self) -> bool:
         """Cancel the call in its current attempt, and return False if it has already ended."""
         with self._change_condition:
-            call, self._is_final_attempt = self._call, True
+            call, self._is_final_attempt = self._current_grpc_call, True
             if call is None:
-                self._call = CallCancelledError("Locally cancelled by application!")
+                self._current_grpc_call = CallCancelledError("Locally cancelled by application!")
         if call is not None:
             return bool(call.cancel())
         self._finish_call()
@@ -125,8 +127,8 @@ class CallAttemptRunner:
     def _wait_for_retry_decision(self, call: Any) -> bool:
         """Wait until it is decided whether an ended attempt is retried, and return True if it is final."""
         with self._change_condition:
-            self._change_condition.wait_for(lambda: self._has_ended or self._call is not call)
-            return self._call is call
+            self._change_condition.wait_for(lambda: self._has_ended or self._current_grpc_call is not call)
+            return self._current_grpc_call is call
 
     def _start_attempt(self) -> None:
         attempt = self._route_attempt(lambda: self._is_final_attempt)
@@ -140,7 +142,7 @@ class CallAttemptRunner:
         with self._change_condition:
             is_cancelled = self._is_final_attempt
             if not is_cancelled:
-                self._call = call
+                self._current_grpc_call = call
                 self._change_condition.notify_all()
         if is_cancelled:
             call.cancel()
@@ -149,7 +151,7 @@ class CallAttemptRunner:
     def _start_attempt_on_thread(self) -> None:
         """Start an attempt on a new thread, because neither the caller nor gRPC's own thread may block."""
         threading.Thread(
-            target=self._context.copy().run, args=(self._start_attempt_or_fail,), name="retry", daemon=True
+            target=self._caller_contextvars.copy().run, args=(self._start_attempt_or_fail,), name="retry", daemon=True
         ).start()
 
     def _start_attempt_or_fail(self) -> None:
@@ -165,23 +167,23 @@ class CallAttemptRunner:
 
     def _fail_call(self, error: ClientError) -> None:
         with self._change_condition:
-            if self._call is not None:
+            if self._current_grpc_call is not None:
                 return
-            self._call = error
+            self._current_grpc_call = error
         self._finish_call()
 
     def _on_attempt_ended(self, attempt: CallAttempt[grpc.Channel], call: Any) -> None:
         code = call.code()
-        self._router.end_attempt(attempt, code, self.attempts.usual_duration)
+        self._router.end_attempt(attempt, code, self.attempts.method_duration_estimate)
         with self._change_condition:
-            if self._call is not call:
+            if self._current_grpc_call is not call:
                 return
             location = attempt.connection.location
             should_retry = not self._is_final_attempt and self.attempts.should_retry_after_failure(
                 code, call.details(), location
             )
             if should_retry:
-                self._call = None
+                self._current_grpc_call = None
                 self._change_condition.notify_all()
         if should_retry:
             self._start_attempt_on_thread()

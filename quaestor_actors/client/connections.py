@@ -50,13 +50,13 @@ class ChannelPool(Generic[LocationT, ChannelT]):
             connect: Makes a channel; must not block.
             idle_s: A channel that no call has used for this long should be closed.
         """
-        self._connect = connect
-        self._idle_s = idle_s
+        self._open_channel = connect
+        self._idle_timeout_s = idle_s
         # Reentrant: a garbage-collected call gives its connection back, perhaps on the thread that holds the lock.
         self._lock = threading.RLock()
         self._active_channels: dict[LocationT, PooledChannel[LocationT, ChannelT]] = {}
         self._retired_channels: list[PooledChannel[LocationT, ChannelT]] = []
-        self._next_idle_check_at = -math.inf
+        self._next_idle_channel_cleanup_at = -math.inf
         """The earliest time at which a channel can have been idle for too long."""
         self.is_closed = False
 
@@ -71,7 +71,7 @@ class ChannelPool(Generic[LocationT, ChannelT]):
                 raise ValueError("Cannot invoke RPC on closed channel!")
             connection = self._active_channels.get(location)
             if connection is None:
-                connection = PooledChannel(location, self._connect(location))
+                connection = PooledChannel(location, self._open_channel(location))
                 self._active_channels[location] = connection
             connection.running_calls += 1
             return connection
@@ -96,20 +96,20 @@ class ChannelPool(Generic[LocationT, ChannelT]):
 
         The caller closes them.
         """
-        if now < self._next_idle_check_at and not self._retired_channels:
+        if now < self._next_idle_channel_cleanup_at and not self._retired_channels:
             return []
         with self._lock:
             idle = [
                 one
                 for one in self._active_channels.values()
-                if not one.running_calls and now - one.idle_since > self._idle_s
+                if not one.running_calls and now - one.idle_since > self._idle_timeout_s
             ]
             for connection in idle:
                 self._active_channels.pop(connection.location)
             oldest = min(
                 (one.idle_since for one in self._active_channels.values() if not one.running_calls), default=now
             )
-            self._next_idle_check_at = oldest + self._idle_s
+            self._next_idle_channel_cleanup_at = oldest + self._idle_timeout_s
             ended = [one for one in self._retired_channels if not one.running_calls]
             for connection in ended:
                 self._retired_channels.remove(connection)

@@ -40,7 +40,7 @@ Sharing matters little for larger services, where two processes rarely choose th
 MAX_CALLS_PER_CELL = 255
 """The largest call count that fits into a one-byte cell of the table."""
 
-CLAIM_EXPIRY_MS = 6_000
+ROW_AND_COLUMN_EXPIRY_MS = 6_000
 """The milliseconds after which a column or row of the table becomes free if no process renews it."""
 
 UNUSED_TABLE_EXPIRY_S = 3600
@@ -76,19 +76,19 @@ class HostCallTable:
 
     def __init__(self, name: str) -> None:
         """Store the table's name without opening it. Processes that use the same name share a table."""
-        self._name = name
-        self._own_process_token = secrets.randbits(63) + 1
+        self._table_name = name
+        self._own_column_owner_id = secrets.randbits(63) + 1
         self._path: Path | None = None
         self._inode = 0
-        self._memory: mmap.mmap | None = None
+        self._shared_memory: mmap.mmap | None = None
         self._uint64_view = memoryview(b"").cast(_UINT64_FORMAT)
         self._own_column: int | None = None
-        self._previous_start_counts: dict[int, int] = {}
+        self._last_call_totals_by_process: dict[int, int] = {}
         """The total number of calls that each other process had started when `renew` last ran."""
 
     def count_other_processes_calls(self, row: int) -> int:
         """Return the number of running calls from this host's other processes to the member that has `row`."""
-        if (memory := self._memory) is None:
+        if (memory := self._shared_memory) is None:
             return 0
         start = _CALL_COUNTS_BYTE_OFFSET + row * PROCESS_COLUMN_COUNT
         cells = memory[start : start + PROCESS_COLUMN_COUNT]
@@ -96,8 +96,8 @@ class HostCallTable:
 
     def publish_counts(self, row: int, *, running_calls: int, started_calls: int) -> None:
         """Write this process's running calls at one member, and its total started calls, to the table."""
-        if self._memory is not None and (column := self._own_column) is not None:
-            self._memory[_CALL_COUNTS_BYTE_OFFSET + row * PROCESS_COLUMN_COUNT + column] = min(
+        if self._shared_memory is not None and (column := self._own_column) is not None:
+            self._shared_memory[_CALL_COUNTS_BYTE_OFFSET + row * PROCESS_COLUMN_COUNT + column] = min(
                 running_calls, MAX_CALLS_PER_CELL
             )
             self._uint64_view[_STARTED_CALL_COUNTS_OFFSET + column] = started_calls
@@ -124,17 +124,17 @@ class HostCallTable:
         if self._own_column is not None:
             memory[_CALL_COUNTS_BYTE_OFFSET + self._own_column :: PROCESS_COLUMN_COUNT] = cells
             words[_STARTED_CALL_COUNTS_OFFSET + self._own_column] = started_calls
-        before = self._previous_start_counts
+        before = self._last_call_totals_by_process
         owners = (
             (words[_COLUMN_OWNER_IDS_OFFSET + column], column)
             for column in range(PROCESS_COLUMN_COUNT)
             if column != self._own_column
         )
-        self._previous_start_counts = {
+        self._last_call_totals_by_process = {
             owner: words[_STARTED_CALL_COUNTS_OFFSET + column] for owner, column in owners if owner
         }
         return rows, sum(
-            max(0, count - before.get(owner, count)) for owner, count in self._previous_start_counts.items()
+            max(0, count - before.get(owner, count)) for owner, count in self._last_call_totals_by_process.items()
         )
 
     def close(self) -> None:
@@ -142,11 +142,11 @@ class HostCallTable:
 
         A later call of `renew` opens the table again.
         """
-        if (memory := self._memory) is None:
+        if (memory := self._shared_memory) is None:
             return
         if (
             self._own_column is not None
-            and self._uint64_view[_COLUMN_OWNER_IDS_OFFSET + self._own_column] == self._own_process_token
+            and self._uint64_view[_COLUMN_OWNER_IDS_OFFSET + self._own_column] == self._own_column_owner_id
         ):
             self._free_column(memory, self._own_column)
         if self._path is not None and not any(
@@ -160,7 +160,7 @@ class HostCallTable:
         words = self._uint64_view
         if (
             self._own_column is not None
-            and words[_COLUMN_OWNER_IDS_OFFSET + self._own_column] != self._own_process_token
+            and words[_COLUMN_OWNER_IDS_OFFSET + self._own_column] != self._own_column_owner_id
         ):
             self._own_column = None
         for column in range(PROCESS_COLUMN_COUNT):
@@ -177,7 +177,7 @@ class HostCallTable:
             self._own_column = secrets.choice(free)
         if self._own_column is not None:
             words[_COLUMN_RENEWAL_TIMES_OFFSET + self._own_column] = now_ms
-            words[_COLUMN_OWNER_IDS_OFFSET + self._own_column] = self._own_process_token
+            words[_COLUMN_OWNER_IDS_OFFSET + self._own_column] = self._own_column_owner_id
 
     def _free_column(self, memory: mmap.mmap, column: int) -> None:
         memory[_CALL_COUNTS_BYTE_OFFSET + column :: PROCESS_COLUMN_COUNT] = bytes(MEMBER_ROW_COUNT)
@@ -213,17 +213,17 @@ class HostCallTable:
         The table is opened again if its file was removed.
         """
         with suppress(OSError):
-            if self._memory is not None and self._path is not None and self._path.stat().st_ino == self._inode:
+            if self._shared_memory is not None and self._path is not None and self._path.stat().st_ino == self._inode:
                 os.utime(self._path)
-                return self._memory
+                return self._shared_memory
         self._unmap_table()
         with suppress(OSError):
             self._map_table(_make_table_directory())
-        return self._memory
+        return self._shared_memory
 
     def _map_table(self, directory: Path) -> None:
         # The same address is another server in another network namespace.
-        name = f"{Path('/proc/self/ns/net').stat().st_ino} {self._name}"
+        name = f"{Path('/proc/self/ns/net').stat().st_ino} {self._table_name}"
         path = directory / f"calls-1-{blake2b(name.encode(), digest_size=16).hexdigest()}"
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         try:
@@ -232,20 +232,20 @@ class HostCallTable:
                 os.posix_fallocate(descriptor, 0, _TABLE_BYTES)
                 _remove_abandoned_tables(directory)
             self._path, self._inode = path, os.fstat(descriptor).st_ino
-            self._memory = mmap.mmap(descriptor, _TABLE_BYTES)
-            self._uint64_view = memoryview(self._memory).cast(_UINT64_FORMAT)
+            self._shared_memory = mmap.mmap(descriptor, _TABLE_BYTES)
+            self._uint64_view = memoryview(self._shared_memory).cast(_UINT64_FORMAT)
         finally:
             os.close(descriptor)
 
     def _unmap_table(self) -> None:
-        memory, self._memory, self._own_column = self._memory, None, None
+        memory, self._shared_memory, self._own_column = self._shared_memory, None, None
         if memory is not None:
             self._uint64_view.release()
             memory.close()
 
 
 def _is_claim_expired(renewed_ms: int, now_ms: int) -> bool:
-    return not renewed_ms or abs(now_ms - renewed_ms) > CLAIM_EXPIRY_MS
+    return not renewed_ms or abs(now_ms - renewed_ms) > ROW_AND_COLUMN_EXPIRY_MS
 
 
 def _make_table_directory() -> Path:

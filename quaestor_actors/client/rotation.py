@@ -116,9 +116,9 @@ class BalancerFailover:
         self._timeout_s = timeout_s
         self._deadline = deadline
         self._failures: list[BalancerFailure] = []
-        self._asked_at = 0.0
+        self._attempt_started_at = 0.0
 
-    def start_attempt(self, now: float) -> float:
+    def start_attempt_and_get_timeout(self, now: float) -> float:
         """Record that a balancer is asked now, and return the timeout for it in seconds.
 
         Raises:
@@ -127,7 +127,7 @@ class BalancerFailover:
         remaining = self._deadline - now
         if remaining <= 0:
             raise DiscoveryTimeoutError(tuple(self._failures))
-        self._asked_at = now
+        self._attempt_started_at = now
         return min(self._timeout_s, remaining)
 
     def record_failure(self, number: int, error: grpc.RpcError, now: float) -> bool:
@@ -145,7 +145,7 @@ class BalancerFailover:
         # The caller's timeout was shorter than the balancer's, so the balancer is not to blame.
         if is_slow and now >= self._deadline:
             return False
-        return self._rotation.record_failure(number, asked_at=self._asked_at, now=now)
+        return self._rotation.record_failure(number, asked_at=self._attempt_started_at, now=now)
 
     def build_final_error(self, now: float) -> BalancersUnavailableError | DiscoveryTimeoutError:
         """Return the error that lists the failure of every balancer."""

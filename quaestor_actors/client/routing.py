@@ -26,7 +26,7 @@ from quaestor_actors.client.errors import (
 )
 from quaestor_actors.client.rotation import BALANCER_TIMEOUT_REASON
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.client.service_watch import ServiceWatches, ServiceWatchState
+from quaestor_actors.client.service_watch import ServiceWatchRegistry, ServiceWatchState
 from quaestor_actors.util.server_errors import SERVER_ERROR_CODES
 
 REDISCOVERY_DELAY_S = 0.15
@@ -185,10 +185,10 @@ class RetryBudget:
         """
         self._remaining_tries = max_tries
         self._deadline = math.inf if timeout_s is None else time.monotonic() + timeout_s
-        self._can_repeat = can_repeat
+        self._can_resend_request = can_repeat
         self.metadata = metadata
         self.waits_for_ready = bool(wait_for_ready)
-        self.usual_duration = usual_duration
+        self.method_duration_estimate = usual_duration
         self.failed_locations: dict[ServiceLocation, None] = {}
         """The locations at which the call has failed, in the order of the failures."""
         self.last_wait_reason: ClientError | str = ""
@@ -216,9 +216,11 @@ class RetryBudget:
         if self.waits_for_ready:
             return True
         self._remaining_tries -= 1
-        return isinstance(error, NoLocationError) and self._remaining_tries > 0 and self.has_time_for_rediscovery(now)
+        return (
+            isinstance(error, NoLocationError) and self._remaining_tries > 0 and self.has_time_to_repeat_discovery(now)
+        )
 
-    def has_time_for_rediscovery(self, now: float) -> bool:
+    def has_time_to_repeat_discovery(self, now: float) -> bool:
         """Return whether the call's deadline leaves time to wait and repeat discovery."""
         return now + REDISCOVERY_DELAY_S < self._deadline
 
@@ -227,7 +229,7 @@ class RetryBudget:
 
         Only UNAVAILABLE says that no server was there. With any other status, a server has answered.
         """
-        if code is not grpc.StatusCode.UNAVAILABLE or not self._can_repeat:
+        if code is not grpc.StatusCode.UNAVAILABLE or not self._can_resend_request:
             return False
         self.failed_locations.pop(location, None)
         self.failed_locations[location] = None
@@ -260,7 +262,7 @@ class CallRouter(Generic[ChannelT]):
     def __init__(
         self,
         service: str,
-        watches: ServiceWatches,
+        watches: ServiceWatchRegistry,
         connections: ChannelPool[ServiceLocation, ChannelT],
         *,
         stick_s: float,
@@ -268,11 +270,11 @@ class CallRouter(Generic[ChannelT]):
     ) -> None:
         """Create the router for one service. `may_skip_balancer` is `balanced_channel`'s parameter `xds`."""
         self.service = service
-        self.watch = watches.get_or_create(service)
+        self.service_watch = watches.get_or_create(service)
         self.connections = connections
-        self._watches = watches
+        self._service_watches = watches
         self._location_preference = LocationPreference(stick_s)
-        self._may_skip_balancer = may_skip_balancer
+        self._may_choose_without_balancer = may_skip_balancer
         self._discovery_duration = DurationEstimate()
         self._next_balancer_probe_at = 0.0
         self._skip_balancers_until = 0.0
@@ -289,11 +291,13 @@ class CallRouter(Generic[ChannelT]):
         has_waited = False
         while True:
             now = time.monotonic()
-            if self.connections.is_closed or self._watches.closed_event.is_set():
+            if self.connections.is_closed or self._service_watches.closed_event.is_set():
                 raise ValueError("Cannot invoke RPC on closed channel!")
             attempts.check_deadline(now)
-            self.watch.keep_active(now)
-            location = None if self.watch.picker.affinity_key else self._location_preference.get_sticky_location(now)
+            self.service_watch.keep_active(now)
+            location = (
+                None if self.service_watch.picker.affinity_key else self._location_preference.get_sticky_location(now)
+            )
             if location is None or location in attempts.failed_locations:
                 try:
                     location = yield from self._find_location(attempts)
@@ -304,7 +308,7 @@ class CallRouter(Generic[ChannelT]):
                     continue
                 if location in attempts.failed_locations and not has_waited:
                     has_waited = True
-                    if attempts.waits_for_ready or attempts.has_time_for_rediscovery(now):
+                    if attempts.waits_for_ready or attempts.has_time_to_repeat_discovery(now):
                         yield WaitStep(attempts.clamp_to_deadline(REDISCOVERY_DELAY_S, time.monotonic()))
                         continue
                 self._location_preference.set_sticky_location(location, now)
@@ -330,7 +334,7 @@ class CallRouter(Generic[ChannelT]):
             if usual_duration is not None and code is grpc.StatusCode.OK
             else None
         )
-        self.watch.end_call(attempt.member, has_failed=has_failed, speed_log=speed_log, now=now)
+        self.service_watch.end_call(attempt.member, has_failed=has_failed, speed_log=speed_log, now=now)
         if code is grpc.StatusCode.UNAVAILABLE:
             self._location_preference.avoid_location(connection.location, now)
             self.connections.retire(connection)
@@ -339,12 +343,12 @@ class CallRouter(Generic[ChannelT]):
         self.connections.release(connection, now)
 
     def _begin_attempt(self, location: ServiceLocation) -> CallAttempt[ChannelT]:
-        with self.watch.lock:
-            member = self.watch.picker.start(location)
+        with self.service_watch.lock:
+            member = self.service_watch.picker.start(location)
         try:
             return CallAttempt(self.connections.acquire(location), member, time.monotonic())
         except BaseException:
-            self.watch.end_call(member, has_failed=None, speed_log=None, now=time.monotonic())
+            self.service_watch.end_call(member, has_failed=None, speed_log=None, now=time.monotonic())
             raise
 
     def _find_location(
@@ -355,7 +359,7 @@ class CallRouter(Generic[ChannelT]):
         A balancer is asked if no member is known, or if `_needs_balancer` says so. If none answers, the client chooses
         among the last known members.
         """
-        watch, choice = self.watch, self.watch.picker
+        watch, choice = self.service_watch, self.service_watch.picker
         if watch.state is ServiceWatchState.STARTING:
             yield from self._wait_for_first_member_list(attempts)
         now = time.monotonic()
@@ -384,14 +388,14 @@ class CallRouter(Generic[ChannelT]):
                 return location
         with watch.lock:
             if not choice.listed_members:
-                raise NoLocationError(self.service, self._watches.scope)
+                raise NoLocationError(self.service, self._service_watches.scope)
             affinity = _find_metadata_value(attempts.metadata, choice.affinity_key) if choice.affinity_key else None
             return choice.choose(affinity=affinity, avoided=avoided, now=now).location
 
     def _wait_for_first_member_list(self, attempts: RetryBudget) -> Generator[WaitStep, ServiceLocation | None, None]:
         """Wait for the first member list of a service watch that has just started."""
-        watch, watches, now = self.watch, self._watches, time.monotonic()
-        update = watch.next_update
+        watch, watches, now = self.service_watch, self._service_watches, time.monotonic()
+        update = watch.next_update_future
         limit_s = attempts.clamp_to_deadline(watches.timeout_s * (len(watches.addresses) + 1), now)
         if watch.picker.listed_members and (remaining_s := attempts.compute_remaining_s(now)) is not None:
             limit_s = min(limit_s, remaining_s * DISCOVERY_TIMEOUT_FRACTION)
@@ -399,20 +403,21 @@ class CallRouter(Generic[ChannelT]):
             yield WaitStep(limit_s, update)
         if watch.picker.listed_members:
             return
-        if watch.state is ServiceWatchState.FAILING and {each.reason for each in watch.failures} == {
+        if watch.state is ServiceWatchState.FAILING and {each.reason for each in watch.balancer_failures} == {
             BALANCER_TIMEOUT_REASON
         }:
             # Another request would take as long again.
-            raise BalancersUnavailableError(watch.failures)
+            raise BalancersUnavailableError(watch.balancer_failures)
         if attempts.compute_remaining_s(time.monotonic()) == 0:
             raise DiscoveryTimeoutError(watches.list_timeout_failures())
 
     def _needs_balancer(self, attempts: RetryBudget, now: float) -> bool:
-        choice, may_skip = self.watch.picker, self._may_skip_balancer
+        choice, may_skip = self.service_watch.picker, self._may_choose_without_balancer
         if not choice.needs_balancer(is_short=False, may_skip=may_skip):
             return False
-        is_short = attempts.usual_duration is not None and not attempts.usual_duration.is_long_compared_to(
-            self._discovery_duration
+        is_short = (
+            attempts.method_duration_estimate is not None
+            and not attempts.method_duration_estimate.is_long_compared_to(self._discovery_duration)
         )
         if is_short and now < self._next_balancer_probe_at:
             return choice.needs_balancer(is_short=True, may_skip=may_skip)

@@ -21,7 +21,7 @@ from functools import lru_cache, partial
 
 import grpc
 
-from quaestor_actors.client.choice import MemberPicker, MemberStats
+from quaestor_actors.client.choice import ClientSideMemberPicker, MemberStats
 from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import BalancerFailure
 from quaestor_actors.client.host_calls import HostCallTable
@@ -57,7 +57,7 @@ clients avoid a failing member before each has found out by itself.
 """
 
 MAX_FAILURE_REPORT_BURST = 10
-FAILURE_REPORT_REFILL_INTERVAL_S = 2.0
+THROTTLED_FAILURE_REPORT_INTERVAL_S = 2.0
 """The seconds between quick failure reports once the initial burst of them is used up.
 
 It applies to a service that keeps failing. `MAX_FAILURE_REPORT_BURST` is the size of the burst.
@@ -84,7 +84,7 @@ class ServiceWatchState(Enum):
     """The state in which no balancer has answered the last request."""
 
 
-class ServiceWatches:
+class ServiceWatchRegistry:
     """The service watches of one `Balancers` object, and their connections. Thread-safe."""
 
     def __init__(
@@ -100,7 +100,7 @@ class ServiceWatches:
         self.addresses = addresses
         self.timeout_s = timeout_s
         self.scope = scope
-        self.rotation = rotation
+        self.balancer_rotation = rotation
         self.closed_event = threading.Event()
         self._pid = os.getpid()
         self._watches: dict[str, ServiceWatch] = {}
@@ -135,19 +135,19 @@ class ServiceWatch:
     Use `picker` only while holding `lock`.
     """
 
-    def __init__(self, service: str, watches: ServiceWatches) -> None:
+    def __init__(self, service: str, watches: ServiceWatchRegistry) -> None:
         """Create the watch of one service. Its thread starts only when the service is used."""
         # Reentrant: a garbage-collected call ends, perhaps on the thread that holds the lock.
         self.lock = threading.RLock()
         self.state = ServiceWatchState.IDLE
-        self.failures: tuple[BalancerFailure, ...] = ()
+        self.balancer_failures: tuple[BalancerFailure, ...] = ()
         """The failure of each balancer, while the watch is failing."""
-        self.next_update = _make_uncancellable_future()
+        self.next_update_future = _make_uncancellable_future()
         """A future that completes when a balancer next answers, or when all balancers have failed."""
         self._service = service
-        self._watches = watches
+        self._watch_registry = watches
         self._host_call_table = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
-        self.picker = MemberPicker(service, self._host_call_table)
+        self.picker = ClientSideMemberPicker(service, self._host_call_table)
         self._client_id = secrets.token_hex(8)
         self._listeners: tuple[Callable[[], None], ...] = ()
         self._thread: threading.Thread | None = None
@@ -156,11 +156,11 @@ class ServiceWatch:
         self._last_balancer: int | None = None
         """The index of the balancer that answered most recently."""
         self._member_list_version = ""
-        self._skip_long_poll_until = -math.inf
+        self._long_poll_unsupported_until = -math.inf
         self._last_call_failed_at = -math.inf
         self._next_failure_report_at = math.inf
         """The earliest time at which a failed call may interrupt the long poll, to be reported without delay."""
-        self._report_budget_refilled_at = -math.inf
+        self._failure_report_throttle_ends_at = -math.inf
 
     @property
     def connectivity(self) -> grpc.ChannelConnectivity:
@@ -177,7 +177,7 @@ class ServiceWatch:
         """Record a use of the service, and start the watch's thread if it is idle."""
         with self.lock:
             self._last_used_at = now
-            if self.state is ServiceWatchState.IDLE and not self._watches.closed_event.is_set():
+            if self.state is ServiceWatchState.IDLE and not self._watch_registry.closed_event.is_set():
                 self._thread = threading.Thread(target=self._run, name=f"watch {self._service}", daemon=True)
                 self._thread.start()
                 self.state = ServiceWatchState.STARTING
@@ -198,7 +198,7 @@ class ServiceWatch:
     def end_call(self, member: MemberStats, *, has_failed: bool | None, speed_log: float | None, now: float) -> None:
         """Record the outcome and latency of a call, and trigger a quick report after a failure.
 
-        See `MemberPicker.end_call` and `MemberStats.record_speed`.
+        See `ClientSideMemberPicker.end_call` and `MemberStats.record_speed`.
         """
         with self.lock:
             self._last_used_at = now
@@ -209,8 +209,8 @@ class ServiceWatch:
                 self._last_call_failed_at = now
             if self._next_failure_report_at <= now < self._last_call_failed_at + FAILURE_REPORT_WINDOW_S:
                 self._next_failure_report_at = math.inf
-                self._report_budget_refilled_at = (
-                    max(self._report_budget_refilled_at, now) + FAILURE_REPORT_REFILL_INTERVAL_S
+                self._failure_report_throttle_ends_at = (
+                    max(self._failure_report_throttle_ends_at, now) + THROTTLED_FAILURE_REPORT_INTERVAL_S
                 )
                 self._wake_event.set()
 
@@ -226,11 +226,11 @@ class ServiceWatch:
                 if self._poll_any_balancer():
                     delay_s = FIRST_RETRY_DELAY_S
                 else:
-                    self._watches.closed_event.wait(delay_s)
+                    self._watch_registry.closed_event.wait(delay_s)
                     delay_s = grow_delay(delay_s, max_s=MAX_RETRY_DELAY_S)
         except ValueError:
             # The connections are closed.
-            if not self._watches.closed_event.is_set():
+            if not self._watch_registry.closed_event.is_set():
                 raise
         finally:
             with self.lock:
@@ -239,7 +239,7 @@ class ServiceWatch:
                     self._stop()
 
     def _should_keep_watching(self) -> bool:
-        if self._watches.closed_event.is_set():
+        if self._watch_registry.closed_event.is_set():
             self._send_final_call_report()
             return False
         with self.lock:
@@ -251,7 +251,7 @@ class ServiceWatch:
     def _stop(self) -> None:
         self._host_call_table.close()
         self.state, self._thread = ServiceWatchState.IDLE, None
-        update, self.next_update = self.next_update, _make_uncancellable_future()
+        update, self.next_update_future = self.next_update_future, _make_uncancellable_future()
         update.set_result(None)
 
     def _poll_any_balancer(self) -> bool:
@@ -259,18 +259,21 @@ class ServiceWatch:
 
         The balancer that answered last is tried first.
         """
-        watches = self._watches
+        watches = self._watch_registry
         for channel, _ in watches.connections.remove_unused_channels(time.monotonic()):
             channel.close()
         question = BalancerFailover(
-            addresses=watches.addresses, rotation=watches.rotation, timeout_s=watches.timeout_s, deadline=math.inf
+            addresses=watches.addresses,
+            rotation=watches.balancer_rotation,
+            timeout_s=watches.timeout_s,
+            deadline=math.inf,
         )
         last = self._last_balancer
         if last is not None and self._ask_balancer(last, question):
             return True
         if any(
             self._ask_balancer(each, question)
-            for each in watches.rotation.choose_balancer_order(time.monotonic())
+            for each in watches.balancer_rotation.choose_balancer_order(time.monotonic())
             if each != last
         ):
             return True
@@ -279,16 +282,16 @@ class ServiceWatch:
 
     def _ask_balancer(self, number: int, question: BalancerFailover) -> bool:
         """Poll one balancer for the members, and return False if it has failed."""
-        watches = self._watches
-        timeout_s = question.start_attempt(time.monotonic())
+        watches = self._watch_registry
+        timeout_s = question.start_attempt_and_get_timeout(time.monotonic())
         connection = watches.connections.acquire(watches.addresses[number])
         try:
             with bypass_interceptors():
                 self._poll_member_list(
-                    connection.channel[1], timeout_s, partial(watches.rotation.record_success, number)
+                    connection.channel[1], timeout_s, partial(watches.balancer_rotation.record_success, number)
                 )
         except grpc.RpcError as error:
-            self._last_balancer, self._member_list_version, self._skip_long_poll_until = None, "", -math.inf
+            self._last_balancer, self._member_list_version, self._long_poll_unsupported_until = None, "", -math.inf
             # An invalid name is the error of each call, which asks a balancer itself.
             if error.code() is not grpc.StatusCode.INVALID_ARGUMENT and question.record_failure(
                 number, error, time.monotonic()
@@ -303,11 +306,11 @@ class ServiceWatch:
     def _poll_member_list(
         self, stub: ServiceDiscoveryGrpcStub, timeout_s: float, on_answer: Callable[[], None]
     ) -> None:
-        began, version, closed = time.monotonic(), self._member_list_version, self._watches.closed_event
+        began, version, closed = time.monotonic(), self._member_list_version, self._watch_registry.closed_event
         self._wake_event.clear()
         if closed.is_set():
             return
-        if began < self._skip_long_poll_until:
+        if began < self._long_poll_unsupported_until:
             self._discover_members(stub, timeout_s, on_answer)
             return
         call = stub.PollService.future(
@@ -317,7 +320,7 @@ class ServiceWatch:
         if version:
             self._next_failure_report_at = max(
                 began + FAILURE_REPORT_INTERVAL_S,
-                self._report_budget_refilled_at - MAX_FAILURE_REPORT_BURST * FAILURE_REPORT_REFILL_INTERVAL_S,
+                self._failure_report_throttle_ends_at - MAX_FAILURE_REPORT_BURST * THROTTLED_FAILURE_REPORT_INTERVAL_S,
             )
         while not call.done() and not closed.is_set() and not (version and math.isinf(self._next_failure_report_at)):
             self._wake_event.wait()
@@ -327,7 +330,7 @@ class ServiceWatch:
             self._member_list_version = ""
             return
         if call.code() is not grpc.StatusCode.OK and call.code() not in _NO_ANSWER_STATUS_CODES:
-            self._skip_long_poll_until = began + POLL_UNSUPPORTED_RETRY_S
+            self._long_poll_unsupported_until = began + POLL_UNSUPPORTED_RETRY_S
             self._discover_members(stub, timeout_s, on_answer)
             return
         answer = call.result()
@@ -345,19 +348,19 @@ class ServiceWatch:
 
         The list is only a fallback: calls ask that balancer for a location as long as it answers.
         """
-        request = DiscoverServicesRequest(scope=self._watches.scope, service_name=self._service)
+        request = DiscoverServicesRequest(scope=self._watch_registry.scope, service_name=self._service)
         answer = PollServiceResponse(has_own_ranking=True)
         for location in stub.DiscoverServices(request, timeout=timeout_s).service_locations:
             answer.members.add(host_name=location.host_name, port=location.port)
         on_answer()
         self._publish_update(answer)
-        self._watches.closed_event.wait(MIN_LONG_POLL_S)
+        self._watch_registry.closed_event.wait(MIN_LONG_POLL_S)
 
     def _make_poll_request(self, version: str) -> PollServiceRequest:
         with self.lock:
             calls = list(self.picker.collect_report())
         return PollServiceRequest(
-            scope=self._watches.scope,
+            scope=self._watch_registry.scope,
             service_name=self._service,
             version=version,
             client_id=self._client_id,
@@ -371,7 +374,7 @@ class ServiceWatch:
         """
         if self._last_balancer is None or not (request := self._make_poll_request("")).calls:
             return
-        connection = self._watches.connections.acquire(self._watches.addresses[self._last_balancer])
+        connection = self._watch_registry.connections.acquire(self._watch_registry.addresses[self._last_balancer])
         # Nobody is left to handle a failure, and the balancer only misses some calls.
         with suppress(grpc.RpcError), bypass_interceptors():
             connection.channel[1].PollService(request, timeout=FINAL_CALL_REPORT_TIMEOUT_S)
@@ -385,11 +388,11 @@ class ServiceWatch:
                 self.picker.renew(time.monotonic())
             else:
                 self.picker.apply_balancer_answer(answer, local_hosts, time.monotonic())
-            self.state, self.failures = (
+            self.state, self.balancer_failures = (
                 ServiceWatchState.FAILING if answer is None else ServiceWatchState.CURRENT,
                 failures,
             )
-            update, self.next_update = self.next_update, _make_uncancellable_future()
+            update, self.next_update_future = self.next_update_future, _make_uncancellable_future()
         update.set_result(None)
         for listener in self._listeners:
             listener()

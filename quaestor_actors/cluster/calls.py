@@ -48,34 +48,34 @@ class Route:
 
     def __init__(self, cluster: BaseCluster, methods: Sequence[str], address: str, *, is_forwarding: bool) -> None:
         """Store the routing settings, which `LeaderOnlyCalls` describes."""
-        self._cluster = cluster
-        self._methods = PathPrefixes(methods)
-        self._address = address
-        self._is_forwarding = is_forwarding
+        self._group_member = cluster
+        self._leader_only_methods = PathPrefixes(methods)
+        self._address_metadata_key = address
+        self._should_forward_to_leader = is_forwarding
 
     def is_for_leader(self, method: str) -> bool:
         """Return whether the method is leader-only and this process is not the leader."""
-        return method in self._methods and not self._cluster.is_leader()
+        return method in self._leader_only_methods and not self._group_member.is_leader()
 
     def leader_address(self) -> str | None:
         """Return the leader's address, or None if no other process leads or the leader has no address."""
-        leader = find_other_leader(self._cluster)
-        return None if leader is None else find_leader_address(leader, self._address)
+        leader = find_other_leader(self._group_member)
+        return None if leader is None else find_leader_address(leader, self._address_metadata_key)
 
     def target(self, metadata: Metadata) -> str | None:
         """Return the address to which a call is forwarded, or None if the call is to be refused."""
         is_forwarded = any(key == FORWARDED_KEY for key, _ in metadata)
-        return self.leader_address() if self._is_forwarding and not is_forwarded else None
+        return self.leader_address() if self._should_forward_to_leader and not is_forwarded else None
 
     def refusal(self) -> tuple[str, Metadata]:
         """Return the error text and the trailers with which a leader-only call is refused."""
         address = self.leader_address()
         if address is not None:
             return f"only the leader answers this; it is at {address}", ((LEADER_KEY, address),)
-        leader = find_other_leader(self._cluster)
+        leader = find_other_leader(self._group_member)
         if leader is None:
             return "no leader at the moment; try again soon", ()
-        return f"the leader {leader.identifier} has no address {self._address!r} in its metadata", ()
+        return f"the leader {leader.identifier} has no address {self._address_metadata_key!r} in its metadata", ()
 
 
 def forwarded(metadata: Metadata) -> Metadata:
@@ -115,7 +115,7 @@ class LeaderOnlyCalls(grpc.ServerInterceptor):
             forward: False: refuse the call with UNAVAILABLE, and the address in the trailer `quaestor-leader`.
             credentials: for the connection to the leader; None: plain text.
         """
-        self._route = Route(cluster, methods, address, is_forwarding=forward)
+        self._routing_rule = Route(cluster, methods, address, is_forwarding=forward)
         self._credentials = credentials
         self._lock = threading.Lock()
         self._channel: tuple[str, grpc.Channel] | None = None
@@ -125,10 +125,10 @@ class LeaderOnlyCalls(grpc.ServerInterceptor):
     ) -> Any:
         """Return the handler for a call, which serves it here, forwards it to the leader, or refuses it."""
         handler = continuation(handler_call_details)
-        if handler is None or not self._route.is_for_leader(handler_call_details.method):
+        if handler is None or not self._routing_rule.is_for_leader(handler_call_details.method):
             return handler
         kind = (bool(handler.request_streaming), bool(handler.response_streaming))
-        target = self._route.target(tuple(handler_call_details.invocation_metadata or ()))
+        target = self._routing_rule.target(tuple(handler_call_details.invocation_metadata or ()))
         if target is None:
             return HANDLERS[kind](self._refuse_stream if kind[1] else self._refuse)
         call = getattr(self._get_leader_channel(target), CALLS[kind])(handler_call_details.method)
@@ -147,7 +147,7 @@ class LeaderOnlyCalls(grpc.ServerInterceptor):
             return channel
 
     def _refuse(self, _request: Any, context: grpc.ServicerContext) -> Any:
-        text, trailers = self._route.refusal()
+        text, trailers = self._routing_rule.refusal()
         context.set_trailing_metadata(trailers)
         context.abort(grpc.StatusCode.UNAVAILABLE, text)
 
@@ -197,12 +197,12 @@ def _start_leader_call(call: Callable[..., Any], request: Any, context: grpc.Ser
     metadata = add_trace_metadata(forwarded(tuple(context.invocation_metadata())))
     leader_call = call(requests, timeout=time_left(context), metadata=metadata)
 
-    def end() -> None:
+    def cancel_leader_call() -> None:
         leader_call.cancel()
         is_over.set()
 
-    if not context.add_callback(end):
-        end()
+    if not context.add_callback(cancel_leader_call):
+        cancel_leader_call()
     return leader_call
 
 

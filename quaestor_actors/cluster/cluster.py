@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.events import EventIterator
-from quaestor_actors.cluster.join_request import Etcd, Service, build_join_request
+from quaestor_actors.cluster.join_request import Etcd, ServiceAddressArgument, build_join_request
 from quaestor_actors.cluster.log import get_logger
 from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, BaseCluster
 from quaestor_actors.cluster.membership import GroupMembership
@@ -21,7 +21,7 @@ from quaestor_actors.cluster.term import Term, validate_value_key
 from quaestor_actors.cluster.terms import describe_work_failure
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.inbox import Handler, MessageHandlerPool
+    from quaestor_actors.cluster.inbox import MessageHandler, MessageHandlerPool
     from quaestor_actors.cluster.state import State
 
 # Messages and states are imported where they are used, so that other members start sooner.
@@ -46,13 +46,13 @@ class Cluster(BaseCluster):
         port: int = 0,
         standby: bool = False,
         leader: bool = True,
-        serves: Mapping[str, Service] | None = None,
+        serves: Mapping[str, ServiceAddressArgument] | None = None,
         etcd: Etcd | str | Sequence[str] | None = None,
         lease_s: float = 5.0,
         on_start: Callable[[Cluster], object] | None = None,
         on_leader_changed: Callable[[LeaderChanged], object] | None = None,
         on_stop: Callable[[], object] | None = None,
-        on_message: Handler | None = None,
+        on_message: MessageHandler | None = None,
         hosts: Sequence[str] | None = None,
         this_host: str | None = None,
         cookie_file: str | None = None,
@@ -116,7 +116,7 @@ class Cluster(BaseCluster):
         if on_start or on_leader_changed or on_stop:
             arguments = (self.events(), on_start, on_leader_changed, on_stop)
             self._hook_thread = threading.Thread(
-                target=self._run_hooks, args=arguments, name=f"hooks of {group}", daemon=True
+                target=self._run_user_callbacks, args=arguments, name=f"hooks of {group}", daemon=True
             )
             self._hook_thread.start()
 
@@ -140,15 +140,15 @@ class Cluster(BaseCluster):
         membership = self._membership
         while not membership.is_leaving:
             membership.wait_until(lambda: membership.is_leaving or membership.current_term is not None, None)
-            if (begun := membership.begin_leader_work(threading.get_ident(), exits=exits)) is None:
+            if (begun := membership.register_leader_work(threading.get_ident(), exits=exits)) is None:
                 continue
             term = Term(membership, begun[0])
             try:
                 work(term)
             except BaseException as error:
-                membership.end_leader_work(*begun, describe_work_failure(error))
+                membership.unregister_leader_work(*begun, describe_work_failure(error))
                 raise
-            membership.end_leader_work(*begun)
+            membership.unregister_leader_work(*begun)
             term.wait()
 
     @property
@@ -165,7 +165,7 @@ class Cluster(BaseCluster):
         """
         return self._membership.ask("read", {"key": validate_value_key(key)})["value"]["value"]
 
-    def on_message(self, function: Handler) -> Handler:
+    def on_message(self, function: MessageHandler) -> MessageHandler:
         """Register the function that handles messages from other members. This also works as a decorator.
 
         The function gets the message and its `Sender`, and returns the answer. It runs on threads of its own, on up to
@@ -258,7 +258,7 @@ class Cluster(BaseCluster):
     ) -> None:
         self.leave()
 
-    def _run_hooks(
+    def _run_user_callbacks(
         self,
         events: Iterator[Event],
         on_start: Callable[[Cluster], object] | None,

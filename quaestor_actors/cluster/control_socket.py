@@ -28,7 +28,7 @@ __all__ = [
     "connect",
     "encode_line",
     "find_peers_directory",
-    "open_short_address",
+    "open_unix_socket_address",
     "read_peer_credentials",
 ]
 
@@ -144,7 +144,7 @@ def connect(directory: str) -> PeersDaemonConnection:
     connected_socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     connected_socket.settimeout(SEND_TIMEOUT_S)
     try:
-        with open_short_address(directory, CONTROL_SOCKET_NAME) as address:
+        with open_unix_socket_address(directory, CONTROL_SOCKET_NAME) as address:
             connected_socket.connect(address)
     except BaseException:
         connected_socket.close()
@@ -186,7 +186,7 @@ def read_peer_credentials(connected_socket: socket.socket) -> tuple[int, int, in
     return pid, uid, gid
 
 
-class open_short_address:  # noqa: N801 - a context manager that reads like a function
+class open_unix_socket_address:  # noqa: N801 - a context manager that reads like a function
     """A context manager that gives a Unix socket's address, even if its path is too long.
 
     For a long path, the address goes through a descriptor of the socket's directory.

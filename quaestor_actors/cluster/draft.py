@@ -22,7 +22,7 @@ class Draft(MutableMapping[str, Any]):
     def __init__(self, entries: Mapping[str, tuple[str, int]]) -> None:
         """Store the snapshot, which has the JSON text and the revision of each value."""
         self._entries = entries
-        self._values: dict[str, Any] = {}
+        self._accessed_values: dict[str, Any] = {}
         """The values that the transaction function has read or changed, by key."""
         self._assigned_keys: set[str] = set()
         self.texts: Mapping[str, str | None] = {}
@@ -32,22 +32,22 @@ class Draft(MutableMapping[str, Any]):
 
     def __getitem__(self, key: str) -> Any:
         """Return the decoded value of a key, and record that the transaction has used the key."""
-        if key not in self._values:
-            self._values[key] = decode_value(self._entries[key][0], key) if key in self._entries else _MISSING
-        if (value := self._values[key]) is _MISSING:
+        if key not in self._accessed_values:
+            self._accessed_values[key] = decode_value(self._entries[key][0], key) if key in self._entries else _MISSING
+        if (value := self._accessed_values[key]) is _MISSING:
             raise KeyError(key)
         return value
 
     def __setitem__(self, key: str, value: Any) -> None:
         """Record a value to be written."""
-        self._values[key] = value
+        self._accessed_values[key] = value
         self._assigned_keys.add(key)
 
     def __delitem__(self, key: str) -> None:
         """Record a key to be deleted."""
         if key not in self:
             raise KeyError(key)
-        self._values[key] = _MISSING
+        self._accessed_values[key] = _MISSING
         self._assigned_keys.discard(key)
 
     def __iter__(self) -> Iterator[str]:
@@ -72,7 +72,7 @@ class Draft(MutableMapping[str, Any]):
     @property
     def revisions(self) -> dict[str, int]:
         """The revision of each key that the transaction has used, or 0 for a key that did not exist."""
-        return {key: self._entries[key][1] if key in self._entries else 0 for key in self._values}
+        return {key: self._entries[key][1] if key in self._entries else 0 for key in self._accessed_values}
 
     def _encode_changes(self) -> dict[str, str | None]:
         """Return a mapping from each changed key to its new JSON text, or to None if the key is deleted.
@@ -81,13 +81,13 @@ class Draft(MutableMapping[str, Any]):
             TypeError: a value is no JSON.
             ValueError: it has numbers that JSON does not have.
         """
-        live_values = {key: value for key, value in self._values.items() if value is not _MISSING}
-        deletions = {key: None for key in self._values if key in self._entries and key not in live_values}
+        live_values = {key: value for key, value in self._accessed_values.items() if value is not _MISSING}
+        deletions = {key: None for key in self._accessed_values if key in self._entries and key not in live_values}
         return {
-            key: text for key, text in encode_values(live_values).items() if self._needs_key_write(key, text)
+            key: text for key, text in encode_values(live_values).items() if self._was_assigned_or_modified(key, text)
         } | deletions
 
-    def _needs_key_write(self, key: str, text: str | None) -> bool:
+    def _was_assigned_or_modified(self, key: str, text: str | None) -> bool:
         if key in self._assigned_keys:
             return True
         # Another program may have written the same value with other spaces.

@@ -26,7 +26,7 @@ class PendingEvents:
         self._membership.remove_listener(self._listener)
 
     def _has_next(self) -> bool:
-        return bool(self._queue) and not self._membership.is_forked
+        return bool(self._queue) and not self._membership.is_in_forked_child
 
     def _pop_event(self) -> Event | None:
         """Remove and return the next event, or return None if there will be no more."""

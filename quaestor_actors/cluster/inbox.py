@@ -21,7 +21,7 @@ from quaestor_actors.cluster.terms import read_boot_clock
 from quaestor_actors.util.tracing import continue_trace
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import IncomingMessageFields, MemberAnswer, RequestFailedFields
+    from quaestor_actors.cluster.protocol import IncomingMessageFields, MemberAnswerOrFailure, RequestFailedFields
 
 MAX_BUSY_HANDLER_THREADS = 10
 """The maximum number of messages that are handled at once. The others wait."""
@@ -34,13 +34,13 @@ The clocks of hosts differ a little.
 """
 MAX_CACHED_ANSWER_BYTES = 16_000_000
 """The size limit for the answers that are cached in case a request arrives again."""
-MAX_QUEUED_MESSAGE_BYTES = 64_000_000
+MAX_TOTAL_QUEUED_MESSAGE_BYTES = 64_000_000
 """The maximum total size of the messages that wait for the program's handler.
 
 Further messages fail.
 """
 
-Handler = Callable[[Any, Sender], object]
+MessageHandler = Callable[[Any, Sender], object]
 """A function that gets a message and its sender, and returns the answer."""
 
 _EVICTED_ANSWER: RequestFailedFields = {
@@ -61,18 +61,18 @@ class MemberInbox:
                 `send_handler_result`.
         """
         self._membership = membership
-        self._dispatch = dispatch
+        self._pass_message_to_handler = dispatch
         self._created_at = read_boot_clock()
         self._lock = Lock()
-        self._answers_by_key: dict[str, MemberAnswer | None] = {}
+        self._answers_by_key: dict[str, MemberAnswerOrFailure | None] = {}
         """The cached answer to each request by its key, or None while the program handles the request."""
-        self._key_expiries: list[tuple[float, str]] = []
+        self._message_key_expiry_heap: list[tuple[float, str]] = []
         """A heap of the message keys with the times at which they expire."""
         self._cached_answer_sizes: dict[str, int] = {}
         """The sizes of the cached answers by key, the oldest first."""
         self._cached_answer_bytes = 0
         self._queued_message_bytes = 0
-        self._is_full = False
+        self._is_queue_full = False
 
     def start_receiving(self) -> None:
         """Start receiving messages, beginning with those that have already arrived."""
@@ -90,14 +90,14 @@ class MemberInbox:
             is_new = key not in self._answers_by_key and now < envelope["until"]
             if is_new and key is not None:
                 self._answers_by_key[key] = None
-                heappush(self._key_expiries, (envelope["until"] + DEDUPLICATION_RETENTION_S, key))
+                heappush(self._message_key_expiry_heap, (envelope["until"] + DEDUPLICATION_RETENTION_S, key))
         if key is not None and answer is not None:
             self._post_answer(key, answer)
         elif is_new and self._was_sent_to_previous_process(envelope):
             reason = f"the member that was {self._membership.identifier} has ended, and may have handled the message"
             self._cache_and_post_answer(envelope, {"kind": "lost", "reason": reason})
         elif is_new and self._try_reserve_memory(envelope):
-            self._dispatch(envelope)
+            self._pass_message_to_handler(envelope)
 
     def _try_reserve_memory(self, envelope: IncomingMessageFields) -> bool:
         """Count a message against the queue's size limit, and return whether it fits.
@@ -105,15 +105,18 @@ class MemberInbox:
         If it does not fit, its sender gets a failure.
         """
         with self._lock:
-            was_full, self._is_full = self._is_full, self._queued_message_bytes > MAX_QUEUED_MESSAGE_BYTES
-            if not self._is_full:
+            was_full, self._is_queue_full = (
+                self._is_queue_full,
+                self._queued_message_bytes > MAX_TOTAL_QUEUED_MESSAGE_BYTES,
+            )
+            if not self._is_queue_full:
                 self._queued_message_bytes += _estimate_message_size(envelope)
-        if self._is_full:
+        if self._is_queue_full:
             reason = f"too many messages wait for {self._membership.identifier}, and the next ones fail"
             if not was_full:
                 get_logger().error("%s", reason)
             self._cache_and_post_answer(envelope, {"kind": "failed", "reason": reason})
-        return not self._is_full
+        return not self._is_queue_full
 
     def _was_sent_to_previous_process(self, envelope: IncomingMessageFields) -> bool:
         """Return whether an earlier member with the same identifier may have handled a message."""
@@ -121,8 +124,8 @@ class MemberInbox:
         return envelope["is_repeat"] and not envelope["to_leader"] and asked_at < self._created_at
 
     def _forget_expired_keys(self, now: float) -> None:
-        while self._key_expiries and self._key_expiries[0][0] < now:
-            key = heappop(self._key_expiries)[1]
+        while self._message_key_expiry_heap and self._message_key_expiry_heap[0][0] < now:
+            key = heappop(self._message_key_expiry_heap)[1]
             self._answers_by_key.pop(key, None)
             self._cached_answer_bytes -= self._cached_answer_sizes.pop(key, 0)
 
@@ -150,7 +153,7 @@ class MemberInbox:
         try:
             if isinstance(answer, BaseException):
                 raise answer  # noqa: TRY301 - like an answer that is no JSON
-            content: MemberAnswer = encode_content(answer) if envelope["key"] is not None else {}
+            content: MemberAnswerOrFailure = encode_content(answer) if envelope["key"] is not None else {}
         except BaseException as error:  # noqa: BLE001 - of the user's code; the sender gets it
             get_logger().error("a message of %s has failed", envelope["sender"], exc_info=error)
             why = f"{self._membership.identifier} has failed: {type(error).__name__}: {error}"
@@ -162,7 +165,7 @@ class MemberInbox:
         with self._lock:
             self._queued_message_bytes -= _estimate_message_size(envelope)
 
-    def _cache_and_post_answer(self, envelope: IncomingMessageFields, answer: MemberAnswer) -> None:
+    def _cache_and_post_answer(self, envelope: IncomingMessageFields, answer: MemberAnswerOrFailure) -> None:
         """Cache and send the answer to a message, unless the message needs no answer."""
         if (key := envelope["key"]) is None:
             return
@@ -178,7 +181,7 @@ class MemberInbox:
                 self._answers_by_key[oldest] = _EVICTED_ANSWER
         self._post_answer(key, answer)
 
-    def _post_answer(self, key: str, answer: MemberAnswer) -> None:
+    def _post_answer(self, key: str, answer: MemberAnswerOrFailure) -> None:
         self._membership.post_to_daemon({"answer": {**answer, "key": key}})
 
 
@@ -190,7 +193,7 @@ def _estimate_message_size(envelope: IncomingMessageFields) -> int:
 class MessageHandlerPool:
     """A pool of threads that run the program's message handler concurrently."""
 
-    def __init__(self, membership: GroupMembership, handler: Handler) -> None:
+    def __init__(self, membership: GroupMembership, handler: MessageHandler) -> None:
         """Create the inbox and start receiving. Threads start on demand."""
         self.handler = handler
         self._message_queue: SimpleQueue[IncomingMessageFields] = SimpleQueue()

@@ -8,7 +8,12 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import JoinEtcdFields, JoinFields, JoinHostsFields, ServiceEntryFields
+    from quaestor_actors.cluster.protocol import (
+        JoinFields,
+        JoinRequestEtcdFields,
+        JoinRequestHostsFields,
+        ServiceEntryFields,
+    )
     from quaestor_actors.util.json_types import JsonObject
 
 ETCD_VARIABLE = "QUAESTOR_ETCD"
@@ -21,7 +26,7 @@ MAX_METADATA_BYTES = 65_536
 Every host keeps the metadata of all members in memory.
 """
 
-Service = int | str | Mapping[str, Any]
+ServiceAddressArgument = int | str | Mapping[str, Any]
 """The address of a service, given as a port, as `host:port`, or as a mapping.
 
 The mapping has `port`, and optionally `host`, `tls` and `scope`.
@@ -50,7 +55,7 @@ def build_join_request(  # noqa: PLR0913 - the arguments of `Cluster`
     port: int,
     standby: bool,
     leader: bool,
-    serves: Mapping[str, Service] | None,
+    serves: Mapping[str, ServiceAddressArgument] | None,
     etcd: Etcd | str | Sequence[str] | None,
     lease_s: float,
     hosts: Sequence[str] | None = None,
@@ -107,7 +112,7 @@ def to_json_object(name: str, value: Mapping[str, object]) -> JsonObject:
     return found
 
 
-def _encode_service(name: str, address: Service) -> ServiceEntryFields | JsonObject:
+def _encode_service(name: str, address: ServiceAddressArgument) -> ServiceEntryFields | JsonObject:
     """Return the entry for one service and its address in the `serves` list of a `join` message."""
     if isinstance(address, int):
         return {"service": name, "port": address}
@@ -119,7 +124,7 @@ def _encode_service(name: str, address: Service) -> ServiceEntryFields | JsonObj
     return {"service": name, "host": host.strip("[]"), "port": int(port)}
 
 
-def _encode_hosts(hosts: Sequence[str], this_host: str | None) -> JoinHostsFields:
+def _encode_hosts(hosts: Sequence[str], this_host: str | None) -> JoinRequestHostsFields:
     if isinstance(hosts, str):
         hosts = [each.strip() for each in hosts.split(",") if each.strip()]
     if not all(isinstance(each, str) for each in hosts):
@@ -127,7 +132,7 @@ def _encode_hosts(hosts: Sequence[str], this_host: str | None) -> JoinHostsField
     return {"addresses": list(hosts), "this": this_host}
 
 
-def _encode_etcd(etcd: Etcd | str | Sequence[str] | None) -> JoinEtcdFields | None:
+def _encode_etcd(etcd: Etcd | str | Sequence[str] | None) -> JoinRequestEtcdFields | None:
     if not etcd:
         return None
     if isinstance(etcd, str):
@@ -136,7 +141,7 @@ def _encode_etcd(etcd: Etcd | str | Sequence[str] | None) -> JoinEtcdFields | No
         etcd = Etcd(endpoints=etcd)
     if isinstance(etcd.endpoints, str) or not all(isinstance(each, str) for each in etcd.endpoints):
         raise TypeError(f"etcd has the endpoints {etcd.endpoints!r}; give a list such as ['a1:2379', 'a2:2379']")
-    fields: JoinEtcdFields = {"endpoints": list(etcd.endpoints), "user": etcd.user}
+    fields: JoinRequestEtcdFields = {"endpoints": list(etcd.endpoints), "user": etcd.user}
     for name in ("ca", "cert", "key", "password_file"):
         if (path := getattr(etcd, name)) is not None:
             # The daemon has another working directory.

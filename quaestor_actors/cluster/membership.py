@@ -30,7 +30,7 @@ from quaestor_actors.cluster.log import get_logger
 from quaestor_actors.cluster.outbox import MemberOutbox
 from quaestor_actors.cluster.peer import Event, LeaderChanged, Peer
 from quaestor_actors.cluster.request import DaemonRequest
-from quaestor_actors.cluster.terms import LeaderWork, TermState, TermTracker, read_boot_clock
+from quaestor_actors.cluster.terms import RunningLeaderFunction, TermState, TermTracker, read_boot_clock
 from quaestor_actors.cluster.view import EMPTY_VIEW, build_view, diff_views, parse_peer
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import (
         GroupUpdateFields,
         IncomingMessageFields,
-        JoinedFields,
+        JoinConfirmedFields,
         JoinFields,
         MemberUpdateFields,
         MessageFromDaemon,
@@ -68,16 +68,16 @@ MAX_SINGLE_WAIT_S = 1.0
 Python may miss a signal that comes just before a wait, and handle it only afterwards.
 """
 
-SELF_WAKING_MESSAGE_NAMES = frozenset({"answered", "handed", "message", "value", "written"})
+MESSAGES_WITHOUT_GROUP_CHANGE = frozenset({"answered", "handed", "message", "value", "written"})
 """The names of the daemon's messages that change nothing that callers of `wait_until` wait for.
 
 Such a message wakes only the thread or task that it is meant for, instead of all waiting ones.
 """
 
-Listener = Callable[[Event | None], object]
+GroupEventListener = Callable[[Event | None], object]
 """A callback that gets each group event, and None when the membership ends. It must not block."""
 
-MAX_MESSAGES_BEFORE_HANDLER = 1000
+MAX_MESSAGES_AWAITING_HANDLER = 1000
 """The maximum number of messages that are kept until the program sets a handler."""
 MAX_SEND_BURST_S = 0.05
 """The maximum seconds that the connection thread sends before it reads its input again."""
@@ -93,7 +93,7 @@ class GroupMembership:
             join_request: the fields of `join`: docs/peers-protocol.md.
             directory: the directory of the peers daemon.
         """
-        self._join_request = {name: value for name, value in join_request.items() if value is not None}
+        self._join_request_fields = {name: value for name, value in join_request.items() if value is not None}
         """The fields for the next `join` message, including all changes made since the first join."""
         self._directory = directory
         self._pid = os.getpid()
@@ -105,14 +105,14 @@ class GroupMembership:
         self._peers: dict[str, Peer] = {}
         self._leader_identifier = ""
         """The identifier of the leader as reported by the daemon, or "" if no member leads."""
-        self._view_valid_until = 0.0
+        self._group_view_expires_at = 0.0
         """The time until which the view of the group is known to be valid."""
-        self._is_awaiting_term_message = False
+        self._is_awaiting_leadership_status = False
         """Whether the daemon's message `leads`, which says if this process is the leader, is expected next.
 
         Until it arrives, the view of the group is not updated, so that the view cannot contradict `is_leader`.
         """
-        self._delayed_term_messages: list[tuple[str, MessageFromDaemon]] = []
+        self._term_messages_awaiting_reload: list[tuple[str, MessageFromDaemon]] = []
         """The daemon's messages about a new leader term that wait until the shared states are reloaded.
 
         Otherwise this process could lead with local copies of the states from before etcd was restored.
@@ -122,12 +122,12 @@ class GroupMembership:
         self._leave_reasons: dict[str, str] = {}
         self._leader_change_reason = ""
         self._daemon_error = self._etcd_error = ""
-        self._join_error: ClusterError | None = None
+        self._first_join_error: ClusterError | None = None
         self._has_joined = False
         self._is_connected = False
         """Whether the member has joined over the current connection."""
-        self._is_leaving = self._has_ended = False
-        self._heartbeats_end_at = inf
+        self._has_begun_leaving = self._has_ended = False
+        self._stop_heartbeats_at = inf
         """The time at which a leaving member stops its heartbeats, or infinity if it is not leaving.
 
         Without heartbeats, its term as leader ends even if its work is still running.
@@ -138,7 +138,7 @@ class GroupMembership:
         self._unsent_member_changes: MemberUpdateFields = {}
         """The changes to this member's metadata or standby flag that the daemon has not been sent yet."""
         # Both change without the lock: a finalizer must not wait for it, because this thread may have ended with it.
-        self._listeners: dict[int, Listener] = {}
+        self._listeners: dict[int, GroupEventListener] = {}
         self._wakeup_callbacks: dict[int, Callable[[], None]] = {}
         self._connection: PeersDaemonConnection | None = None
         self._wakeup_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
@@ -146,9 +146,9 @@ class GroupMembership:
         self.lock = threading.RLock()
         """The lock under which all state of the membership changes."""
         self._change_condition = threading.Condition(self.lock)
-        self._messages_before_handler: deque[IncomingMessageFields] = deque(maxlen=MAX_MESSAGES_BEFORE_HANDLER)
+        self._messages_awaiting_handler: deque[IncomingMessageFields] = deque(maxlen=MAX_MESSAGES_AWAITING_HANDLER)
         """The messages that arrived before the program set a message handler."""
-        self._message_handler: Callable[[IncomingMessageFields], object] = self._messages_before_handler.append
+        self._message_handler: Callable[[IncomingMessageFields], object] = self._messages_awaiting_handler.append
         self._term_tracker = TermTracker(
             join_request["group"], margin_s=max(0.5, self._lease_s / 10), confirm=self._confirm_term_stopped
         )
@@ -166,7 +166,7 @@ class GroupMembership:
     def get_leader(self) -> Peer | None:
         """Return the leader, or None if no member leads or this host has lost its connection to etcd."""
         leader = self.view.leader
-        if leader is None or read_boot_clock() >= self._view_valid_until:
+        if leader is None or read_boot_clock() >= self._group_view_expires_at:
             return None
         return None if leader.identifier == self.identifier and self.current_term is None else leader
 
@@ -188,17 +188,17 @@ class GroupMembership:
     @property
     def has_ended(self) -> bool:
         """Whether the member has left the group, or this process is a forked child of the member."""
-        return self._has_ended or self.is_forked
+        return self._has_ended or self.is_in_forked_child
 
     @property
-    def is_forked(self) -> bool:
+    def is_in_forked_child(self) -> bool:
         """Whether this process is a forked child of the process that joined."""
         return os.getpid() != self._pid
 
     @property
     def is_leaving(self) -> bool:
         """Whether the member is about to leave, or has left."""
-        return self._is_leaving and not self.is_forked
+        return self._has_begun_leaving and not self.is_in_forked_child
 
     def raise_if_not_joined(self, timeout_s: float) -> None:
         """Raise an error if the member has not joined after waiting for `timeout_s`.
@@ -209,10 +209,10 @@ class GroupMembership:
         if not self._has_joined:
             silent = "the peers daemon does not answer" if self._connection is None else "etcd does not answer"
             raise JoinError(
-                f"cannot join {self._join_request['group']} within {timeout_s:g} s: {self.last_error or silent}"
+                f"cannot join {self._join_request_fields['group']} within {timeout_s:g} s: {self.last_error or silent}"
             )
 
-    def check_condition(self, condition: Callable[[], bool]) -> bool:
+    def is_wait_condition_met(self, condition: Callable[[], bool]) -> bool:
         """Call `condition` and return its result. If it is false and the membership is over, raise an error.
 
         Raises:
@@ -221,15 +221,15 @@ class GroupMembership:
         with self._change_condition:
             if condition():
                 return True
-            if self._join_error is not None:
-                raise self._join_error
+            if self._first_join_error is not None:
+                raise self._first_join_error
             self.raise_if_not_member()
             return False
 
     @property
-    def end_reason(self) -> str:
+    def membership_end_reason(self) -> str:
         """The reason why this process is no longer a member, or "" if it is a member or is joining."""
-        if self.is_forked:
+        if self.is_in_forked_child:
             return "this process was forked from a member, and is none itself: make a Cluster of its own in it"
         return "this process has left the group" if self._has_ended else ""
 
@@ -239,7 +239,7 @@ class GroupMembership:
         Raises:
             ClusterError: it has left, or was forked from a member.
         """
-        if why := self.end_reason:
+        if why := self.membership_end_reason:
             raise ClusterError(why)
 
     # Waiting
@@ -252,7 +252,7 @@ class GroupMembership:
         """
         end = inf if timeout_s is None else time.monotonic() + timeout_s
         with self._change_condition:
-            while not self.check_condition(condition):
+            while not self.is_wait_condition_met(condition):
                 left_s = end - time.monotonic()
                 if left_s <= 0:
                     return False
@@ -284,7 +284,7 @@ class GroupMembership:
 
     # Events
 
-    def add_listener(self, listener: Listener) -> None:
+    def add_listener(self, listener: GroupEventListener) -> None:
         """Send a listener the current state as events, and then each change, until `remove_listener`."""
         with self._change_condition:
             for event in diff_views(EMPTY_VIEW, self.view, {}, "it leads already"):
@@ -293,13 +293,13 @@ class GroupMembership:
                 listener(None)
             self._listeners[id(listener)] = listener
 
-    def remove_listener(self, listener: Listener) -> None:
+    def remove_listener(self, listener: GroupEventListener) -> None:
         """Stop sending group events to a listener."""
         self._listeners.pop(id(listener), None)
 
     # Work in a term
 
-    def begin_leader_work(self, worker: int, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
+    def register_leader_work(self, worker: int, *, exits: bool) -> tuple[TermState, RunningLeaderFunction] | None:
         """Record that a user function starts in the current term, so that the next leader waits for it.
 
         Args:
@@ -307,16 +307,16 @@ class GroupMembership:
             exits: whether the process ends if the function outlives the term.
 
         Returns:
-            The arguments of `end_leader_work`; None: this process does not lead, so the function must not begin.
+            The arguments of `unregister_leader_work`; None: this process does not lead, so the function must not begin.
         """
         with self._change_condition:
             if (lead := self.current_term) is None:
                 return None
-            work = LeaderWork(worker, exits)
-            lead.running_work.append(work)
+            work = RunningLeaderFunction(worker, exits)
+            lead.running_functions.append(work)
             return lead, work
 
-    def end_leader_work(self, lead: TermState, work: LeaderWork, failure: str = "") -> None:
+    def unregister_leader_work(self, lead: TermState, work: RunningLeaderFunction, failure: str = "") -> None:
         """Record that a user function has ended its work in a term.
 
         If it has failed, another member is to lead.
@@ -325,12 +325,12 @@ class GroupMembership:
             # A coroutine that was never finished. The thread may have ended while it held the lock.
             return
         with self._change_condition:
-            self._term_tracker.end_work(lead, work, failure)
+            self._term_tracker.record_leader_work_end(lead, work, failure)
             self._wake_all_waiters()
             self._wake_connection_thread()
 
     def _confirm_term_stopped(self, token: int, why: str) -> None:
-        if not self._is_leaving:
+        if not self._has_begun_leaving:
             # Otherwise `leave` says it.
             self.post_to_daemon({"stopped": {"token": token, "why": why}})
 
@@ -344,7 +344,7 @@ class GroupMembership:
         """
         with self._change_condition:
             self.raise_if_not_member()
-            self._join_request.update(fields)
+            self._join_request_fields.update(fields)
             self._unsent_member_changes |= fields
             self._wake_connection_thread()
 
@@ -356,7 +356,7 @@ class GroupMembership:
         """
         with self._change_condition:
             self.raise_if_not_member()
-            self.outbox.add_request(request, self._term_tracker.find_worker_term(request.worker))
+            self.outbox.add_request(request, self._term_tracker.find_term_of_thread_or_task(request.thread_or_task_id))
             self._wake_connection_thread()
 
     def ask(self, name: RequestName, fields: RequestFields, timeout_s: float | None = None) -> MessageFromDaemon:
@@ -371,7 +371,7 @@ class GroupMembership:
         end = time.monotonic() + request.timeout_s
         try:
             with answered:
-                while request.answer is None and (left_s := end - time.monotonic()) > 0:
+                while request.final_answer is None and (left_s := end - time.monotonic()) > 0:
                     answered.wait(min(left_s, MAX_SINGLE_WAIT_S))
         finally:
             self.outbox.forget(request)
@@ -385,15 +385,15 @@ class GroupMembership:
         The message stays queued while there is no connection.
         """
         with self._change_condition:
-            self.outbox.post(message)
+            self.outbox.queue_one_way_message(message)
             self._wake_connection_thread()
 
     def set_message_handler(self, handler: Callable[[IncomingMessageFields], object]) -> None:
         """Set the callback for messages from other members. It must neither block nor raise."""
         with self._change_condition:
             self._message_handler = handler
-            while self._messages_before_handler:
-                handler(self._messages_before_handler.popleft())
+            while self._messages_awaiting_handler:
+                handler(self._messages_awaiting_handler.popleft())
 
     # Leaving
 
@@ -403,8 +403,8 @@ class GroupMembership:
         After the timeout, the term ends by itself.
         """
         with self._change_condition:
-            self._is_leaving = True
-            self._heartbeats_end_at = min(self._heartbeats_end_at, read_boot_clock() + timeout_s)
+            self._has_begun_leaving = True
+            self._stop_heartbeats_at = min(self._stop_heartbeats_at, read_boot_clock() + timeout_s)
             self._term_tracker.stop("it leaves the group")
             self._wake_all_waiters()
             self._wake_connection_thread()
@@ -444,13 +444,13 @@ class GroupMembership:
             self._connection = self._connect_or_start_daemon()
             if self._connection is not None:
                 with self._change_condition:
-                    join_request, self._unsent_member_changes = dict(self._join_request), {}
+                    join_request, self._unsent_member_changes = dict(self._join_request_fields), {}
                 self._connection.send_line(encode_line({"join": join_request}))
                 while not self._has_ended and self._exchange_messages(self._connection):
                     pass
         except JoinError as error:
             if not self._has_joined:
-                self._join_error = error
+                self._first_join_error = error
                 self._end_membership()
                 return
             self._record_daemon_error(str(error))
@@ -484,7 +484,7 @@ class GroupMembership:
                 if starter is None:
                     from quaestor_actors.cluster.daemon_starter import PeersDaemonStarter  # noqa: PLC0415 - most members find a daemon
 
-                    needs_etcd = not {"etcd", "member", "hosts"} & self._join_request.keys()
+                    needs_etcd = not {"etcd", "member", "hosts"} & self._join_request_fields.keys()
                     starter = PeersDaemonStarter(self._directory, needs_etcd=needs_etcd)
                 starter.poll()
                 self._sleep_and_process_deadlines(delay_s)
@@ -499,7 +499,7 @@ class GroupMembership:
         with self._change_condition:
             connection, self._connection = self._connection, None
             was_connected, self._is_connected = self._is_connected, False
-            self._delayed_term_messages.clear()
+            self._term_messages_awaiting_reload.clear()
             self.outbox.on_disconnected()
             self._wake_all_waiters()
         if connection is not None:
@@ -528,12 +528,14 @@ class GroupMembership:
             for message in connection.iter_messages():
                 for name, fields in message.items():
                     self._handle_or_delay_message(name, cast("MessageFromDaemon", {name: fields}))
-                    has_updates = has_updates or name not in SELF_WAKING_MESSAGE_NAMES
-            while self._delayed_term_messages and not self._has_ended and not self.outbox.has_outdated_answer:
-                self._handle_message(*self._delayed_term_messages.pop(0))
+                    has_updates = has_updates or name not in MESSAGES_WITHOUT_GROUP_CHANGE
+            while (
+                self._term_messages_awaiting_reload and not self._has_ended and not self.outbox.is_awaiting_state_reload
+            ):
+                self._handle_message(*self._term_messages_awaiting_reload.pop(0))
             if self._is_connected:
                 self._last_received_at, self._daemon_error = read_boot_clock(), ""
-            if self._has_joined and not self._is_awaiting_term_message and not self._has_ended:
+            if self._has_joined and not self._is_awaiting_leadership_status and not self._has_ended:
                 self._publish_view()
             if has_updates:
                 self._wake_all_waiters()
@@ -558,7 +560,7 @@ class GroupMembership:
             # If this process was paused, the daemon's answers may wait unread.
             was_on_time = now < self._next_heartbeat_at + 1.0
             self._next_heartbeat_at = now + min(1.0, self._lease_s / 5)
-            if now < self._heartbeats_end_at:
+            if now < self._stop_heartbeats_at:
                 connection.send({"alive": {}})
             if was_on_time and now > self._last_received_at + self._lease_s:
                 self._record_daemon_error("the peers daemon does not answer")
@@ -584,8 +586,8 @@ class GroupMembership:
                 if self.get_leader() is None:
                     self._publish_view()
                 else:
-                    at = min(at, self._view_valid_until)
-            if self._is_leaving and not self._has_ended and not self._term_tracker.has_running_work:
+                    at = min(at, self._group_view_expires_at)
+            if self._has_begun_leaving and not self._has_ended and not self._term_tracker.has_running_work:
                 if self._leave_deadline == inf:
                     self._leave_deadline = now + LEAVE_ANSWER_TIMEOUT_S
                     self.post_to_daemon({"leave": {}})
@@ -600,10 +602,10 @@ class GroupMembership:
 
     def _handle_or_delay_message(self, name: str, message: MessageFromDaemon) -> None:
         begins_term = name == "leads" and message["leads"]["token"] not in {None, self._term_tracker.token}
-        if (begins_term and self.outbox.has_outdated_answer) or (
-            self._delayed_term_messages and name in {"leads", "stop"}
+        if (begins_term and self.outbox.is_awaiting_state_reload) or (
+            self._term_messages_awaiting_reload and name in {"leads", "stop"}
         ):
-            self._delayed_term_messages.append((name, message))
+            self._term_messages_awaiting_reload.append((name, message))
         else:
             self._handle_message(name, message)
 
@@ -619,8 +621,12 @@ class GroupMembership:
                 self._on_group_changed(message[name])
             case "leads":
                 fields = message[name]
-                self._term_tracker.update_term(fields["token"], fields["until"])
-                self._view_valid_until, self._is_awaiting_term_message, self._has_joined = fields["until"], False, True
+                self._term_tracker.apply_leadership_status(fields["token"], fields["until"])
+                self._group_view_expires_at, self._is_awaiting_leadership_status, self._has_joined = (
+                    fields["until"],
+                    False,
+                    True,
+                )
             case "stop":
                 self._on_stop_request(message[name])
             case "trouble":
@@ -638,25 +644,25 @@ class GroupMembership:
         self._term_tracker.stop(fields["why"], token=fields["token"])
         self._leader_change_reason = fields["why"]
         for request in self.outbox.pending_requests:
-            if request.name == "hand_over" and self._term_tracker.is_running_leader_work(request.worker):
+            if request.name == "hand_over" and self._term_tracker.is_running_leader_work(request.thread_or_task_id):
                 # The work itself has asked, and must end first.
                 request.finish({"handed": {}})
 
     def _on_etcd_error(self, reason: str) -> None:
         if reason and reason != self._etcd_error and not self._has_joined:
             # The program waits for it, and cannot say so itself.
-            get_logger().warning("cannot join %s yet: %s", self._join_request["group"], reason)
+            get_logger().warning("cannot join %s yet: %s", self._join_request_fields["group"], reason)
         self._etcd_error = reason
 
-    def _on_joined(self, fields: JoinedFields) -> None:
+    def _on_joined(self, fields: JoinConfirmedFields) -> None:
         self.identifier, self.etcd = fields["identifier"], fields["etcd"]
         # A daemon that starts again must not give this process another name.
-        self._join_request["identifier"] = self.identifier
+        self._join_request_fields["identifier"] = self.identifier
         self._peers = {each["identifier"]: parse_peer(each) for each in fields["peers"]}
         self._leader_identifier = "" if fields["leader"] is None else fields["leader"]["identifier"]
         assert self._connection is not None  # noqa: S101 - it has brought this
         self.outbox.on_connected(self._connection.pid, fields.get("knows", ()))
-        self._is_connected = self._is_awaiting_term_message = self._has_unpublished_updates = True
+        self._is_connected = self._is_awaiting_leadership_status = self._has_unpublished_updates = True
         self._etcd_error = ""
 
     def _on_group_changed(self, fields: GroupUpdateFields) -> None:
@@ -671,7 +677,7 @@ class GroupMembership:
             # The program may see both steps as one: a leader ends, and another one begins. The first has the reason.
             self._leader_change_reason = fields["why"]
         # `leads` follows. Until then, `is_leader` would contradict the event.
-        self._is_awaiting_term_message = (
+        self._is_awaiting_leadership_status = (
             leader is not None
             and self._leader_identifier == self.identifier
             and leader["token"] != self._term_tracker.token
@@ -682,7 +688,9 @@ class GroupMembership:
         before, leader, why = self.view, self._leader_identifier, self._leader_change_reason
         if leader == self.identifier and self._term_tracker.stop_reason and self.current_term is None:
             leader, why = "", why or self._term_tracker.stop_reason
-        elif read_boot_clock() >= self._view_valid_until or (leader == self.identifier and self.current_term is None):
+        elif read_boot_clock() >= self._group_view_expires_at or (
+            leader == self.identifier and self.current_term is None
+        ):
             leader, why = "", why or "this host has lost its connection to etcd"
         if not self._has_unpublished_updates and leader == ("" if before.leader is None else before.leader.identifier):
             # In large groups, comparing all members at each heartbeat would take too long.
@@ -700,12 +708,12 @@ class GroupMembership:
 
         Usually a new connection follows in a moment, and nothing else changes.
         """
-        get_logger().info("%s: %s", self._join_request["group"], reason)
+        get_logger().info("%s: %s", self._join_request_fields["group"], reason)
         self._daemon_error = reason
 
     def _record_daemon_error(self, reason: str) -> None:
         if reason != self._daemon_error:
-            get_logger().warning("%s: %s", self._join_request["group"], reason)
+            get_logger().warning("%s: %s", self._join_request_fields["group"], reason)
         self._daemon_error = reason
 
     def _end_membership(self) -> None:
@@ -713,7 +721,7 @@ class GroupMembership:
             if self._has_ended:
                 return
             self._has_ended = True
-            self._term_tracker.update_term(None, 0.0)
+            self._term_tracker.apply_leadership_status(None, 0.0)
             self.view = EMPTY_VIEW
             for each in self.outbox.pending_requests:
                 each.fail("left", "this process has left the group")

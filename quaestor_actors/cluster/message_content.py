@@ -7,13 +7,13 @@ from base64 import b64decode, b64encode
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import ContentFields
+    from quaestor_actors.cluster.protocol import MessageContentFields
 
 MAX_MESSAGE_BYTES = 1_000_000
 """The maximum size of a message. Larger messages would delay the others."""
 
 
-def encode_content(message: object) -> ContentFields:
+def encode_content(message: object) -> MessageContentFields:
     """Encode a message's content as the protocol field `body` for JSON, or `bytes` for binary data.
 
     Raises:
@@ -29,7 +29,7 @@ def encode_content(message: object) -> ContentFields:
     return {"body": text}
 
 
-def decode_content(fields: ContentFields) -> Any:
+def decode_content(fields: MessageContentFields) -> Any:
     """Decode a message's content from its protocol fields."""
     return b64decode(fields["bytes"]) if "bytes" in fields else json.loads(fields.get("body", "null"))
 

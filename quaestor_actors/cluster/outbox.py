@@ -27,7 +27,7 @@ class MemberOutbox:
     def __init__(self) -> None:
         """Create an empty outbox."""
         self._send_queue: deque[bytes | DaemonRequest] = deque()
-        self._posted_bytes = self._sent_bytes = 0
+        self._total_queued_one_way_bytes = self._total_sent_one_way_bytes = 0
         self._requests: dict[int, DaemonRequest] = {}
         self._request_counter = count(1)
         self._errors_by_missing_feature: dict[str, str] = {}
@@ -45,10 +45,10 @@ class MemberOutbox:
     @property
     def is_send_queue_full(self) -> bool:
         """Whether the unsent bytes for the daemon exceed the limit, so that the program must post no more."""
-        return self._posted_bytes - self._sent_bytes > MAX_UNSENT_BYTES
+        return self._total_queued_one_way_bytes - self._total_sent_one_way_bytes > MAX_UNSENT_BYTES
 
     @property
-    def has_outdated_answer(self) -> bool:
+    def is_awaiting_state_reload(self) -> bool:
         """Whether the local copy of a shared state has not been reloaded since the last reconnect."""
         return any(
             each.is_outdated and not self.explain_missing_feature(each.required_daemon_feature)
@@ -59,10 +59,10 @@ class MemberOutbox:
         """Return an error message if the daemon is too old for a protocol feature, and otherwise ""."""
         return self._errors_by_missing_feature.get(ability, "")
 
-    def post(self, message: MessageToDaemon) -> None:
+    def queue_one_way_message(self, message: MessageToDaemon) -> None:
         """Queue a message that needs no answer."""
         line = encode_line(message)
-        self._posted_bytes += len(line)
+        self._total_queued_one_way_bytes += len(line)
         self._send_queue.append(line)
 
     def add_request(self, request: DaemonRequest, lead: TermState | None) -> None:
@@ -76,7 +76,7 @@ class MemberOutbox:
         """Stop waiting for the answer to a request. This needs no lock, as a finalizer may call it."""
         if self._requests.pop(request.request_id, None) is None:
             return
-        if request.name == "follow" or (request.name == "set" and request.answer is None):
+        if request.name == "follow" or (request.name == "set" and request.final_answer is None):
             # Tell the daemon to stop sending, or to stop retrying a write, which might undo a later one. It gets this
             # before the next request, or with the next heartbeat.
             self._send_queue.append(request)
@@ -109,7 +109,7 @@ class MemberOutbox:
         """Requeue the idempotent requests after the connection has closed, and fail all other requests."""
         self._errors_by_missing_feature = {}
         for each in self.pending_requests:
-            if each.is_queued or each.answer is not None:
+            if each.is_queued or each.final_answer is not None:
                 continue
             if each.is_idempotent:
                 each.is_queued = True
@@ -126,9 +126,9 @@ class MemberOutbox:
         while self._send_queue and read_boot_clock() < until:
             each = self._send_queue.popleft()
             if isinstance(each, bytes):
-                self._sent_bytes += len(each)
+                self._total_sent_one_way_bytes += len(each)
                 connection.send_line(each)
-            elif each.answer is not None:
+            elif each.final_answer is not None:
                 """The request has failed while it was queued, so it is not sent."""
             elif self.explain_missing_feature(each.required_daemon_feature):
                 each.is_queued = False

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 
-class _ValueObject:
+class _EqualByFieldsBase:
     """A base class that compares instances by their class and their fields, as a dataclass does."""
 
     __slots__ = ()
@@ -28,7 +28,7 @@ class _ValueObject:
         return f"{type(self).__name__}({fields})"
 
 
-class Peer(_ValueObject):
+class Peer(_EqualByFieldsBase):
     """A member of a group."""
 
     __slots__ = ("host", "identifier", "is_leader", "machine", "metadata", "pid", "port", "since", "standby")
@@ -102,7 +102,7 @@ class Sender(Peer):
         self.is_repeat = is_repeat
 
 
-class Change(_ValueObject):
+class Change(_EqualByFieldsBase):
     """A change of a shared state."""
 
     __slots__ = __match_args__ = ("key", "value", "is_deleted", "revision")
@@ -115,7 +115,7 @@ class Change(_ValueObject):
         self.revision = revision
 
 
-class Joined(_ValueObject):
+class Joined(_EqualByFieldsBase):
     """The event that a member has joined, or was already in the group when the events began."""
 
     __slots__ = __match_args__ = ("peer",)
@@ -125,7 +125,7 @@ class Joined(_ValueObject):
         self.peer = peer
 
 
-class Left(_ValueObject):
+class Left(_EqualByFieldsBase):
     """The event that a member has left the group or was lost."""
 
     __slots__ = __match_args__ = ("peer", "why")
@@ -136,7 +136,7 @@ class Left(_ValueObject):
         self.why = why
 
 
-class Changed(_ValueObject):
+class Changed(_EqualByFieldsBase):
     """The event that a member has changed its metadata or its standby flag."""
 
     __slots__ = __match_args__ = ("peer",)
@@ -146,7 +146,7 @@ class Changed(_ValueObject):
         self.peer = peer
 
 
-class LeaderChanged(_ValueObject):
+class LeaderChanged(_EqualByFieldsBase):
     """The event that the group has a new leader, or no leader any more."""
 
     __slots__ = __match_args__ = ("old", "new", "why")

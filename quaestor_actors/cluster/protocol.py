@@ -9,7 +9,7 @@ Only type checkers need this module: import it under `TYPE_CHECKING`. The daemon
 from collections.abc import Mapping, Sequence
 from typing import Literal, NotRequired, Required, TypeAlias, TypedDict, final
 
-from quaestor_actors.cluster.snapshot import DaemonSnapshot, LeaderDocument, PeerDocument, ServiceDocument
+from quaestor_actors.cluster.snapshot import DaemonSnapshot, GroupLeaderJson, GroupMemberJson, MemberServiceJson
 from quaestor_actors.util.json_types import Json, JsonObject
 
 RefusalKind: TypeAlias = Literal["taken", "input", "etcd"]
@@ -40,7 +40,7 @@ class _MessageContent(TypedDict, total=False):
 
 
 @final
-class ContentFields(_MessageContent):
+class MessageContentFields(_MessageContent):
     """The content of a message between members, or of its answer."""
 
 
@@ -52,7 +52,7 @@ class RequestFailedFields(RequestIdField):
     reason: str
 
 
-MemberAnswer: TypeAlias = ContentFields | RequestFailedFields
+MemberAnswerOrFailure: TypeAlias = MessageContentFields | RequestFailedFields
 """The answer of another member to a message, or the failure to get one."""
 
 
@@ -69,7 +69,7 @@ class ServiceEntryFields(TypedDict, total=False):
     scope: str
 
 
-class JoinEtcdFields(TypedDict, total=False):
+class JoinRequestEtcdFields(TypedDict, total=False):
     """The endpoints and credentials of the etcd that a member names in the message `join`."""
 
     endpoints: Required[list[str]]
@@ -80,7 +80,7 @@ class JoinEtcdFields(TypedDict, total=False):
     password_file: str
 
 
-class JoinHostsFields(TypedDict):
+class JoinRequestHostsFields(TypedDict):
     """The hosts of a multi-host etcd, as a member names them in the message `join`."""
 
     addresses: list[str]
@@ -105,8 +105,8 @@ class JoinFields(MemberUpdateFields, total=False):
     serves: list[ServiceEntryFields | JsonObject]
     """The services that the member provides. A mapping given by the user is passed on unchecked."""
     lease_s: float
-    etcd: JoinEtcdFields | None
-    hosts: JoinHostsFields | None
+    etcd: JoinRequestEtcdFields | None
+    hosts: JoinRequestHostsFields | None
     cookie_file: str | None
     member: str | None
 
@@ -129,13 +129,13 @@ class StopLeadingFields(TypedDict):
     why: str
 
 
-class ReadValueFields(RequestIdField):
+class ReadValueRequestFields(RequestIdField):
     """The fields of the message `read`, which reads a value that a leader has written."""
 
     key: str
 
 
-class WriteValueFields(ReadValueFields):
+class WriteValueRequestFields(ReadValueRequestFields):
     """The fields of the message `write`, with which a leader stores a value."""
 
     token: int
@@ -179,7 +179,7 @@ class SubscribeStateFields(RequestIdField):
     unsafe: bool
 
 
-class GetStateFields(ReadValueFields):
+class GetStateFields(ReadValueRequestFields):
     """The fields of the message `get`, which reads one key of a shared state."""
 
     state: str
@@ -199,8 +199,8 @@ RequestName: TypeAlias = Literal["hand_over", "read", "write", "ask", "follow", 
 """The names of the requests that the daemon answers with the request's id."""
 RequestFields: TypeAlias = (
     HandOverRequestFields
-    | ReadValueFields
-    | WriteValueFields
+    | ReadValueRequestFields
+    | WriteValueRequestFields
     | AskMemberFields
     | SubscribeStateFields
     | GetStateFields
@@ -216,8 +216,8 @@ class MessageToDaemon(TypedDict, total=False):
     change: MemberUpdateFields
     hand_over: HandOverRequestFields
     stopped: StopLeadingFields
-    write: WriteValueFields
-    read: ReadValueFields
+    write: WriteValueRequestFields
+    read: ReadValueRequestFields
     leave: EmptyFields
     ask: AskMemberFields
     tell: OneWayMessageFields
@@ -233,13 +233,13 @@ class MessageToDaemon(TypedDict, total=False):
 # Messages of the daemon
 
 
-class JoinedFields(TypedDict):
+class JoinConfirmedFields(TypedDict):
     """The fields of the message `joined`, which confirms a join and lists the group's members."""
 
     group: str
     identifier: str
-    peers: list[PeerDocument]
-    leader: LeaderDocument | None
+    peers: list[GroupMemberJson]
+    leader: GroupLeaderJson | None
     etcd: str
     knows: NotRequired[Sequence[str]]
     """The protocol features that the daemon supports. An earlier version names none."""
@@ -262,9 +262,9 @@ class DepartedMemberFields(TypedDict):
 class GroupUpdateFields(TypedDict):
     """The fields of the message `group`, which reports changes of the members and the leader."""
 
-    changed: list[PeerDocument]
+    changed: list[GroupMemberJson]
     gone: list[DepartedMemberFields]
-    leader: LeaderDocument | None
+    leader: GroupLeaderJson | None
     why: str
 
 
@@ -333,7 +333,7 @@ class HandOverDoneFields(RequestIdField, total=False):
     to: str
 
 
-class OutageFields(RequestIdField):
+class OutageReportFields(RequestIdField):
     """The fields of the two messages with which the peers daemon reports the start or end of an outage.
 
     `stale` concerns one subscription to a shared state, and has its request id. `trouble` concerns etcd as a whole, and
@@ -347,7 +347,7 @@ class OutageFields(RequestIdField):
 class MessageFromDaemon(TypedDict, total=False):
     """A message from the peers daemon to a service or a command. It usually has one key."""
 
-    joined: JoinedFields
+    joined: JoinConfirmedFields
     refused: JoinRefusedFields
     group: GroupUpdateFields
     leads: LeaderTermFields
@@ -359,8 +359,8 @@ class MessageFromDaemon(TypedDict, total=False):
     state: StateUpdateFields
     handed: HandOverDoneFields
     failed: RequestFailedFields
-    stale: OutageFields
-    trouble: OutageFields
+    stale: OutageReportFields
+    trouble: OutageReportFields
     left: EmptyFields
     shown: DaemonSnapshot
-    services: list[ServiceDocument]
+    services: list[MemberServiceJson]

@@ -70,7 +70,7 @@ class QCluster(BaseCluster):
         hosts = None
         if cookieFile and not has_etcd:
             _reject_wildcard_host(own.host)
-            hosts = [join_address(each.host, each.port) for each in (own, *self._peers.values())]
+            hosts = [format_host_and_port(each.host, each.port) for each in (own, *self._peers.values())]
         if not (hosts or has_etcd or os.environ.get("QUAESTOR_MEMBER")):
             _check_peers_are_local(self._peers.values())
         name = group or f"qcluster {min((own.identifier, *self._peers))}"
@@ -85,7 +85,7 @@ class QCluster(BaseCluster):
             serves=None,
             etcd=etcd,
             hosts=hosts,
-            this_host=join_address(own.host, own.port) if hosts else None,
+            this_host=format_host_and_port(own.host, own.port) if hosts else None,
             cookie_file=cookieFile,
             lease_s=5.0,
         )
@@ -125,7 +125,7 @@ class QCluster(BaseCluster):
                 )
 
 
-def join_address(host: str, port: int) -> str:
+def format_host_and_port(host: str, port: int) -> str:
     """Return a host and a port as `HOST:PORT`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 

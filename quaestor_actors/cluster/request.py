@@ -30,15 +30,15 @@ class DaemonRequest:
 
     __slots__ = (
         "_wake",
-        "answer",
         "fields",
+        "final_answer",
         "is_queued",
         "is_sent",
         "lead",
         "name",
         "request_id",
+        "thread_or_task_id",
         "timeout_s",
-        "worker",
     )
 
     def __init__(
@@ -53,7 +53,7 @@ class DaemonRequest:
         self._wake = wake
         self.name: RequestName = name
         self.fields = fields
-        self.worker = worker
+        self.thread_or_task_id = worker
         self.timeout_s = timeout_s or (HAND_OVER_TIMEOUT_S if name == "hand_over" else REQUEST_TIMEOUT_S)
         self.request_id = 0
         """The id by which the daemon's answer is matched to this request.
@@ -64,7 +64,7 @@ class DaemonRequest:
         self.is_queued = True
         """Whether the request is about to be sent, for the first time or again."""
         self.is_sent = False
-        self.answer: MessageFromDaemon | None = None
+        self.final_answer: MessageFromDaemon | None = None
 
     def encode(self) -> bytes:
         """Encode the request as the line that is sent to the daemon."""
@@ -98,8 +98,8 @@ class DaemonRequest:
 
         The caller must hold the membership's lock.
         """
-        if self.answer is None:
-            self.answer = answer
+        if self.final_answer is None:
+            self.final_answer = answer
             self._wake()
 
     def unwrap_answer(self) -> MessageFromDaemon:
@@ -112,16 +112,16 @@ class DaemonRequest:
             ClusterError: etcd refuses it.
         """
         error = NoAnswerError if self.name == "ask" else StoreUnavailableError
-        if self.answer is None and not self.is_sent:
+        if self.final_answer is None and not self.is_sent:
             raise error("the peers daemon does not answer, so nothing was sent")
-        if self.answer is None:
+        if self.final_answer is None:
             raise error(f"no answer within {self.timeout_s:g} s; the request may have taken effect or not")
-        if (failed := self.answer.get("failed")) is not None:
+        if (failed := self.final_answer.get("failed")) is not None:
             kind = _ERROR_CLASS_BY_FAILURE.get(
                 (self.name, failed["kind"]), _ERROR_CLASS_BY_FAILURE.get((None, failed["kind"]), ClusterError)
             )
             raise kind(failed["reason"])
-        return self.answer
+        return self.final_answer
 
 
 _DAEMON_FEATURE_BY_REQUEST: dict[RequestName, str] = {

@@ -11,7 +11,7 @@ from typing import NotRequired, Required, TypedDict
 from quaestor_actors.util.json_types import JsonObject
 
 
-class PeerDocument(TypedDict):
+class GroupMemberJson(TypedDict):
     """A member of a group, as other members see it."""
 
     identifier: str
@@ -24,14 +24,14 @@ class PeerDocument(TypedDict):
     since: float
 
 
-class LeaderDocument(TypedDict):
+class GroupLeaderJson(TypedDict):
     """The identifier and fencing token of a group's leader."""
 
     identifier: str
     token: int
 
 
-class ServiceDocument(TypedDict):
+class MemberServiceJson(TypedDict):
     """A service of a group member, as listed in the daemon's message `services`."""
 
     service: str
@@ -43,7 +43,7 @@ class ServiceDocument(TypedDict):
     pid: int
 
 
-class PeerSnapshot(PeerDocument):
+class PeerSnapshot(GroupMemberJson):
     """A group member and its role, in the peers daemon's snapshot."""
 
     role: str
@@ -52,7 +52,7 @@ class PeerSnapshot(PeerDocument):
     is_here: bool
 
 
-class LeaderSnapshot(LeaderDocument):
+class LeaderSnapshot(GroupLeaderJson):
     """A group's leader and the start of its term, in the peers daemon's snapshot."""
 
     since: NotRequired[float | None]

@@ -15,7 +15,7 @@ from quaestor_actors.cluster.errors import NotLeaderError, StoreUnavailableError
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Change
 from quaestor_actors.cluster.request import REQUEST_TIMEOUT_S
-from quaestor_actors.cluster.state_copy import LocalStateCopy, StateChangeFeed, ensure_local_state_copy
+from quaestor_actors.cluster.state_copy import LocalStateCopy, StateChangeFeed, get_or_create_local_state_copy
 from quaestor_actors.cluster.state_values import (
     check_state_change_limits,
     decode_value,
@@ -27,7 +27,7 @@ from quaestor_actors.cluster.state_values import (
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import SetStateFields
 
-Result = TypeVar("Result")
+TransactionResultT = TypeVar("TransactionResultT")
 
 
 class BaseSharedState(Mapping[str, Any]):
@@ -46,12 +46,12 @@ class BaseSharedState(Mapping[str, Any]):
         """
         self._membership = membership
         self._local_copy = copy
-        self._term_token = token
+        self._fencing_token = token
 
     @property
     def name(self) -> str:
         """The name of the state."""
-        return self._local_copy.state
+        return self._local_copy.state_name
 
     @property
     def revision(self) -> int:
@@ -69,7 +69,7 @@ class BaseSharedState(Mapping[str, Any]):
         For example, etcd may have lost its quorum.
         """
         membership = self._membership
-        why_over = membership.end_reason or self._local_copy.end_reason
+        why_over = membership.membership_end_reason or self._local_copy.end_reason
         return (
             why_over
             or membership.outbox.explain_missing_feature("states")
@@ -79,7 +79,7 @@ class BaseSharedState(Mapping[str, Any]):
 
     def __getitem__(self, key: str) -> Any:
         """Return the value of a key from the local copy."""
-        if (found := self._get_local_copy().get(key)) is None:
+        if (found := self._get_local_copy_unless_forked().get(key)) is None:
             raise KeyError(key)
         return decode_value(found[0], key)
 
@@ -89,11 +89,11 @@ class BaseSharedState(Mapping[str, Any]):
 
     def __len__(self) -> int:
         """Return the number of keys."""
-        return len(self._get_local_copy())
+        return len(self._get_local_copy_unless_forked())
 
     def __contains__(self, key: object) -> bool:
         """Return whether the local copy has the key."""
-        return isinstance(key, str) and self._get_local_copy().get(key) is not None
+        return isinstance(key, str) and self._get_local_copy_unless_forked().get(key) is not None
 
     def items(self) -> ItemsView[str, Any]:
         """Return the keys and values of a consistent snapshot of the state."""
@@ -113,18 +113,18 @@ class BaseSharedState(Mapping[str, Any]):
     def __repr__(self) -> str:
         return f"<{self.name}: {len(self._local_copy)} keys at revision {self.revision}>"
 
-    def _get_local_copy(self) -> LocalStateCopy:
+    def _get_local_copy_unless_forked(self) -> LocalStateCopy:
         """Return the local copy of the state, or raise in a forked child, where it would never update.
 
         Raises:
             ClusterError: this process was forked from the member.
         """
-        if self._membership.is_forked:
+        if self._membership.is_in_forked_child:
             self._membership.raise_if_not_member()
         return self._local_copy
 
     def _snapshot_entries(self) -> Mapping[str, tuple[str, int]]:
-        copy = self._get_local_copy()
+        copy = self._get_local_copy_unless_forked()
         with self._membership.lock:
             return copy.snapshot_entries()
 
@@ -141,14 +141,16 @@ class BaseSharedState(Mapping[str, Any]):
             texts: the new values as JSON; None: delete the key.
             revisions: the revisions of the keys on which the change depends.
         """
-        if self._term_token is not None and self._membership.has_ended:
-            raise NotLeaderError(f"the term {self._term_token} is over: this process has left the group, or was forked")
+        if self._fencing_token is not None and self._membership.has_ended:
+            raise NotLeaderError(
+                f"the term {self._fencing_token} is over: this process has left the group, or was forked"
+            )
         check_state_change_limits(texts, revisions or {})
         return {
             "state": self.name,
             "values": texts,
             "revisions": revisions or {},
-            "token": self._term_token,
+            "token": self._fencing_token,
             # `state()` has checked the etcd.
             "unsafe": True,
         }
@@ -219,7 +221,7 @@ class State(BaseSharedState):
         """
         return self.transact(partial(apply_function_to_key, key, function, default))
 
-    def transact(self, function: Callable[[Draft], Result]) -> Result:
+    def transact(self, function: Callable[[Draft], TransactionResultT]) -> TransactionResultT:
         """Run a function as a transaction on the state, and return its result.
 
         Its changes are made together, or none of them is if it raises an error. The errors are those of `write`.
@@ -241,7 +243,7 @@ class State(BaseSharedState):
             else:
                 if draft.error is not None:
                     raise draft.error
-                return cast("Result", draft.result)
+                return cast("TransactionResultT", draft.result)
 
     def changes(self, since: int | None = None) -> Iterator[Change]:
         """Return an iterator over all changes after a revision, in order, until this process leaves.
@@ -263,7 +265,7 @@ class State(BaseSharedState):
                     yield from log.pop_changes()
             finally:
                 self._membership.outbox.forget(log)
-            log = None if self._membership.has_ended else log.create_next_feed()
+            log = None if self._membership.has_ended else log.create_feed_for_remaining_changes()
 
     def _write_and_wait(self, fields: SetStateFields) -> None:
         revision = self._membership.ask("set", fields)["written"]["revision"]
@@ -274,9 +276,9 @@ class State(BaseSharedState):
 
 def open_shared_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
     """Subscribe to a shared state, wait until all of it has arrived, and return it."""
-    copy = ensure_local_state_copy(membership, validate_state_name(name), unsafe=unsafe)
-    while not copy.has_loading_progressed(parts := copy.received_chunk_count) and membership.wait_until(
-        partial(copy.has_loading_progressed, parts), REQUEST_TIMEOUT_S
+    copy = get_or_create_local_state_copy(membership, validate_state_name(name), unsafe=unsafe)
+    while not copy.has_load_advanced_or_ended(parts := copy.received_chunk_count) and membership.wait_until(
+        partial(copy.has_load_advanced_or_ended, parts), REQUEST_TIMEOUT_S
     ):
         pass
     raise_if_state_unreadable(membership, copy)
@@ -290,11 +292,13 @@ def raise_if_state_unreadable(membership: GroupMembership, copy: LocalStateCopy)
         ClusterError: etcd must not be used for it, or refuses.
         StoreUnavailableError: it did not answer in time.
     """
-    if copy.answer is not None:
+    if copy.final_answer is not None:
         membership.outbox.forget(copy)
         copy.unwrap_answer()
     if not copy.revision:
-        raise StoreUnavailableError(f"{copy.state} cannot be read: {membership.last_error or 'etcd does not answer'}")
+        raise StoreUnavailableError(
+            f"{copy.state_name} cannot be read: {membership.last_error or 'etcd does not answer'}"
+        )
 
 
 def apply_function_to_key(key: str, function: Callable[[Any], Any], default: Any, draft: Draft) -> Any:

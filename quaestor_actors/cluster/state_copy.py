@@ -48,20 +48,20 @@ class BaseStateSubscription(DaemonRequest):
     def __init__(self, state: str, *, since: int | None, unsafe: bool) -> None:
         """Create the subscription to a state, either in full or from a revision on."""
         super().__init__("follow", {"state": state, "since": since, "unsafe": unsafe}, worker=0, wake=_skip_wakeup)
-        self.state = state
+        self.state_name = state
         self.stale_reason = ""
         """The reason why the data received so far may be out of date."""
 
     def receive(self, answer: MessageFromDaemon) -> None:
         """Handle a chunk of the state, a report that the state is stale, or a failure from the daemon."""
         if "state" in answer:
-            self.apply_chunk(answer["state"])
+            self.receive_update_chunk(answer["state"])
         elif "stale" in answer:
             self.stale_reason = answer["stale"]["reason"] or ""
         else:
             super().receive(answer)
 
-    def apply_chunk(self, fields: StateUpdateFields) -> None:
+    def receive_update_chunk(self, fields: StateUpdateFields) -> None:
         """Apply one chunk of the state or of a change."""
         raise NotImplementedError
 
@@ -89,19 +89,21 @@ class LocalStateCopy(BaseStateSubscription):
         """The revision of the state or change that is currently arriving in chunks."""
         self._needs_copy_on_write = False
         """Whether `_entries` was given to the program as a snapshot, and must be copied before a change."""
-        self._is_awaiting_full_state = False
+        self._is_waiting_for_whole_state = False
 
     def encode(self) -> bytes:
         """Return the request line that asks for the whole state, and discard chunks of an interrupted load."""
         self._partial_entries = []
-        self._is_awaiting_full_state = True
+        self._is_waiting_for_whole_state = True
         self.stale_reason = "the state is being read"
         return super().encode()
 
     @property
     def is_outdated(self) -> bool:
         """Whether the connection to the daemon was lost, and the copy has not been reloaded since then."""
-        return bool(self.revision) and self.answer is None and (self.is_queued or self._is_awaiting_full_state)
+        return (
+            bool(self.revision) and self.final_answer is None and (self.is_queued or self._is_waiting_for_whole_state)
+        )
 
     @property
     def end_reason(self) -> str:
@@ -109,11 +111,11 @@ class LocalStateCopy(BaseStateSubscription):
 
         An example is an etcd that refuses its user.
         """
-        return "" if self.answer is None else self.answer["failed"]["reason"]
+        return "" if self.final_answer is None else self.final_answer["failed"]["reason"]
 
-    def has_loading_progressed(self, previous_parts: int) -> bool:
+    def has_load_advanced_or_ended(self, previous_parts: int) -> bool:
         """Return whether loading has finished or failed, or more than `previous_parts` chunks have arrived."""
-        return bool(self.revision or self.answer) or self.received_chunk_count > previous_parts
+        return bool(self.revision or self.final_answer) or self.received_chunk_count > previous_parts
 
     def get(self, key: str) -> tuple[str, int] | None:
         """Return the JSON text and the revision of a key, or None if it does not exist."""
@@ -132,7 +134,7 @@ class LocalStateCopy(BaseStateSubscription):
     def __len__(self) -> int:
         return len(self._entries)
 
-    def apply_chunk(self, fields: StateUpdateFields) -> None:
+    def receive_update_chunk(self, fields: StateUpdateFields) -> None:
         """Collect one chunk of an update from the daemon. When its last chunk arrives, apply the update."""
         if fields["revision"] != self._partial_revision:
             # If the daemon loses etcd while it sends the state, it begins anew.
@@ -143,7 +145,7 @@ class LocalStateCopy(BaseStateSubscription):
             return
         if fields["is_whole"]:
             self._entries, self._needs_copy_on_write, self.stale_reason = {}, False, ""
-            self._is_awaiting_full_state = False
+            self._is_waiting_for_whole_state = False
         elif self._needs_copy_on_write:
             self._entries, self._needs_copy_on_write = dict(self._entries), False
         for key, text, revision in self._partial_entries:
@@ -174,7 +176,7 @@ class StateChangeFeed(BaseStateSubscription):
         self._partial_entries = []
         return super().encode()
 
-    def apply_chunk(self, fields: StateUpdateFields) -> None:
+    def receive_update_chunk(self, fields: StateUpdateFields) -> None:
         """Collect one chunk of a transaction's changes, and buffer all of them after the last chunk."""
         if self._is_full:
             return
@@ -189,20 +191,20 @@ class StateChangeFeed(BaseStateSubscription):
 
     def has_updates(self) -> bool:
         """Return whether the feed has unread changes or has ended."""
-        return bool(self._unread_changes) or self._is_full or self.answer is not None
+        return bool(self._unread_changes) or self._is_full or self.final_answer is not None
 
     def has_ended(self) -> bool:
         """Return whether the feed has ended and the program has read all of its changes."""
-        return not self._unread_changes and (self._is_full or self.answer is not None)
+        return not self._unread_changes and (self._is_full or self.final_answer is not None)
 
-    def create_next_feed(self) -> StateChangeFeed | None:
+    def create_feed_for_remaining_changes(self) -> StateChangeFeed | None:
         """Return a feed for the changes that this one dropped when it was full, or None if it has ended.
 
         Raises:
             ChangesLostError: they are not kept any more.
         """
-        if self.answer is None:
-            return StateChangeFeed(self.state, self._revision)
+        if self.final_answer is None:
+            return StateChangeFeed(self.state_name, self._revision)
         self.unwrap_answer()
         return None
 
@@ -218,7 +220,7 @@ class StateChangeFeed(BaseStateSubscription):
             yield Change(each["key"], value, is_deleted="value" not in each, revision=revision)
 
 
-def ensure_local_state_copy(membership: GroupMembership, state: str, *, unsafe: bool) -> LocalStateCopy:
+def get_or_create_local_state_copy(membership: GroupMembership, state: str, *, unsafe: bool) -> LocalStateCopy:
     """Return this process's copy of a shared state. If it has none, subscribe and return an empty one.
 
     Raises:
@@ -229,7 +231,7 @@ def ensure_local_state_copy(membership: GroupMembership, state: str, *, unsafe: 
             (
                 each
                 for each in membership.outbox.pending_requests
-                if isinstance(each, LocalStateCopy) and each.state == state
+                if isinstance(each, LocalStateCopy) and each.state_name == state
             ),
             None,
         )

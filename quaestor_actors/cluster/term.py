@@ -10,7 +10,7 @@ from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.terms import TermState
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import WriteValueFields
+    from quaestor_actors.cluster.protocol import WriteValueRequestFields
     from quaestor_actors.cluster.state import State
 
 
@@ -78,7 +78,7 @@ class Term(BaseTerm):
         return open_shared_state(self._membership, name, unsafe=unsafe, token=self.token)
 
 
-def build_write_fields(token: int, key: str, value: str | None) -> WriteValueFields:
+def build_write_fields(token: int, key: str, value: str | None) -> WriteValueRequestFields:
     """Return the fields of the message `write`.
 
     Raises:

@@ -25,12 +25,12 @@ def read_boot_clock() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-class LeaderWork(NamedTuple):
+class RunningLeaderFunction(NamedTuple):
     """A user function that is running while this process is the leader."""
 
-    worker: int
+    thread_or_task_id: int
     """The id of the thread or task that runs the function."""
-    exits: bool
+    should_exit_if_outliving_term: bool
     """Whether the process ends if the function outlives the term."""
 
 
@@ -44,7 +44,7 @@ def describe_work_failure(error: BaseException) -> str:
 class TermState:
     """The token, deadline and running work of one term in which this process is the leader."""
 
-    __slots__ = ("exit_at", "running_work", "stop_reason", "token", "until")
+    __slots__ = ("exit_process_at", "running_functions", "stop_reason", "token", "until")
 
     def __init__(self, token: int, until: float) -> None:
         """Store the token and the end time of a new term."""
@@ -53,8 +53,8 @@ class TermState:
         """The time at which the term ends, unless the daemon extends it."""
         self.stop_reason = ""
         """The reason why the term's work must stop, or "" if it may continue."""
-        self.running_work: list[LeaderWork] = []
-        self.exit_at = inf
+        self.running_functions: list[RunningLeaderFunction] = []
+        self.exit_process_at = inf
         """The time at which the process exits if the term's work is still running."""
 
     def holds(self) -> bool:
@@ -80,7 +80,7 @@ class TermTracker:
         """The number of times that this process has become leader."""
         self._group = group
         self._safety_margin_s = margin_s
-        self._confirm_stop = confirm
+        self._notify_daemon_of_stopped_work = confirm
         self._latest_term: TermState | None = None
         """The current term, or else the last one."""
         self._previous_terms: list[TermState] = []
@@ -107,23 +107,27 @@ class TermTracker:
         """Whether a user function is running in a term that has not expired."""
         return (
             self._latest_term is not None
-            and bool(self._latest_term.running_work)
+            and bool(self._latest_term.running_functions)
             and read_boot_clock() < self._latest_term.until
         )
 
-    def find_worker_term(self, worker: int) -> TermState | None:
+    def find_term_of_thread_or_task(self, worker: int) -> TermState | None:
         """Return the unexpired term in which a thread or task runs leader work, or None."""
         last = self._latest_term
-        if last is None or read_boot_clock() >= last.until or all(work.worker != worker for work in last.running_work):
+        if (
+            last is None
+            or read_boot_clock() >= last.until
+            or all(work.thread_or_task_id != worker for work in last.running_functions)
+        ):
             return None
         return last
 
     def is_running_leader_work(self, worker: int) -> bool:
         """Return whether a thread or task is running leader work in any term."""
         terms = self._previous_terms if self._latest_term is None else (*self._previous_terms, self._latest_term)
-        return any(work.worker == worker for term in terms for work in term.running_work)
+        return any(work.thread_or_task_id == worker for term in terms for work in term.running_functions)
 
-    def update_term(self, token: int | None, until: float) -> None:
+    def apply_leadership_status(self, token: int | None, until: float) -> None:
         """Begin, extend or end the current term according to the daemon's report.
 
         The report has a token and an end time, or no token if this process does not lead.
@@ -136,16 +140,16 @@ class TermTracker:
                 # Only the certainty was lost for a while, and no other member has led. Work that still runs is in its
                 # term again, and the reason to stop remains.
                 resumed = TermState(last.token, until)
-                resumed.running_work, resumed.stop_reason = last.running_work, last.stop_reason
+                resumed.running_functions, resumed.stop_reason = last.running_functions, last.stop_reason
                 self._latest_term = resumed
                 self.term_count += 1
             # The daemon may have ended before it knew.
-            self._confirm_if_stopped()
+            self._notify_daemon_if_work_stopped()
             return
         if last is not None:
             last.until = min(last.until, read_boot_clock())
         if token is not None:
-            if last is not None and last.running_work:
+            if last is not None and last.running_functions:
                 self._previous_terms.append(last)
             self._latest_term = TermState(token, until)
             self.term_count += 1
@@ -154,18 +158,18 @@ class TermTracker:
         """Ask the work of the current term to stop. With a token, do so only if the term has that token."""
         if self._latest_term is not None and token in {None, self._latest_term.token}:
             self._latest_term.stop_reason = self._latest_term.stop_reason or why
-            self._confirm_if_stopped()
+            self._notify_daemon_if_work_stopped()
 
-    def end_work(self, lead: TermState, work: LeaderWork, failure: str) -> None:
+    def record_leader_work_end(self, lead: TermState, work: RunningLeaderFunction, failure: str) -> None:
         """Record that a user function which ran during a leader term has ended.
 
         If the function has failed, the term is stopped, so that another member becomes the leader.
         """
-        lead.running_work.remove(work)
+        lead.running_functions.remove(work)
         if self._latest_term is not None and self._latest_term.token == lead.token:
             if failure:
                 self._latest_term.stop_reason = self._latest_term.stop_reason or failure
-            self._confirm_if_stopped()
+            self._notify_daemon_if_work_stopped()
 
     def find_answer_deadline(self, lead: TermState) -> float:
         """Return the time until which a leader's function may wait for an answer from the daemon.
@@ -180,24 +184,24 @@ class TermTracker:
 
         The exit is necessary because another member is about to become the leader.
         """
-        self._previous_terms = [each for each in self._previous_terms if each.running_work]
+        self._previous_terms = [each for each in self._previous_terms if each.running_functions]
         at = inf
         for each in self._previous_terms if self._latest_term is None else (*self._previous_terms, self._latest_term):
             if now < each.until:
                 at = min(at, each.until)
-            elif any(work.exits for work in each.running_work):
-                if each.exit_at == inf:
+            elif any(work.should_exit_if_outliving_term for work in each.running_functions):
+                if each.exit_process_at == inf:
                     # Work that was asked to end has had its time.
-                    each.exit_at = now if each.stop_reason else now + self._safety_margin_s
-                if now >= each.exit_at:
+                    each.exit_process_at = now if each.stop_reason else now + self._safety_margin_s
+                if now >= each.exit_process_at:
                     self._exit_on_term_overrun()
-                at = min(at, each.exit_at)
+                at = min(at, each.exit_process_at)
         return at
 
-    def _confirm_if_stopped(self) -> None:
+    def _notify_daemon_if_work_stopped(self) -> None:
         last = self._latest_term
-        if last is not None and last.stop_reason and not last.running_work:
-            self._confirm_stop(last.token, last.stop_reason)
+        if last is not None and last.stop_reason and not last.running_functions:
+            self._notify_daemon_of_stopped_work(last.token, last.stop_reason)
 
     def _exit_on_term_overrun(self) -> None:
         text = (

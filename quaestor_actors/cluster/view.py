@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from quaestor_actors.cluster.peer import Changed, Event, Joined, LeaderChanged, Left, Peer
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.snapshot import PeerDocument
+    from quaestor_actors.cluster.snapshot import GroupMemberJson
 
 _DEFAULT_CHANGE_REASON = "this process had lost its connection meanwhile"
 """The reason that is given for changes for which the daemon has sent none."""
@@ -44,7 +44,7 @@ def with_leader_flag(peer: Peer, *, is_leader: bool) -> Peer:
     return found
 
 
-def parse_peer(document: PeerDocument) -> Peer:
+def parse_peer(document: GroupMemberJson) -> Peer:
     """Return the member that a document of the daemon describes."""
     return Peer(
         document["host"],

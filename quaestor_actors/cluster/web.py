@@ -95,7 +95,7 @@ class _HttpResponse:
     def __init__(self, status: int, reason: str, headers: Mapping[str, str], text: str) -> None:
         self.status = status
         self.reason = reason
-        self.text = text
+        self.message_text = text
         self.body = f"{text}\n".encode()
         self.headers = {**headers, "Content-Type": "text/plain; charset=utf-8", "Content-Length": str(len(self.body))}
 
@@ -108,7 +108,7 @@ class _LeaderOnlyRule:
     ) -> None:
         self._cluster = cluster
         self._paths = PathPrefixes(paths)
-        self._address = address
+        self._address_metadata_key = address
         self._redirect = redirect
 
     def decide_response(
@@ -129,7 +129,9 @@ class _LeaderOnlyRule:
             return _build_unavailable_response("no leader at the moment; try again soon")
         url = self._build_redirect_url(leader, target(), scheme)
         if url is None:
-            missing_part = "URL for this request" if self._redirect else f"address {self._address!r} in its metadata"
+            missing_part = (
+                "URL for this request" if self._redirect else f"address {self._address_metadata_key!r} in its metadata"
+            )
             return _build_unavailable_response(f"the leader {leader.identifier} has no {missing_part}")
         # A URL is ASCII, and must not end the header.
         url = quote(url, safe=_URL_SAFE_CHARACTERS)
@@ -156,7 +158,7 @@ class _LeaderOnlyRule:
         if self._redirect is not None:
             # To `urljoin`, a path that starts with two slashes names another host.
             return self._redirect(leader, f"/{target.lstrip('/')}")
-        address = find_leader_address(leader, self._address)
+        address = find_leader_address(leader, self._address_metadata_key)
         if address is None:
             return None
         if "://" not in address:
@@ -199,12 +201,12 @@ def _quote_path_and_query(path: str, query: str) -> str:
 class _WsgiMiddleware:
     def __init__(self, app: Any, rule: _LeaderOnlyRule) -> None:
         self._app = app
-        self._rule = rule
+        self._leader_only_rule = rule
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         # PEP 3333: each character stands for one byte of the decoded path. Bottle drops bytes that are no UTF-8.
         path = environ.get("PATH_INFO", "").encode("latin-1").decode(errors="ignore")
-        answer = self._rule.decide_response(
+        answer = self._leader_only_rule.decide_response(
             path, (), lambda: _build_wsgi_path_and_query(environ), environ["wsgi.url_scheme"]
         )
         if answer is None:
@@ -241,7 +243,7 @@ def _drain_body(environ: Mapping[str, Any]) -> None:
 class _AsgiMiddleware:
     def __init__(self, app: Any, rule: _LeaderOnlyRule) -> None:
         self._app = app
-        self._rule = rule
+        self._leader_only_rule = rule
         self._root_path = getattr(app, "root_path", None)
 
     async def __call__(self, scope: AsgiScope, receive: Any, send: AsgiSend) -> None:
@@ -250,12 +252,14 @@ class _AsgiMiddleware:
             scheme = scope.get("scheme") or ("http" if kind == "http" else "ws")
             # FastAPI replaces the server's mount with its own.
             roots = [root for root in (scope.get("root_path"), self._root_path) if isinstance(root, str)]
-            answer = self._rule.decide_response(scope["path"], roots, lambda: _build_asgi_path_and_query(scope), scheme)
+            answer = self._leader_only_rule.decide_response(
+                scope["path"], roots, lambda: _build_asgi_path_and_query(scope), scheme
+            )
         if answer is None:
             await self._app(scope, receive, send)
         elif kind == "websocket" and _WEBSOCKET_DENIAL_EXTENSION not in (scope.get("extensions") or {}):
             # Before the connection is accepted, this becomes an answer with status 403.
-            await send({"type": "websocket.close", "code": 1013, "reason": answer.text})
+            await send({"type": "websocket.close", "code": 1013, "reason": answer.message_text})
         else:
             kind = "http.response" if kind == "http" else _WEBSOCKET_DENIAL_EXTENSION
             headers = [(name.lower().encode(), value.encode()) for name, value in answer.headers.items()]

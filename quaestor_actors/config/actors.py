@@ -18,7 +18,7 @@ from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
 from quaestor_actors.core.tree.user_actor_hosts import list_missing_capabilities, select_actor_hosts
 from quaestor_actors.util import running_code
-from quaestor_actors.util.directory_names import find_release_directory, resolve_release_directory
+from quaestor_actors.util.directory_names import choose_release_or_symlinked_dir, find_release_directory
 from quaestor_actors.util.json_types import JsonObject
 
 if TYPE_CHECKING:
@@ -104,7 +104,7 @@ def _read_actor(
     _check_required_capabilities(spec, section, hosts, report)
     if len(report.errors) > before or section.invalid_keys or not _may_run_on_this_host(spec, hosts):
         return spec
-    return _with_class_capabilities(spec, section, hosts, report)
+    return _add_capabilities_required_by_class(spec, section, hosts, report)
 
 
 def _check_restart_keys(section: ConfigSection[ActorKeys], report: ConfigReport) -> None:
@@ -143,7 +143,7 @@ def _check_required_capabilities(
 
     Also report an error if a host that the actor names in `hosts` lacks such a capability.
     """
-    if not hosts.are_all_valid or not hosts.specs or section.invalid_keys & {"hosts", "requires"}:
+    if not hosts.are_all_valid or not hosts.valid_host_specs or section.invalid_keys & {"hosts", "requires"}:
         return
     entry = section.entries.get("requires")
     for at, capability in enumerate(section.keys.requires):
@@ -156,7 +156,7 @@ def _check_required_capabilities(
 
 
 def _explain_unknown_capability(capability: str, hosts: ConfiguredHosts) -> str:
-    known = sorted({each for host in hosts.specs for each in host.capabilities})
+    known = sorted({each for host in hosts.valid_host_specs for each in host.capabilities})
     if capability in known:
         return ""
     hint = suggest_known_name(capability, known) if known else "none has any"
@@ -165,10 +165,10 @@ def _explain_unknown_capability(capability: str, hosts: ConfiguredHosts) -> str:
 
 def _explain_unplaceable_actor(spec: ActorSpec, hosts: ConfiguredHosts) -> str:
     """Return the reason why an actor cannot run on its hosts, or an empty string if it can."""
-    for host in hosts.specs:
+    for host in hosts.valid_host_specs:
         if host.name in spec.hosts and (missing := list_missing_capabilities(spec.requires, host.capabilities)):
             return f"{host.name} lacks the required capability {missing[0]}"
-    if spec.requires and not select_actor_hosts(spec, hosts.specs):
+    if spec.requires and not select_actor_hosts(spec, hosts.valid_host_specs):
         return f"no host has all of {', '.join(spec.requires)}"
     return ""
 
@@ -176,13 +176,13 @@ def _explain_unplaceable_actor(spec: ActorSpec, hosts: ConfiguredHosts) -> str:
 def _may_run_on_this_host(spec: ActorSpec, hosts: ConfiguredHosts) -> bool:
     if not hosts.has_hosts_key:
         return True
-    return hosts.own_host is not None and hosts.own_host.name in select_actor_hosts(spec, hosts.specs)
+    return hosts.own_host is not None and hosts.own_host.name in select_actor_hosts(spec, hosts.valid_host_specs)
 
 
 # The class of an actor
 
 
-def _with_class_capabilities(
+def _add_capabilities_required_by_class(
     spec: ActorSpec, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> ActorSpec:
     """Return an actor's specification with the capabilities added that its class requires.
@@ -191,7 +191,7 @@ def _with_class_capabilities(
     """
     place = section.locate_key("class")
     own = _import_class_in_subprocess(spec, place, report)
-    if not hosts.specs:
+    if not hosts.valid_host_specs:
         # Capabilities only choose between hosts.
         return spec
     spec = replace(spec, requires=tuple(dict.fromkeys((*spec.requires, *own))))
@@ -213,7 +213,7 @@ def _import_class_in_subprocess(spec: ActorSpec, place: PlaceInFile, report: Con
     command = running_code.build_module_command("quaestor_actors.adapters.actor_class")
     request = {
         "class": spec.class_name,
-        "folder": resolve_release_directory(spec.folder, spec.release),
+        "folder": choose_release_or_symlinked_dir(spec.folder, spec.release),
         "settings": spec.settings,
     }
     try:

@@ -35,7 +35,7 @@ def assign_agents_to_hosts(
     return tuple(
         _apply_etcd_hosts(agent, hosts, report)
         if agent.agent_type == KEY_VALUE_STORE
-        else _with_default_host_name(
+        else _fill_in_missing_host_name(
             _apply_floating_section(_apply_pinned_hosts(agent, hosts, report), hosts, has_etcd=has_etcd, report=report),
             hosts,
         )
@@ -44,7 +44,7 @@ def assign_agents_to_hosts(
 
 
 def _reject_multi_host_keys(agent: AgentSection, report: ConfigReport) -> None:
-    section = agent.section
+    section = agent.parsed_section
     is_nearly_etcd = agent.agent_type.lower() == KEY_VALUE_STORE.lower()
     # `keyvaluestore` is an error in the type. Its `hosts` are right.
     keys = ("floating",) if is_nearly_etcd or not agent.agent_type else ("floating", "hosts")
@@ -56,7 +56,7 @@ def _reject_multi_host_keys(agent: AgentSection, report: ConfigReport) -> None:
 
 
 def _apply_pinned_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: ConfigReport) -> AgentSection:
-    section = agent.section
+    section = agent.parsed_section
     if "hosts" not in section.entries or "hosts" in section.invalid_keys:
         return replace(agent, runs_on_this_host=hosts.own_host is not None)
     entry = section.entries["hosts"]
@@ -88,7 +88,7 @@ def resolve_host_names(
 def _apply_floating_section(
     agent: AgentSection, hosts: ConfiguredHosts, *, has_etcd: bool, report: ConfigReport
 ) -> AgentSection:
-    section = agent.section
+    section = agent.parsed_section
     entry = section.entries.get("floating")
     if entry is None or "floating" in section.invalid_keys:
         return agent
@@ -123,19 +123,23 @@ def _apply_floating_section(
     keys = section.keys.with_values(process_count=floating.count)
     # With a wrong count, the right number of ports is unknown.
     broken = section.invalid_keys | ({"processCount"} if "count" in inner.invalid_keys else set())
-    return replace(agent, section=replace(section, keys=keys, invalid_keys=broken), floating_spec=floating)
+    return replace(
+        agent, parsed_section=replace(section, keys=keys, invalid_keys=broken), floating_placement_settings=floating
+    )
 
 
-def _with_default_host_name(agent: AgentSection, hosts: ConfiguredHosts) -> AgentSection:
+def _fill_in_missing_host_name(agent: AgentSection, hosts: ConfiguredHosts) -> AgentSection:
     """Return the agent with this host's address as its `hostName`, if it has none and needs one.
 
     An agent needs one if other hosts must find it.
     """
-    section = agent.section
+    section = agent.parsed_section
     is_own_given = "hostName" in section.entries.keys() | section.invalid_keys
     if hosts.own_host is None or is_own_given or not (belongs_in_registry(agent) or agent.is_builtin_balancer):
         return agent
-    return replace(agent, section=replace(section, keys=section.keys.with_values(host_name=hosts.own_host.address)))
+    return replace(
+        agent, parsed_section=replace(section, keys=section.keys.with_values(host_name=hosts.own_host.address))
+    )
 
 
 def _apply_etcd_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: ConfigReport) -> AgentSection:
@@ -143,20 +147,20 @@ def _apply_etcd_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: Confi
 
     Its process count is 0 if this host does not run etcd.
     """
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     if "floating" in section.entries:
         message = "etcd cannot float, as its data stay on their host; name its hosts, and remove this"
         report.add_error(section.entries["floating"].key_place, message)
     is_managed = keys.process_count > 0
     if not keys.hosts:
         is_open = not section.invalid_keys & {"hosts", "executablePath", "processCount"}
-        if is_managed and is_open and len(hosts.specs) > 1 and "executablePath" not in section.entries:
+        if is_managed and is_open and len(hosts.valid_host_specs) > 1 and "executablePath" not in section.entries:
             message = (
                 "each host would have a separate etcd; name the hosts that run it in hosts, or set processCount: 0"
             )
-            report.add_error(agent.type_place_in_file, message)
+            report.add_error(agent.agent_name_position, message)
         return replace(agent, runs_on_this_host=hosts.own_host is not None)
-    by_address = {host.address: host for host in hosts.specs}
+    by_address = {host.address: host for host in hosts.valid_host_specs}
     addresses, names = [], []
     for at, written in enumerate(keys.hosts):
         host = hosts.find_host(written) or by_address.get(written)
@@ -169,5 +173,8 @@ def _apply_etcd_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: Confi
     count = keys.process_count if is_here else 0
     keys = keys.with_values(hosts=tuple(addresses), process_count=count)
     return replace(
-        agent, section=replace(section, keys=keys), hosts=tuple(names) if is_managed else (), runs_on_this_host=is_here
+        agent,
+        parsed_section=replace(section, keys=keys),
+        hosts=tuple(names) if is_managed else (),
+        runs_on_this_host=is_here,
     )

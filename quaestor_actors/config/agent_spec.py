@@ -28,7 +28,7 @@ from quaestor_actors.core.spec import (
 )
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import find_release_directory, substitute_link_targets
+from quaestor_actors.util.directory_names import find_release_directory, replace_symlinks_with_targets
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -59,7 +59,7 @@ def build_agent_spec(
         depends_on: the types of the agents that must start before this one, each with its condition.
         tls: the certificates for connections to members, or None for the system's roots.
     """
-    keys = agent.section.keys
+    keys = agent.parsed_section.keys
     is_job = keys.schedule is not None
     return build_spec(
         AgentSpec,
@@ -69,8 +69,8 @@ def build_agent_spec(
         places=() if executable is None else executable.candidate_paths,
         process_count=process_count,
         hosts=agent.hosts,
-        floating=agent.floating_spec,
-        numbers=None if agent.floating_spec is None else (),
+        floating=agent.floating_placement_settings,
+        numbers=None if agent.floating_placement_settings is None else (),
         tls=tls or ClientTls(),
         working_directory=working_directory,
         # The caller reads the files of `envFile`, for members that start on this host.
@@ -87,7 +87,7 @@ def build_agent_spec(
         max_run_s=None if is_job else keys.max_run_seconds,
         # Another host may start a floating member as soon as this cluster stops.
         shutdown_action=ShutdownAction(keys.cluster_shutdown_action)
-        if agent.floating_spec is None
+        if agent.floating_placement_settings is None
         else ShutdownAction.KILL,
     )
 
@@ -114,14 +114,16 @@ def _build_restart_spec(keys: AgentKeys) -> RestartSpec:
     )
 
 
-def with_release(spec: AgentSpec, directory: Path, links: Mapping[str, str], *, is_one_off: bool) -> AgentSpec:
+def with_resolved_release_directory(
+    spec: AgentSpec, directory: Path, links: Mapping[str, str], *, is_one_off: bool
+) -> AgentSpec:
     """Return an agent's specification with `release` set to the directory of the deployed version.
 
     That directory is the target of the symbolic link in the path of the agent's program or files.
 
     Args:
         spec: the specification of the agent.
-        directory: the directory of the configuration, from `build_stable_path`.
+        directory: the directory of the configuration, from `make_absolute_keeping_symlinks`.
         links: the symbolic links in the path of that directory.
         is_one_off: whether the agent is a one-off step, which runs for every release. A migration that is left out does
             harm, and one too many does not.
@@ -142,7 +144,7 @@ def _list_argument_files(spec: AgentSpec, directory: Path, links: Mapping[str, s
     for word in shlex.split(spec.arguments):
         # Of `--config=app.toml` the value counts.
         name = word.rpartition("=")[2]
-        real = substitute_link_targets(str(start / name), links)
+        real = replace_symlinks_with_targets(str(start / name), links)
         with suppress(UnresponsiveError):
             if name and bounded.read_with_timeout(real, os.path.exists, real):
                 yield str(start / name)

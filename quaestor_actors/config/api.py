@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.config.checks.certificate import check_server_certificate
 from quaestor_actors.config.checks.ports import PortClaim
-from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
+from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.config.server import read_server_section
@@ -65,7 +65,12 @@ def _check_tokens_file(
     path, place = make_absolute(directory / section.keys.tokens_file), section.locate_key("tokensFile")
     to_make = f'make one with: (umask 077; echo "deploy-bot operate $(openssl rand -hex 32)" > {shlex.quote(path)})'
     file = read_private_file(
-        path, PRIVATE_FILE_RULES, ToleratedFileFailure.MAY_NOT_ANSWER, creation_hint=to_make, place=place, report=report
+        path,
+        PRIVATE_FILE_RULES,
+        SecretFileRequirement.MAY_NOT_ANSWER,
+        creation_hint=to_make,
+        place=place,
+        report=report,
     )
     if file is not None:
         try:

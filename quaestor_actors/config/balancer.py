@@ -106,7 +106,7 @@ No import should take that long.
 class BalancerFile:
     """The parsed contents of the load balancer's configuration file."""
 
-    given_keys: frozenset[str]
+    explicitly_set_keys: frozenset[str]
     """The keys that the file sets in `loadBalancerConfig`."""
     invalid_keys: frozenset[str]
     """The keys of `loadBalancerConfig` whose values are invalid."""
@@ -148,7 +148,7 @@ def read_balancer_file(
     node = None if config is None else config.value_node
     section = read_section(node, LoadBalancerKeys, report=report, place=place)
     return read_balancer_section(
-        section, agents=agents, directory=files.stable_directory, report=report, environ=environ
+        section, agents=agents, directory=files.absolute_config_directory, report=report, environ=environ
     )
 
 
@@ -197,7 +197,7 @@ def read_balancer_section(
         ),
     )
     return BalancerFile(
-        given_keys=frozenset(section.entries),
+        explicitly_set_keys=frozenset(section.entries),
         invalid_keys=section.invalid_keys,
         spec=spec,
         worker_port_claims=tuple(list_port_claims(agent for agent in agents if agent.agent_type == WORKER)),
@@ -219,7 +219,7 @@ def _build_etcd_store_specs(
 ) -> tuple[tuple[PlaceInFile, StoreSpec], ...]:
     return tuple(
         (
-            agent.type_place_in_file,
+            agent.agent_name_position,
             build_etcd_store_spec(
                 agent,
                 list_external_etcd_addresses(agent),
@@ -300,7 +300,7 @@ def _check_external_agent(agent: AgentSection, report: ConfigReport, *, is_clust
 
     With `is_cluster_file`, the file also configures a cluster, which may need those keys, so they get no warning.
     """
-    section = agent.section
+    section = agent.parsed_section
     if "processCount" in section.entries:
         check_port_count(agent, report)
     reject_misplaced_etcd_keys(agent, report)
@@ -316,7 +316,7 @@ def _check_external_agent(agent: AgentSection, report: ConfigReport, *, is_clust
             check_etcd_hosts(agent, report)
         case _:
             message = f"has no effect here; the balancer only uses {WORKER} and {KEY_VALUE_STORE} agents"
-            report.warn(agent.type_place_in_file, message)
+            report.warn(agent.agent_name_position, message)
     used = _SERVICE_LOCATION_KEYS if agent.agent_type == KEY_VALUE_STORE else _SERVICE_LOCATION_KEYS | ETCD_MEMBER_KEYS
     for key in () if is_cluster_file else section.entries.keys() - used:
         why = "always checks services by gRPC" if key in _PROBE_KEYS else "starts no process"
@@ -336,12 +336,12 @@ def _check_balancer_port_conflicts(
             PortClaim(program_label="the load balancer", host_name=keys.host_name, port=keys.port, place=section.place)
         ]
     # With `hosts` the ports belong to those hosts.
-    here = (agent for agent in agents if not agent.section.keys.hosts)
+    here = (agent for agent in agents if not agent.parsed_section.keys.hosts)
     check_port_conflicts([*own, *others, *list_port_claims(here)], report=report, is_same_interface=is_same_host)
 
 
 def _build_external_agent_spec(agent: AgentSection, *, tls: ClientTls, environ: Mapping[str, str]) -> AgentSpec:
-    count = len(agent.section.keys.ports)
+    count = len(agent.parsed_section.keys.ports)
     return build_agent_spec(agent, process_count=count, environ=environ, tls=tls)
 
 
@@ -377,7 +377,7 @@ def load_standalone_balancer(
         static_agents=tuple(agent for agent in workers if not agent.exclude_from_registry),
         stores=tuple(store for _, store in balancer.stores),
         metrics=balancer.metrics,
-        digest=compute_config_digest(filter(None, [files.raw_documents[file]])),
+        digest=compute_config_digest(filter(None, [files.unexpanded_yaml_by_file[file]])),
     )
     if not spec.static_agents and not spec.stores:
         message = f"no {WORKER} agent is registered, so only services that register themselves are balanced"

@@ -11,7 +11,7 @@ import yaml
 
 from quaestor_actors.config.actors import read_actors
 from quaestor_actors.config.agent_hosts import assign_agents_to_hosts
-from quaestor_actors.config.agent_spec import build_agent_spec, with_release
+from quaestor_actors.config.agent_spec import build_agent_spec, with_resolved_release_directory
 from quaestor_actors.config.api import read_api_section
 from quaestor_actors.config.balancer import (
     BalancerFile,
@@ -38,7 +38,7 @@ from quaestor_actors.config.checks.process import (
     check_rlimits,
     check_user,
     check_working_directory,
-    locate_cgroup_limit_keys,
+    locate_memory_and_cpu_limit_keys,
     warn_of_windows_paths,
 )
 from quaestor_actors.config.checks.registered_host import choose_registered_host, warn_of_loopback_registration
@@ -59,13 +59,13 @@ from quaestor_actors.config.loaded import LoadedClusterConfig
 from quaestor_actors.config.managed_etcd import EtcdAgentConfig, read_etcd_agent, with_generated_etcd_arguments
 from quaestor_actors.config.metrics import read_metrics_section
 from quaestor_actors.config.notify import read_notify_section
-from quaestor_actors.config.own_etcd import with_implied_etcd_agent
+from quaestor_actors.config.own_etcd import add_agent_for_etcd_setting
 from quaestor_actors.config.services import warn_of_unknown_services
 from quaestor_actors.config.step_digest import compute_one_off_step_digest
 from quaestor_actors.config.store import (
     build_etcd_store_spec,
     reject_misplaced_etcd_keys,
-    warn_of_unused_etcd_addresses,
+    warn_of_ignored_balancer_etcds,
 )
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import is_null
@@ -137,11 +137,11 @@ class _BuiltinBalancer:
     """The configuration of a cluster's built-in balancer, from its agent and from its own file."""
 
     agent: AgentSection
-    file: Path
+    config_file_path: Path
     """The path of the balancer's own file, which need not exist."""
     report: ConfigReport
     """The report that collects the errors of the balancer's own file."""
-    spec: BalancerSpec
+    balancer_spec: BalancerSpec
     stores: tuple[tuple[PlaceInFile, StoreSpec], ...]
     """The etcd clusters that the balancer's own file names, each with its position in the file."""
 
@@ -173,7 +173,7 @@ def load_cluster(
         ConfigError: with all errors of both files, in file order.
     """
     files = ConfigFiles(directory) if previous is None else ArchivedConfigFiles(previous)
-    file, config_directory = files.find_main_file(CLUSTER_FILE), files.stable_directory
+    file, config_directory = files.find_main_file(CLUSTER_FILE), files.absolute_config_directory
     report = ConfigReport(file=str(file), is_tolerant=is_tolerant)
     files.warn_of_unread_files(file, CLUSTER_FILE, report)
     warn_of_invalid_assume_healthy(environ, PlaceInFile(), report)
@@ -184,7 +184,7 @@ def load_cluster(
     entries = _read_top_level_entries(root, report)
     section = _read_cluster_section(root, entries.get("clusterConfig"), report)
     if find_in_force is not None and section.keys.name:
-        files.find_configuration_in_force = partial(find_in_force, section.keys.name)
+        files.configuration_in_force_getter = partial(find_in_force, section.keys.name)
     context = _ClusterLoadContext(
         cluster=section.keys.name or "",
         hosts=read_hosts(section, chosen_host=host, report=report),
@@ -196,7 +196,7 @@ def load_cluster(
         report=report,
     )
     included = read_includes(entries.get("include"), files, environ=environ, report=report)
-    agents = with_implied_etcd_agent(_read_all_agents(entries, included, report), section, context.hosts, report)
+    agents = add_agent_for_etcd_setting(_read_all_agents(entries, included, report), section, context.hosts, report)
     agents = assign_agents_to_hosts(agents, context.hosts, report)
     types = [agent.agent_type for agent in agents]
     actors = read_actors(
@@ -225,21 +225,23 @@ def load_cluster(
     specs = _build_agent_specs(agents, etcd, context)
     stores = _build_etcd_store_specs(etcd, specs, balancer, context)
     here = [agent for agent in agents if agent.runs_on_this_host]
-    warn_of_loopback_registration(here, own_host=_find_own_etcd_host(etcd, context.hosts), stores=stores, report=report)
+    warn_of_loopback_registration(
+        here, own_host=_find_own_name_in_etcd_hosts(etcd, context.hosts), stores=stores, report=report
+    )
     spec = _build_cluster_spec(
-        section, specs, balancer.spec if balancer and balancer.agent.runs_on_this_host else None, stores
+        section, specs, balancer.balancer_spec if balancer and balancer.agent.runs_on_this_host else None, stores
     )
     warn_of_exposed_etcd(spec, agents, environ, report)
     read_files, reports = [file], [report]
     if balancer is not None:
-        read_files += [balancer.file] if files.has_file(balancer.file) else []
+        read_files += [balancer.config_file_path] if files.has_file(balancer.config_file_path) else []
         reports.append(balancer.report)
     spec = replace(
-        _with_host_settings(spec, section, context),
+        _add_multi_host_settings(spec, section, context),
         metrics=metrics,
         api=api,
         notify=notify,
-        digest=_compute_files_digest(files, [*read_files, *(each.file for each in included)]),
+        digest=_hash_unexpanded_config_files(files, [*read_files, *(each.file for each in included)]),
         actors=actors,
     )
     configuration = files.build_configuration(spec.digest)
@@ -255,12 +257,12 @@ def load_cluster(
     )
 
 
-def _compute_files_digest(files: ConfigFiles, read_files: list[Path]) -> str:
+def _hash_unexpanded_config_files(files: ConfigFiles, read_files: list[Path]) -> str:
     """Return the digest of the configuration files before their variables are expanded.
 
     The values of the variables may differ between hosts.
     """
-    root, *others = (files.raw_documents[file] for file in read_files)
+    root, *others = (files.unexpanded_yaml_by_file[file] for file in read_files)
     # The errors of this file are in the report already.
     leading = None if root is None else translate_legacy_keys(root, ConfigReport(file=""), starts_agents=True)
     return compute_config_digest(filter(None, (leading, *others)))
@@ -295,7 +297,7 @@ def _read_builtin_balancer(
     _check_builtin_balancer(agent, contents, context.report)
     spec = _build_balancer_spec(agent, contents, context.ca_file)
     stores = () if contents is None else contents.stores
-    return _BuiltinBalancer(agent=agent, file=file, report=report, spec=spec, stores=stores)
+    return _BuiltinBalancer(agent=agent, config_file_path=file, report=report, balancer_spec=spec, stores=stores)
 
 
 def _read_balancer_config(
@@ -354,7 +356,7 @@ def _read_all_agents(
     defaults = read_agent_defaults(entries.get("agentDefaults"), report)
     agents = read_agents(entries.get("agents"), report, defaults)
     for each in included_files:
-        agents += read_agents(each.agents, report.with_file(str(each.file)), defaults)
+        agents += read_agents(each.agents, report.create_report_for_other_file(str(each.file)), defaults)
     check_unique_agent_types(agents, report)
     check_job_count(agents, report)
     return agents
@@ -372,7 +374,7 @@ def _read_cluster_section(root: yaml.Node, entry: KeyEntry | None, report: Confi
 
 
 def _check_builtin_balancer(agent: AgentSection, file: BalancerFile | None, report: ConfigReport) -> None:
-    section = agent.section
+    section = agent.parsed_section
     if section.keys.process_count != 1:
         report.add_error(
             section.locate_key("processCount"), "the built-in LoadBalancer is exactly 1 process; remove this"
@@ -392,7 +394,7 @@ def _check_builtin_balancer(agent: AgentSection, file: BalancerFile | None, repo
 
 
 def _conflicts_with_balancer_port(port: int, file: BalancerFile) -> bool:
-    return "port" in file.given_keys and "port" not in file.invalid_keys and port != file.spec.port
+    return "port" in file.explicitly_set_keys and "port" not in file.invalid_keys and port != file.spec.port
 
 
 def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file: str | None) -> BalancerSpec:
@@ -400,8 +402,8 @@ def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file
 
     Each value comes from the balancer's own file, or else from its agent, or else from the defaults.
     """
-    keys = agent.section.keys
-    spec, given = (BalancerSpec(), frozenset[str]()) if file is None else (file.spec, file.given_keys)
+    keys = agent.parsed_section.keys
+    spec, given = (BalancerSpec(), frozenset[str]()) if file is None else (file.spec, file.explicitly_set_keys)
     if "port" not in given and keys.ports:
         spec = replace(spec, port=keys.ports[0])
     if "hostName" not in given:
@@ -409,7 +411,7 @@ def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file
     return replace(spec, ca_certificate_file=spec.ca_certificate_file or ca_file)
 
 
-def _find_own_etcd_host(etcd: EtcdAgentConfig | None, hosts: ConfiguredHosts) -> str | None:
+def _find_own_name_in_etcd_hosts(etcd: EtcdAgentConfig | None, hosts: ConfiguredHosts) -> str | None:
     """Return the name under which this machine appears in the `hosts` list of the etcd agent.
 
     Return None if etcd does not run on several machines, or if `clusterConfig` has its own `hosts` list.
@@ -429,8 +431,8 @@ def _check_cluster_port_conflicts(
         claims.append(
             PortClaim(
                 program_label="the load balancer",
-                host_name=balancer.spec.host_name,
-                port=balancer.spec.port,
+                host_name=balancer.balancer_spec.host_name,
+                port=balancer.balancer_spec.port,
                 place=None,
                 hosts=frozenset(balancer.agent.hosts),
             )
@@ -442,7 +444,7 @@ def _check_cluster_port_conflicts(
         elif not agent.is_builtin_balancer:
             check_port_count(agent, context.report)
             claims += list_port_claims(
-                [agent], host_name=choose_registered_host(agent, _find_own_etcd_host(etcd, context.hosts))
+                [agent], host_name=choose_registered_host(agent, _find_own_name_in_etcd_hosts(etcd, context.hosts))
             )
     check_port_conflicts(claims, report=context.report, is_same_interface=may_be_same_interface)
 
@@ -457,7 +459,7 @@ def _build_agent_specs(
         check_job_keys(agent, context.report, is_one_off=agent.agent_type in one_off)
         if not agent.is_builtin_balancer:
             reject_misplaced_etcd_keys(agent, context.report, may_be_pinned=True)
-        if not agent.is_builtin_balancer and "schedule" not in agent.section.entries:
+        if not agent.is_builtin_balancer and "schedule" not in agent.parsed_section.entries:
             check_restart_keys(agent, context.report)
             check_probe_keys(agent, context.report)
         # Every host uses etcd, so every specification has its agent, even where etcd does not run.
@@ -465,9 +467,9 @@ def _build_agent_specs(
             spec = _check_and_build_agent_spec(
                 agent, etcd, depends_on.get(agent.agent_type, ()), context, is_one_off=agent.agent_type in one_off
             )
-            if agent.floating_spec is not None and agent.agent_type in one_off:
+            if agent.floating_placement_settings is not None and agent.agent_type in one_off:
                 digest = compute_one_off_step_digest(
-                    agent.section.keys, spec, cluster=context.cluster, directory=context.directory
+                    agent.parsed_section.keys, spec, cluster=context.cluster, directory=context.directory
                 )
                 # Each host has the member: it runs there, or takes the result of another host.
                 spec = replace(spec, step_digest=digest, numbers=(1,))
@@ -485,7 +487,7 @@ def _check_and_build_agent_spec(
 ) -> AgentSpec:
     """Build an agent's specification, and report its missing prerequisites on this machine."""
     report, environ, directory = context.report, context.environ, context.directory
-    count = agent.section.keys.process_count
+    count = agent.parsed_section.keys.process_count
     if agent.is_builtin_balancer:
         # The balancer never completes. As a significant agent it would block `autoShutdown` for ever.
         return replace(build_agent_spec(agent, process_count=count, environ=environ), significant=False)
@@ -513,17 +515,17 @@ def _check_and_build_agent_spec(
     secrets = context.env_files.read_agent_secrets(agent)
     spec = replace(
         spec,
-        host_name=choose_registered_host(agent, _find_own_etcd_host(etcd, context.hosts)),
+        host_name=choose_registered_host(agent, _find_own_name_in_etcd_hosts(etcd, context.hosts)),
         secrets=secrets.variables,
         missing_env_file=secrets.missing_file,
-        limit_places=locate_cgroup_limit_keys(agent, report),
+        limit_places=locate_memory_and_cpu_limit_keys(agent, report),
     )
-    spec = with_release(spec, directory, context.symlink_targets, is_one_off=is_one_off)
+    spec = with_resolved_release_directory(spec, directory, context.symlink_targets, is_one_off=is_one_off)
     if (risk := describe_second_process_risk(spec)) is not None:
-        report.warn(agent.section.locate_key("executablePath"), "; ".join(risk))
+        report.warn(agent.parsed_section.locate_key("executablePath"), "; ".join(risk))
     if etcd is not None and agent is etcd.agent:
         spec = with_generated_etcd_arguments(etcd, spec, cluster=context.cluster, report=report)
-        check_etcd_certificates(spec, agent.section.locate_key("commandLineArguments"), report)
+        check_etcd_certificates(spec, agent.parsed_section.locate_key("commandLineArguments"), report)
     return spec
 
 
@@ -541,13 +543,13 @@ def _build_etcd_store_specs(
         etcd.agent, etcd.addresses, tls=tls, directory=context.directory, environ=context.environ, report=context.report
     )
     if balancer is not None:
-        warn_of_unused_etcd_addresses(
+        warn_of_ignored_balancer_etcds(
             balancer.stores, used_stores=[own], used_stores_file=CLUSTER_FILE, report=balancer.report
         )
     return (own,)
 
 
-def _with_host_settings(
+def _add_multi_host_settings(
     spec: ClusterSpec, section: ConfigSection[ClusterKeys], context: _ClusterLoadContext
 ) -> ClusterSpec:
     """Return the cluster's specification with its hosts, allowed networks and cookie file added.
@@ -559,14 +561,14 @@ def _with_host_settings(
         return spec
     cookie_file = check_cookie_file(
         section,
-        is_needed=len(hosts.specs) > 1,
+        is_needed=len(hosts.valid_host_specs) > 1,
         directory=context.directory,
         environ=context.environ,
         report=context.report,
     )
     return replace(
         spec,
-        hosts=hosts.specs,
+        hosts=hosts.valid_host_specs,
         host="" if hosts.own_host is None else hosts.own_host.name,
         allowed_networks=tuple(dict.fromkeys(section.keys.allowed_networks)),
         cookie_file=cookie_file,
@@ -584,7 +586,7 @@ def _build_cluster_spec(
         ClusterSpec,
         keys,
         name=keys.name or "",
-        # These count only together with `hosts`; see `_with_host_settings`.
+        # These count only together with `hosts`; see `_add_multi_host_settings`.
         allowed_networks=(),
         cookie_file=None,
         intensity=Intensity(limit=keys.intensity, period_s=keys.period_seconds),

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Final
 
 from dotenv.parser import parse_stream
 
-from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
+from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
 from quaestor_actors.config.files import report_cached_copy_used
 from quaestor_actors.config.yaml.report import PlaceInFile
 from quaestor_actors.config.yaml.text import LINE_BREAK, decode_with_detected_encoding, locate_end_of_text
-from quaestor_actors.core.secrets.configuration_masking import is_base64_key_tail
+from quaestor_actors.core.secrets.configuration_masking import is_last_line_of_base64_secret
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import substitute_link_targets
-from quaestor_actors.util.paths import make_absolute, require_responsive
+from quaestor_actors.util.directory_names import replace_symlinks_with_targets
+from quaestor_actors.util.paths import make_absolute, require_responsive_file_system
 from quaestor_actors.util.secret_file import ENV_FILE_RULES
 
 if TYPE_CHECKING:
@@ -65,16 +65,18 @@ class EnvFileReader:
 
         Of two variables with the same name, the later one wins.
         """
-        section = agent.section
+        section = agent.parsed_section
         variables: dict[str, str] = {}
         missing = None
         for at, name in enumerate(section.keys.env_file):
-            path = make_absolute(self._files.stable_directory / name)
+            path = make_absolute(self._files.absolute_config_directory / name)
             if (
                 path not in self._variables_by_path
                 and (content := self._read_content(path, section.entries["envFile"].locate_item(at))) is not None
             ):
-                self._variables_by_path[path] = _parse_variables(content, self._report.with_file(path))
+                self._variables_by_path[path] = _parse_variables(
+                    content, self._report.create_report_for_other_file(path)
+                )
             if path not in self._variables_by_path:
                 missing = missing or path
             variables |= self._variables_by_path.get(path, {})
@@ -85,18 +87,18 @@ class EnvFileReader:
     def _read_content(self, path: str, place: PlaceInFile) -> bytes | None:
         """Return the content of an `envFile`, or None after reporting why it cannot be used."""
         self._files.watch_file(path)
-        if path in self._files.previous_secrets:
-            return self._files.record_secret_file(path, self._files.previous_secrets[path])
+        if path in self._files.archived_secret_values:
+            return self._files.record_secret_file(path, self._files.archived_secret_values[path])
         try:
-            require_responsive(substitute_link_targets(path, self._files.symlink_targets))
+            require_responsive_file_system(replace_symlinks_with_targets(path, self._files.symlink_targets))
         except UnresponsiveError as error:
             if (in_force := self._files.configuration_in_force) is not None and path in in_force.secrets:
                 report_cached_copy_used(error, place, self._report)
                 return self._files.record_secret_file(path, in_force.secrets[path])
         file = read_private_file(
-            substitute_link_targets(path, self._files.symlink_targets),
+            replace_symlinks_with_targets(path, self._files.symlink_targets),
             ENV_FILE_RULES,
-            ToleratedFileFailure.MAY_BE_MISSING,
+            SecretFileRequirement.MAY_BE_MISSING,
             creation_hint=f"create it with: install -m 600 /dev/null {shlex.quote(path)}",
             place=place,
             report=self._report,
@@ -130,7 +132,7 @@ def _parse_variables(content: bytes, report: ConfigReport) -> dict[str, str]:
                 place, "expected NAME=VALUE; close every quote, and put a value of several lines in quotes"
             )
             continue
-        if is_base64_key_tail(name, value):
+        if is_last_line_of_base64_secret(name, value):
             report.warn(place, "looks like the end of a key in base64; write the key in one line, or in quotes")
         elif name in first_lines:
             report.warn(place.with_key_path(name), f"is already in line {first_lines[name]}; this value counts")

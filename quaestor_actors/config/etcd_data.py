@@ -14,7 +14,7 @@ from quaestor_actors.core.etcd.flags import START_RECORD_FILE, convert_variable_
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import find_current_directory
-from quaestor_actors.util.paths import is_directory, make_absolute, require_responsive
+from quaestor_actors.util.paths import is_directory, make_absolute, require_responsive_file_system
 
 if TYPE_CHECKING:
     from quaestor_actors.config.keys.agents import AgentSection
@@ -36,13 +36,13 @@ class EtcdDataLocator:
         The default is below the user's directory for persistent data, not in the runtime directory, because the data
         must survive a reboot. Return None if the default is needed and the user has no home directory.
         """
-        if (given := agent.section.keys.data_directory) is not None:
+        if (given := agent.parsed_section.keys.data_directory) is not None:
             return Path(make_absolute(self.directory / given))
         state = _find_state_directory(self.environ)
         return None if state is None else state / "quaestor" / self.cluster / f"etcd-{port}"
 
 
-def needs_generated_data_dir_flag(agent: AgentSection, locator: EtcdDataLocator, port: int) -> bool:
+def should_add_etcd_data_dir_flag(agent: AgentSection, locator: EtcdDataLocator, port: int) -> bool:
     """Return whether quaestor must add `--data-dir` to the command line of a user's own etcd executable.
 
     An etcd agent with `executablePath` and without `hosts` is normally started exactly as configured. Without
@@ -51,7 +51,7 @@ def needs_generated_data_dir_flag(agent: AgentSection, locator: EtcdDataLocator,
     So the flag is added if the agent sets `dataDirectory`, or if quaestor's default directory already holds data. It is
     not added if etcd already has data in the current directory.
     """
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     if (
         keys.process_count != 1
         or section.invalid_keys & {"commandLineArguments", "environmentVariables"}
@@ -76,20 +76,20 @@ def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: in
 
     Report a directory that etcd cannot use, and existing data that etcd would not find there.
     """
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     is_default = keys.data_directory is None
     if is_default and keys.user is not None and not section.invalid_keys & {"user", "dataDirectory"}:
         report.add_error(
             section.locate_key("user"), f"needs dataDirectory, a directory that the user {keys.user} can write"
         )
-    place = agent.type_place_in_file if is_default else section.locate_key("dataDirectory")
+    place = agent.agent_name_position if is_default else section.locate_key("dataDirectory")
     if (path := locator.find_data_directory(agent, port)) is None:
         report.add_error(place, "needs dataDirectory, as this user has no home directory")
         return ""
     if keys.user is None:
         _check_writable(path, place=place, report=report)
     if keys.process_count and not _has_etcd_data(path):
-        if (other := _find_other_data_directory(locator)) is not None:
+        if (other := _find_etcd_data_in_other_directory(locator)) is not None:
             report.warn(place, f"{path} has no data, and {other} has; if that is this etcd's, name it in dataDirectory")
         elif (
             len(keys.hosts) <= 1
@@ -100,7 +100,7 @@ def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: in
     return str(path)
 
 
-def _find_other_data_directory(locator: EtcdDataLocator) -> Path | None:
+def _find_etcd_data_in_other_directory(locator: EtcdDataLocator) -> Path | None:
     """Return a directory in which an earlier etcd of this cluster has left data, or None.
 
     The candidates are quaestor's default directories for any port, and `default.etcd`, which etcd uses when the user's
@@ -143,7 +143,7 @@ def _find_state_directory(environ: Mapping[str, str]) -> Path | None:
 def _check_writable(path: Path, *, place: PlaceInFile, report: ConfigReport) -> None:
     """Report a path that is not a directory, or that this user can neither write nor create."""
     try:
-        require_responsive(path)
+        require_responsive_file_system(path)
     except UnresponsiveError as error:
         report.add_missing_prerequisite(place, str(error))
         return

@@ -22,8 +22,12 @@ from quaestor_actors.core.configuration import (
 )
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
-from quaestor_actors.util.directory_names import build_stable_path, read_symlinks, refresh_dead_links
-from quaestor_actors.util.paths import describe_glob_subject, make_absolute, seems_to_exist
+from quaestor_actors.util.directory_names import (
+    make_absolute_keeping_symlinks,
+    read_symlinks,
+    update_missing_symlink_targets,
+)
+from quaestor_actors.util.paths import build_timeout_label_for_glob, exists_or_is_unresponsive, make_absolute
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Mapping
@@ -39,7 +43,7 @@ class ConfigFiles:
     Each file is read once, so everything derived from the files agrees.
     """
 
-    find_configuration_in_force: Callable[[], Configuration | None] | None = None
+    configuration_in_force_getter: Callable[[], Configuration | None] | None = None
     """A function that returns the configuration in force.
 
     Its copy of a file is used if the file system does not respond.
@@ -52,18 +56,18 @@ class ConfigFiles:
             directory: the directory as the user named it.
         """
         self.directory = directory
-        self.stable_directory = build_stable_path(directory)
+        self.absolute_config_directory = make_absolute_keeping_symlinks(directory)
         """The absolute configuration directory, against which relative paths are resolved."""
-        self.symlink_targets: Mapping[str, str] = read_symlinks(self.stable_directory)
+        self.symlink_targets: Mapping[str, str] = read_symlinks(self.absolute_config_directory)
         """The target of each symbolic link in the path of the configuration directory."""
-        self.previous_secrets: Mapping[str, bytes] = {}
+        self.archived_secret_values: Mapping[str, bytes] = {}
         """The `envFile` contents and variable values of a previous configuration, by path or name.
 
         They take precedence over the current ones.
         """
         self.total_bytes = 0
         """The total size of all documents read so far, in bytes."""
-        self.raw_documents: dict[Path, yaml.Node | None] = {}
+        self.unexpanded_yaml_by_file: dict[Path, yaml.Node | None] = {}
         """The root YAML node of each file read so far, before variables are expanded.
 
         The value is None for a file that is empty or invalid.
@@ -90,7 +94,7 @@ class ConfigFiles:
 
     def has_file(self, file: Path) -> bool:
         """Return whether a file exists."""
-        return seems_to_exist(file)
+        return exists_or_is_unresponsive(file)
 
     def warn_of_unread_files(self, file: Path, file_name: str, report: ConfigReport) -> None:
         """Warn of files that are not read, but that a user may confuse with `file`."""
@@ -108,7 +112,7 @@ class ConfigFiles:
     @cached_property
     def configuration_in_force(self) -> Configuration | None:
         """The configuration that the cluster currently runs, or None if it is not known."""
-        return None if self.find_configuration_in_force is None else self.find_configuration_in_force()
+        return None if self.configuration_in_force_getter is None else self.configuration_in_force_getter()
 
     def list_matching_files_in_force(self, pattern: str) -> list[Path]:
         """Return the files that match an `include` pattern in the configuration in force.
@@ -119,7 +123,7 @@ class ConfigFiles:
         found = {
             Path(name): content
             for name, content in sorted(copies.items())
-            if matches_glob(name, self._to_absolute_pattern(pattern)) and self._may_be_included(Path(name))
+            if matches_glob(name, self._to_absolute_pattern(pattern)) and self._is_file_allowed_as_include(Path(name))
         }
         self._contents_by_file |= found
         self.total_bytes += sum(map(len, found.values()))
@@ -130,20 +134,24 @@ class ConfigFiles:
         return [file for file in self._expand_include_pattern(pattern) if file not in read_files]
 
     def _to_absolute_pattern(self, pattern: str) -> str:
-        return make_absolute(Path(glob.escape(str(self.stable_directory)), pattern))
+        return make_absolute(Path(glob.escape(str(self.absolute_config_directory)), pattern))
 
     def _expand_include_pattern(self, pattern: str) -> list[Path]:
         found = bounded.read_with_timeout(
-            describe_glob_subject(make_absolute(self.stable_directory / pattern)),
+            build_timeout_label_for_glob(make_absolute(self.absolute_config_directory / pattern)),
             _list_glob_matches,
             pattern,
-            self.stable_directory,
+            self.absolute_config_directory,
         )
-        return [self.directory / name for name in found if self._may_be_included(self.stable_directory / name)]
+        return [
+            self.directory / name
+            for name in found
+            if self._is_file_allowed_as_include(self.absolute_config_directory / name)
+        ]
 
-    def _may_be_included(self, file: Path) -> bool:
+    def _is_file_allowed_as_include(self, file: Path) -> bool:
         is_own = normalize_file_name(file.name) in {CLUSTER_FILE, LOAD_BALANCER_FILE}
-        return not is_own or Path(make_absolute(file.parent)) != self.stable_directory
+        return not is_own or Path(make_absolute(file.parent)) != self.absolute_config_directory
 
     def watch_file(self, path: str) -> None:
         """Add a file to those whose modification counts as a change of the configuration."""
@@ -160,12 +168,12 @@ class ConfigFiles:
         """Return a file's YAML with its variables expanded, or None if it is empty or has an error."""
 
         def look_up_variable(name: str) -> str | None:
-            previous = self.previous_secrets.get(name)
+            previous = self.archived_secret_values.get(name)
             value = environ.get(name) if previous is None else os.fsdecode(previous)
             self._secrets[name] = os.fsencode(value or "")
             return value
 
-        root = self.raw_documents[file] = self._load_raw_document(file, report, may_be_empty=may_be_empty)
+        root = self.unexpanded_yaml_by_file[file] = self._load_raw_document(file, report, may_be_empty=may_be_empty)
         before = len(report.errors)
         root = None if root is None else expand_variables(root, look_up_variable, report)
         # Without its variables, the file would have further errors that follow from that.
@@ -188,7 +196,7 @@ class ConfigFiles:
             content = (
                 None
                 if self.configuration_in_force is None
-                else self.configuration_in_force.files.get(self._to_stable_path(file))
+                else self.configuration_in_force.files.get(self._to_absolute_config_path(file))
             )
             if content is None:
                 report.add_error(
@@ -202,8 +210,8 @@ class ConfigFiles:
         """Return a `Configuration` with all files and secrets read so far, to be stored in the history."""
         secrets = dict(sorted(self._secrets.items()))
         return Configuration(
-            files={self._to_stable_path(file): content for file, content in self._contents_by_file.items()},
-            folder=str(self.stable_directory),
+            files={self._to_absolute_config_path(file): content for file, content in self._contents_by_file.items()},
+            folder=str(self.absolute_config_directory),
             links=self.symlink_targets,
             digest=digest,
             secrets=secrets,
@@ -211,16 +219,16 @@ class ConfigFiles:
             watched=tuple(self._watched_patterns),
         )
 
-    def _to_stable_path(self, file: Path) -> str:
-        """Return the absolute path of a configuration file, spelled as a path below `stable_directory`."""
+    def _to_absolute_config_path(self, file: Path) -> str:
+        """Return the absolute path of a configuration file, spelled as a path below `absolute_config_directory`."""
         is_inside = file.is_relative_to(self.directory)
-        return make_absolute(self.stable_directory / file.relative_to(self.directory) if is_inside else file)
+        return make_absolute(self.absolute_config_directory / file.relative_to(self.directory) if is_inside else file)
 
 
 def _list_glob_matches(pattern: str, directory: Path) -> list[str]:
     parents = str(Path(pattern).parent)
     for parent in glob.glob(parents, root_dir=directory) or [parents]:  # noqa: PTH207 - as below
-        bounded.probe_file_system(make_absolute(directory / parent))
+        bounded.wait_for_file_system_response(make_absolute(directory / parent))
     return sorted(glob.glob(pattern, root_dir=directory))  # noqa: PTH207 - Path.glob takes hidden files, too
 
 
@@ -241,13 +249,13 @@ class ArchivedConfigFiles(ConfigFiles):
 
     def __init__(self, configuration: Configuration) -> None:
         """Use the file contents and secrets that a stored configuration holds."""
-        self.directory = self.stable_directory = Path(configuration.folder)
-        self.symlink_targets = refresh_dead_links(configuration.links)
-        self.previous_secrets = configuration.secrets
+        self.directory = self.absolute_config_directory = Path(configuration.folder)
+        self.symlink_targets = update_missing_symlink_targets(configuration.links)
+        self.archived_secret_values = configuration.secrets
         self._contents_by_file = {Path(name): content for name, content in configuration.files.items()}
         self.total_bytes = sum(map(len, self._contents_by_file.values()))
-        self.raw_documents, self._secrets, self._watched_patterns = {}, {}, {}
-        self._is_from_other_host = not configuration.digest
+        self.unexpanded_yaml_by_file, self._secrets, self._watched_patterns = {}, {}, {}
+        self._were_files_sent_by_other_host = not configuration.digest
         """Whether the files were received from another host and are not yet written to this host's disk.
 
         If so, `include` patterns are also matched against this host's disk, which may hold further files.
@@ -265,17 +273,20 @@ class ArchivedConfigFiles(ConfigFiles):
         found = (
             file
             for file in self._contents_by_file
-            if file.parent == self.stable_directory and normalize_file_name(file.name) == file_name
+            if file.parent == self.absolute_config_directory and normalize_file_name(file.name) == file_name
         )
-        return next(found, self.stable_directory / file_name)
+        return next(found, self.absolute_config_directory / file_name)
 
     def _expand_include_pattern(self, pattern: str) -> list[Path]:
         whole = self._to_absolute_pattern(pattern)
         found = {
-            file for file in self._contents_by_file if matches_glob(str(file), whole) and self._may_be_included(file)
+            file
+            for file in self._contents_by_file
+            if matches_glob(str(file), whole) and self._is_file_allowed_as_include(file)
         }
         return sorted(
-            found.union(super()._expand_include_pattern(pattern) if self._is_from_other_host else ()), key=str
+            found.union(super()._expand_include_pattern(pattern) if self._were_files_sent_by_other_host else ()),
+            key=str,
         )
 
     def has_file(self, file: Path) -> bool:

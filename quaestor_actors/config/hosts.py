@@ -29,7 +29,7 @@ The check for port conflicts uses it for a host's `adminPort`, because the addre
 class ConfiguredHosts:
     """The valid entries of `hosts` in `clusterConfig`, and which of them is this machine."""
 
-    specs: tuple[HostSpec, ...] = ()
+    valid_host_specs: tuple[HostSpec, ...] = ()
     own_host: HostSpec | None = None
     """The host that is this machine, or None if there are no hosts or none matches.
 
@@ -38,7 +38,7 @@ class ConfiguredHosts:
     has_hosts_key: bool = False
     """Whether `clusterConfig` has the key `hosts`, even with an invalid value."""
     are_all_valid: bool = True
-    """Whether every configured host is valid, and so is in `specs`.
+    """Whether every configured host is valid, and so is in `valid_host_specs`.
 
     If one is missing because of an error, an unknown name may mean that host.
     """
@@ -48,11 +48,11 @@ class ConfiguredHosts:
     @property
     def names(self) -> tuple[str, ...]:
         """The names of the hosts, in file order."""
-        return tuple(spec.name for spec in self.specs)
+        return tuple(spec.name for spec in self.valid_host_specs)
 
     def find_host(self, name: str) -> HostSpec | None:
         """Return the host with a name, ignoring case; None if there is none."""
-        return next((spec for spec in self.specs if spec.name.lower() == name.lower()), None)
+        return next((spec for spec in self.valid_host_specs if spec.name.lower() == name.lower()), None)
 
     def describe_unknown_host(self, name: str) -> str:
         """Return the error message for a host name that is not configured."""
@@ -72,7 +72,7 @@ def read_hosts(
     entry = section.entries.get("hosts")
     if entry is None:
         if "hosts" not in section.invalid_keys:
-            _check_unused_multi_host_keys(section, chosen_host, report)
+            _report_multi_host_only_settings(section, chosen_host, report)
         return ConfiguredHosts(has_hosts_key="hosts" in section.invalid_keys)
     if "hosts" in section.invalid_keys:
         return ConfiguredHosts(has_hosts_key=True, are_all_valid=False)
@@ -127,11 +127,11 @@ def read_hosts(
         for name, host in valid_hosts.items()
     )
     return ConfiguredHosts(
-        specs=specs, own_host=own, has_hosts_key=True, are_all_valid=is_complete, admin_port_claims=claims
+        valid_host_specs=specs, own_host=own, has_hosts_key=True, are_all_valid=is_complete, admin_port_claims=claims
     )
 
 
-def _check_unused_multi_host_keys(
+def _report_multi_host_only_settings(
     section: ConfigSection[ClusterKeys], chosen_host: str | None, report: ConfigReport
 ) -> None:
     """Report settings that need several hosts, in a configuration that has no `hosts` key.

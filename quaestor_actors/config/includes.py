@@ -93,9 +93,11 @@ def _expand_include_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles
     try:
         found = files.list_matching_files(pattern)
     except UnresponsiveError as error:
-        return _list_cached_include_files(pattern, error, place, files, report)
+        return _list_last_known_included_files(pattern, error, place, files, report)
     if not found and glob.escape(pattern) == pattern:
-        report.add_error(place, f"there is no file {files.stable_directory / pattern}; create it, or remove it here")
+        report.add_error(
+            place, f"there is no file {files.absolute_config_directory / pattern}; create it, or remove it here"
+        )
     stem, ending = os.path.splitext(pattern)  # noqa: PTH122 - a pattern
     if ending in {".yml", ".yaml"} and "*" in stem:
         for other in files.list_unread_files(set(found), f"{stem}.[yY]*[lL]"):
@@ -105,7 +107,7 @@ def _expand_include_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles
     return found
 
 
-def _list_cached_include_files(
+def _list_last_known_included_files(
     pattern: str, error: UnresponsiveError, place: PlaceInFile, files: ConfigFiles, report: ConfigReport
 ) -> list[Path]:
     """Return the last known files of an `include` pattern whose directory does not respond.
@@ -124,7 +126,7 @@ def _list_cached_include_files(
 def _read_agents_entry(
     file: Path, files: ConfigFiles, environ: Mapping[str, str], report: ConfigReport
 ) -> KeyEntry | None:
-    file_report = report.with_file(str(file))
+    file_report = report.create_report_for_other_file(str(file))
     root = files.load_expanded_document(file, file_report, environ=environ, may_be_empty=True)
     if root is None or is_null(root):
         return None

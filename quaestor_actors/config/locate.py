@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.config.yaml.report import PlaceInFile, escape_unprintable
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, normalize_file_name
 from quaestor_actors.errors import ConfigError, ConfigFault
-from quaestor_actors.util.paths import is_file, require_responsive
+from quaestor_actors.util.paths import is_file, require_responsive_file_system
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
@@ -135,7 +135,7 @@ def _check_user_named_file(file: Path, file_name: str) -> Path:
 
     Raise `ConfigError` if the loader would ignore the file, because its name is wrong or another file takes precedence.
     """
-    if not _is_same_name_in_any_spelling(file.name, file_name) and not _is_same_name_in_any_spelling(
+    if not _matches_config_file_name(file.name, file_name) and not _matches_config_file_name(
         file.name, LEGACY_COMBINED_FILE
     ):
         remedy = "rename it to" if _is_misspelt_file_name(file.name, file_name) else "name the directory that contains"
@@ -151,13 +151,13 @@ def find_files_in_any_spelling(directory: Path, file_name: str) -> list[Path]:
 
     The usual spelling comes first.
     """
-    require_responsive(directory.absolute())
+    require_responsive_file_system(directory.absolute())
     usual = directory / file_name
     found = [usual] if os.path.lexists(usual) else []
     for name in _list_file_names(directory):
         # One file may have several names: links, or any case on some file systems.
         other = directory / name
-        if _is_same_name_in_any_spelling(name, file_name) and not any(_is_same_file(other, known) for known in found):
+        if _matches_config_file_name(name, file_name) and not any(_is_same_file(other, known) for known in found):
             found.append(other)
     return found
 
@@ -204,7 +204,7 @@ def warn_of_unread_files(file: Path, file_name: str, report: ConfigReport) -> No
         for other in _find_misnamed_config_files(file.parent, file_name):
             _warn_about_file(report, f"not found; rename {other.name} if that is the file")
         return
-    is_combined_file = _is_same_name_in_any_spelling(file.name, LEGACY_COMBINED_FILE)
+    is_combined_file = _matches_config_file_name(file.name, LEGACY_COMBINED_FILE)
     rivals = find_files_in_any_spelling(file.parent, LEGACY_COMBINED_FILE if is_combined_file else file_name)
     # The warning about the old file comes once, with the main file.
     if not is_combined_file and (
@@ -244,7 +244,7 @@ def _list_file_names(directory: Path) -> list[str]:
     return []
 
 
-def _is_same_name_in_any_spelling(name: str, file_name: str) -> bool:
+def _matches_config_file_name(name: str, file_name: str) -> bool:
     return normalize_file_name(name) == file_name
 
 
@@ -268,7 +268,7 @@ def _find_misnamed_config_files(place: Path, file_name: str) -> list[Path]:
 def _is_misspelt_file_name(name: str, file_name: str) -> bool:
     stem, wanted = _normalize_file_stem(name), _normalize_file_stem(file_name)
     # A longer name is deliberate, like that of an example.
-    if len(stem) > len(wanted) or _is_same_name_in_any_spelling(name, file_name):
+    if len(stem) > len(wanted) or _matches_config_file_name(name, file_name):
         return False
     return SequenceMatcher(None, stem, wanted).ratio() >= _MISSPELT_NAME_SIMILARITY
 

@@ -21,7 +21,7 @@ from quaestor_actors.config.checks.this_host import (
     resolve_addresses,
     select_listen_address,
 )
-from quaestor_actors.config.etcd_data import EtcdDataLocator, check_data_directory, needs_generated_data_dir_flag
+from quaestor_actors.config.etcd_data import EtcdDataLocator, check_data_directory, should_add_etcd_data_dir_flag
 from quaestor_actors.config.keys.agents import AgentSection
 from quaestor_actors.config.store import (
     DEFAULT_ETCD_PORT,
@@ -98,14 +98,14 @@ class EtcdAgentConfig:
     @property
     def has_multiple_hosts(self) -> bool:
         """Whether this machine runs one member of an etcd that has several."""
-        return self.is_run_by_cluster and bool(self.agent.section.keys.hosts)
+        return self.is_run_by_cluster and bool(self.agent.parsed_section.keys.hosts)
 
     @property
     def addresses(self) -> HostPortPairs:
         """The host and port of each etcd endpoint that clients can use, with this machine's first."""
         if not self.is_run_by_cluster:
             return list_external_etcd_addresses(self.agent)
-        keys = self.agent.section.keys
+        keys = self.agent.parsed_section.keys
         own = ((self.host_name, port) for port in self.ports)
         return deduplicate_addresses([*own, *((host, self.ports[0]) for host in keys.hosts), *keys.endpoints])
 
@@ -113,7 +113,7 @@ class EtcdAgentConfig:
         """Return the ports that etcd uses on this machine, for the check for port conflicts."""
         if not self.is_run_by_cluster:
             return []
-        section, own = self.agent.section, self.agent.type_place_in_file
+        section, own = self.agent.parsed_section, self.agent.agent_name_position
         # A list of ports with an error reads as empty.
         places = [
             section.entries["ports"].locate_item(at) if section.keys.ports else own for at in range(len(self.ports))
@@ -141,11 +141,11 @@ def read_etcd_agent(
         report: collects the errors and warnings.
         own: this machine among the cluster's hosts, if it has any.
     """
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     is_managed = keys.process_count > 0
     ports = keys.ports or (DEFAULT_ETCD_PORT,)
     is_written = "executablePath" in section.entries and not keys.hosts and not agent.uses_cookie_derived_tls
-    is_derived = is_managed and (not is_written or needs_generated_data_dir_flag(agent, locator, ports[0]))
+    is_derived = is_managed and (not is_written or should_add_etcd_data_dir_flag(agent, locator, ports[0]))
     check_etcd_hosts(agent, report)
     if is_derived and keys.process_count != 1:
         message = "one host runs one etcd; set this to 1, and name the other hosts in `hosts`"
@@ -176,7 +176,7 @@ def read_etcd_agent(
 
 def _find_own_name_and_address(agent: AgentSection, host: HostSpec | None, report: ConfigReport) -> tuple[str, str]:
     """Return the host name and the listen address of the etcd member on this machine."""
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     known = None if host is None else host.address
     chosen = keys.host_name if "hostName" in section.entries else known
     fallback = keys.host_name, _LOOPBACK
@@ -198,7 +198,7 @@ def _find_own_name_and_address(agent: AgentSection, host: HostSpec | None, repor
 
 
 def _choose_peer_port(agent: AgentSection, port: int, report: ConfigReport) -> int:
-    section = agent.section
+    section = agent.parsed_section
     if section.keys.peer_port is None and port == _HIGHEST_PORT and "peerPort" not in section.invalid_keys:
         report.add_error(section.locate_key("ports"), f"peerPort is missing, and there is no port after {port}; set it")
     return section.keys.peer_port or min(port + 1, _HIGHEST_PORT)
@@ -221,7 +221,7 @@ def with_generated_etcd_arguments(
         return spec
     if not etcd.has_generated_arguments:
         return replace(spec, ports=etcd.ports) if spec.process_count == 1 else spec
-    section = etcd.agent.section
+    section = etcd.agent.parsed_section
     _check_etcd_arguments(etcd.agent, report)
     version = () if spec.executable is None else detect_etcd_version(spec.executable)
     others = (
@@ -243,7 +243,7 @@ def with_generated_etcd_arguments(
 
 
 def _build_etcd_member(etcd: EtcdAgentConfig, cluster: str) -> EtcdMember:
-    keys = etcd.agent.section.keys
+    keys = etcd.agent.parsed_section.keys
     port = etcd.ports[0]
     clients = EtcdListener(
         advertised_host=etcd.host_name, listen_address=etcd.listen_address, port=port, use_tls=keys.use_tls
@@ -259,7 +259,7 @@ def _build_etcd_member(etcd: EtcdAgentConfig, cluster: str) -> EtcdMember:
     return EtcdMember(
         client_listener=clients,
         peer_listener=peers,
-        hosts=keys.hosts or (peers.advertised_host,),
+        all_member_hosts=keys.hosts or (peers.advertised_host,),
         data_directory=etcd.data_directory,
         token=cluster,
     )
@@ -270,7 +270,7 @@ def _check_etcd_arguments(agent: AgentSection, report: ConfigReport) -> None:
 
     `--config-file` is an error, because etcd then ignores all other arguments.
     """
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     if section.invalid_keys & {"commandLineArguments", "environmentVariables", "useTLS"}:
         return
     arguments = parse_flags(shlex.split(keys.command_line_arguments))

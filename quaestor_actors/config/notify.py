@@ -8,15 +8,15 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
-from quaestor_actors.config.checks.process import ExecutableNotUsableError, find_executable
+from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
+from quaestor_actors.config.checks.process import ProgramCannotStartError, find_executable
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
 from quaestor_actors.config.keys.plain_data import read_json_value
 from quaestor_actors.config.keys.sections import read_entries, read_section
 from quaestor_actors.core.alerts.placeholders import (
     PLACEHOLDER_NAMES,
-    iter_strings,
+    iter_template_strings,
     list_secret_names,
     parse_secrets,
     strip_placeholders,
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
 _DELIVERY_METHOD_KEYS: Final = ("program", "webhook", "mail")
-_URL_TOKEN_PATTERN: Final = re.compile(r"/(?=[\w-]*\d)(?=[\w-]*[A-Za-z])[\w-]{20,}", re.ASCII)
+_SECRET_IN_WEBHOOK_URL_PATTERN: Final = re.compile(r"/(?=[\w-]*\d)(?=[\w-]*[A-Za-z])[\w-]{20,}", re.ASCII)
 """The pattern of a secret token inside a webhook URL."""
 _PLACEHOLDER_PATTERN: Final = re.compile(r"(?<![{$])\{([A-Za-z]+)\}", re.ASCII)
 
@@ -99,7 +99,7 @@ def _read_receiver_command(
     name, *arguments = shlex.split(section.keys.program)
     try:
         name = find_executable(name, directories=[directory], links=links, search_path=search_path)
-    except ExecutableNotUsableError as error:
+    except ProgramCannotStartError as error:
         report.add_missing_prerequisite(section.locate_key("program"), str(error))
     return name, *arguments
 
@@ -128,10 +128,10 @@ def _read_webhook(section: ConfigSection[NotifyKeys], report: ConfigReport) -> W
     data = None if body is None else read_json_value(body.value_node, body.value_place.key_path, report)
     keys = inner.keys
     for key, value in (("url", keys.url), ("headers", keys.headers), ("body", data)):
-        for text in iter_strings(value):
+        for text in iter_template_strings(value):
             if problem := _find_misspelt_placeholder(text):
                 report.add_error(inner.locate_key(key), problem)
-            elif mask_secrets(bare := strip_placeholders(text)) != bare or _URL_TOKEN_PATTERN.search(bare):
+            elif mask_secrets(bare := strip_placeholders(text)) != bare or _SECRET_IN_WEBHOOK_URL_PATTERN.search(bare):
                 report.warn(
                     inner.locate_key(key), "has a secret; write it into secretsFile, and {secret:NAME} in its place"
                 )
@@ -179,7 +179,12 @@ def _check_receiver_secrets_file(
     name = needed[0] if needed else "NAME"
     to_make = f'make it with: (umask 077; echo "{name} SECRET" > {shlex.quote(path)})'
     file = read_private_file(
-        path, PRIVATE_FILE_RULES, ToleratedFileFailure.MAY_BE_MISSING, creation_hint=to_make, place=place, report=report
+        path,
+        PRIVATE_FILE_RULES,
+        SecretFileRequirement.MAY_BE_MISSING,
+        creation_hint=to_make,
+        place=place,
+        report=report,
     )
     if file is None:
         return

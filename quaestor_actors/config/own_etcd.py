@@ -27,7 +27,7 @@ ETCD_STARTUP_DEADLINE_S: Final = 120.0
 """The seconds that etcd may take to start. It reads its whole database then."""
 
 
-def with_implied_etcd_agent(
+def add_agent_for_etcd_setting(
     agents: tuple[AgentSection, ...], cluster: ConfigSection[ClusterKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[AgentSection, ...]:
     """Return the agents, preceded by an etcd agent if `clusterConfig.etcd` is set.
@@ -39,9 +39,9 @@ def with_implied_etcd_agent(
     entry = cluster.entries["etcd"]
     for agent in agents:
         if agent.agent_type.lower() == KEY_VALUE_STORE.lower():
-            where = entry.key_place.describe_line_relative_to(agent.type_place_in_file)
+            where = entry.key_place.describe_line_relative_to(agent.agent_name_position)
             report.add_error(
-                agent.type_place_in_file, f"clusterConfig.etcd in {where} runs etcd already; remove one of them"
+                agent.agent_name_position, f"clusterConfig.etcd in {where} runs etcd already; remove one of them"
             )
             return agents
     given = read_section(
@@ -49,18 +49,18 @@ def with_implied_etcd_agent(
     )
     entries, values = dict(given.entries), {name: value for name, value in vars(given.keys).items() if name != "port"}
     if "port" in entries:
-        entries["ports"] = _to_list_entry(entries.pop("port"), [given.entries["port"].value_node])
+        entries["ports"] = _replace_value_with_yaml_list(entries.pop("port"), [given.entries["port"].value_node])
         values["ports"] = (given.keys.port,)
     if "hosts" in entries and not hosts.has_hosts_key:
         report.add_error(entries.pop("hosts").key_place, "clusterConfig has no hosts; add them there, or remove this")
         values.pop("hosts", None)
     elif not given.keys.hosts and hosts.has_hosts_key:
-        values["hosts"] = names = tuple(host.name for host in hosts.specs)
+        values["hosts"] = names = tuple(host.name for host in hosts.valid_host_specs)
         nodes = [
             yaml.ScalarNode(entry.value_node.tag, name, entry.value_node.start_mark, entry.value_node.end_mark)
             for name in names
         ]
-        entries["hosts"] = _to_list_entry(entry, nodes)
+        entries["hosts"] = _replace_value_with_yaml_list(entry, nodes)
         if len(names) > MAX_ETCD_HOSTS:
             report.add_error(
                 entry.key_place, f"{len(names)} hosts are too many for etcd; name three or five: etcd: {{hosts: [...]}}"
@@ -69,16 +69,16 @@ def with_implied_etcd_agent(
     section = ConfigSection(keys=keys, entries=entries, invalid_keys=given.invalid_keys, place=entry.value_place)
     return (
         AgentSection(
-            section=section,
+            parsed_section=section,
             agent_type=KEY_VALUE_STORE,
-            type_place_in_file=entry.key_place,
+            agent_name_position=entry.key_place,
             uses_cookie_derived_tls=True,
         ),
         *agents,
     )
 
 
-def _to_list_entry(entry: KeyEntry, items: Sequence[yaml.Node]) -> KeyEntry:
+def _replace_value_with_yaml_list(entry: KeyEntry, items: Sequence[yaml.Node]) -> KeyEntry:
     return replace(
         entry,
         value_node=yaml.SequenceNode(

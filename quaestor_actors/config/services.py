@@ -64,7 +64,9 @@ def warn_of_unknown_services(
         report: collects the warnings.
         has_etcd: other clusters may offer any service, so only a name that resembles a typing error is suspect.
     """
-    registering = [agent.section for agent in agents if not agent.section.keys.exclude_from_service_registry]
+    registering = [
+        agent.parsed_section for agent in agents if not agent.parsed_section.keys.exclude_from_service_registry
+    ]
     offered = sorted({name for section in registering for name in section.keys.service_names})
     # Without any such agent, all services register themselves.
     if not offered or any("serviceNames" in section.invalid_keys for section in registering):

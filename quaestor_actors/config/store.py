@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import is_same_host, normalize_host_name
-from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
+from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
 from quaestor_actors.core.etcd.password_file import MAX_PASSWORD_FILE_BYTES, parse_password
@@ -49,7 +49,7 @@ def reject_misplaced_etcd_keys(agent: AgentSection, report: ConfigReport, *, may
         return
     is_nearly_etcd = agent.agent_type.lower() == KEY_VALUE_STORE.lower()
     hint = f" (did you mean the agent type {KEY_VALUE_STORE}?)" if is_nearly_etcd else ""
-    entries = agent.section.entries
+    entries = agent.parsed_section.entries
     misplaced = (ETCD_CLIENT_KEYS | ETCD_MEMBER_KEYS) - ({"hosts"} if may_be_pinned and not is_nearly_etcd else set())
     for key in misplaced & entries.keys():
         report.add_error(entries[key].key_place, f"only a {KEY_VALUE_STORE} agent has this key{hint}; remove it")
@@ -60,7 +60,7 @@ def check_etcd_hosts(agent: AgentSection, report: ConfigReport) -> None:
 
     The errors are duplicate hosts, and several ports together with `hosts`.
     """
-    section = agent.section
+    section = agent.parsed_section
     hosts = section.keys.hosts
     if not hosts:
         return
@@ -74,7 +74,7 @@ def check_etcd_hosts(agent: AgentSection, report: ConfigReport) -> None:
             section.locate_key("ports"), "with hosts there is one port, the same on all hosts; remove the others"
         )
     # `clusterConfig.etcd` takes all hosts, so that the loss of a disk loses no data.
-    is_default = agent.uses_cookie_derived_tls and section.entries["hosts"].key_place == agent.type_place_in_file
+    is_default = agent.uses_cookie_derived_tls and section.entries["hosts"].key_place == agent.agent_name_position
     if len(hosts) % 2 == 0 and not is_default:
         few = len(hosts) - 1
         message = f"{len(hosts)} hosts survive no more failures than {few}; name an odd number of hosts"
@@ -87,7 +87,7 @@ def list_external_etcd_addresses(agent: AgentSection) -> HostPortPairs:
     The addresses from `hostName` and `ports` come first, then those from `hosts` and `endpoints`. The default
     `hostName` is left out if only `hosts` or `endpoints` name addresses.
     """
-    keys, entries = agent.section.keys, agent.section.entries
+    keys, entries = agent.parsed_section.keys, agent.parsed_section.entries
     ports = keys.ports or (DEFAULT_ETCD_PORT,)
     has_other_addresses = keys.hosts or keys.endpoints
     has_own_address = "hostName" in entries or ("ports" in entries and not keys.hosts)
@@ -136,10 +136,10 @@ def build_etcd_store_spec(
     """
     if not is_etcd_client_installed():
         message = "the package etcd-sdk-python is missing; run: pip install 'quaestor-actors[etcd]'"
-        report.add_error(agent.type_place_in_file, message)
+        report.add_error(agent.agent_name_position, message)
     return build_spec(
         StoreSpec,
-        agent.section.keys,
+        agent.parsed_section.keys,
         endpoints=addresses,
         tls=tls,
         password_file=_check_etcd_credentials(agent, directory=directory, environ=environ, report=report),
@@ -153,7 +153,7 @@ def _check_etcd_credentials(
 
     The path is absolute.
     """
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     if section.invalid_keys & {"storeUser", "storePasswordFile"}:
         return None
     if keys.store_password_file is None:
@@ -173,7 +173,7 @@ def _check_password_file(path: str, *, place: PlaceInFile, report: ConfigReport)
     file = read_private_file(
         path,
         PASSWORD_FILE_RULES,
-        ToleratedFileFailure.MAY_BE_UNREACHABLE,
+        SecretFileRequirement.MAY_BE_UNREACHABLE,
         place=place,
         report=report,
         max_bytes=MAX_PASSWORD_FILE_BYTES,
@@ -189,7 +189,7 @@ def _check_password_file(path: str, *, place: PlaceInFile, report: ConfigReport)
         report.add_error(place, f"the first line of {path} is empty; write the password there")
 
 
-def warn_of_unused_etcd_addresses(
+def warn_of_ignored_balancer_etcds(
     stores: Iterable[tuple[PlaceInFile, StoreSpec]],
     *,
     used_stores: Iterable[StoreSpec],

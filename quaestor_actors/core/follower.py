@@ -8,7 +8,8 @@ periodic *consistency check* reads all keys and compares them with the copy. If 
 deliver the missing changes, the keys are listed again.
 
 The caller passes each event to `handle_key_watcher_event`, applies the returned update to its copy, and sends the
-requests from `take_due_requests` to etcd. It passes a `ClockAdvanced` event at each time that `list_deadlines` returns.
+requests from `collect_due_etcd_requests` to etcd. It passes a `ClockAdvanced` event at each time that `list_deadlines`
+returns.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ from quaestor_actors.core.store_requests import (
     KeepLeaseAlive,
     KeyChangesReceived,
     KeysListed,
-    KeysListedForCheck,
+    KeysListedForConsistencyCheck,
     LeaseConfirmed,
     LeaseGone,
     LeaseRequestFailed,
     ListAllKeys,
-    ListKeysForCheck,
+    ListKeysForConsistencyCheck,
     ListOrWatchFailed,
     WatchKeys,
 )
@@ -52,7 +53,7 @@ The delay is long, because each password check costs etcd a tenth of a second.
 
 MIN_CONSISTENCY_CHECK_INTERVAL_S = 60.0
 MAX_CONSISTENCY_CHECK_INTERVAL_S = 900.0
-CHECK_INTERVAL_TO_DURATION_RATIO = 1000
+CONSISTENCY_CHECK_INTERVAL_FACTOR = 1000
 """The interval between consistency checks of the keys, as a multiple of the last check's duration.
 
 The interval stays between `MIN_CONSISTENCY_CHECK_INTERVAL_S` and `MAX_CONSISTENCY_CHECK_INTERVAL_S`.
@@ -74,10 +75,10 @@ KeyWatcherEvent = (
     | LeaseRequestFailed
     | KeysListed
     | KeyChangesReceived
-    | KeysListedForCheck
+    | KeysListedForConsistencyCheck
     | ListOrWatchFailed
 )
-KeyWatcherRequest = GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | ListKeysForCheck
+KeyWatcherRequest = GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | ListKeysForConsistencyCheck
 
 
 class LeaseSettings(Protocol):
@@ -154,9 +155,9 @@ class ConsistencyCheck:
 
     Until etcd has answered, this is the copy's own revision at the start of the check.
     """
-    keys_delivered_by_watch: PersistentMap[str, bool] = field(default_factory=PersistentMap)
+    keys_changed_during_check: PersistentMap[str, bool] = field(default_factory=PersistentMap)
     """The keys whose changes the watch has delivered while the check was waiting for etcd's answer."""
-    undelivered_keys: frozenset[str] = frozenset()
+    keys_differing_from_etcd: frozenset[str] = frozenset()
     """The keys that the check found to differ from etcd, and whose changes the watch has yet to deliver."""
 
 
@@ -176,7 +177,7 @@ class KeyWatcherState:
     """The request to grant or renew the lease that etcd has not answered yet, if any."""
     lease_requested_at: float = 0.0
 
-    should_resume_broken_watch: bool = False
+    resumes_watch_without_relisting: bool = False
     """Whether a broken watch resumes at its last revision, instead of listing all keys again.
 
     Callers that pass on every single change set this, because a new listing shows only the final values. A consistency
@@ -191,7 +192,7 @@ class KeyWatcherState:
     way.
     """
     phase: KeyWatcherPhase = KeyWatcherPhase.NONE
-    request_number: int = 0
+    list_or_watch_request_id: int = 0
     """The sequence number of the current list or watch request, used to drop answers to older ones."""
     next_list_or_watch_at: float | None = None
     """The earliest time at which etcd may be asked to list or watch again, or None for no delay."""
@@ -203,7 +204,7 @@ class KeyWatcherState:
     """
     was_watch_interrupted: bool = False
     """Whether the watch has been interrupted since the keys were last listed or verified by a check."""
-    last_consistent_revision: int = 0
+    revision_of_last_passed_check: int = 0
     """The etcd revision at which a consistency check last found no difference, or 0 if there is none."""
     pending_consistency_check: ConsistencyCheck | None = None
     next_consistency_check_at: float = 0.0
@@ -226,16 +227,16 @@ class KeyWatcherState:
         return self.phase is KeyWatcherPhase.WATCHING
 
     @property
-    def is_watch_verified(self) -> bool:
+    def is_watch_running_and_consistent(self) -> bool:
         """Whether the watch is running, and has passed a consistency check since any interruption."""
         return self.is_watching and (not self.was_watch_interrupted or self.hashes_by_key is None)
 
     def has_valid_lease(self, now: float, rules: LeaseSettings) -> bool:
         """Return whether the lease is certainly still valid, with a safety margin before its expiry."""
-        return self.lease is not None and now < self.lease.expires_at - compute_lease_margin_s(rules.ttl_s)
+        return self.lease is not None and now < self.lease.expires_at - compute_lease_safety_margin_s(rules.ttl_s)
 
 
-def compute_lease_margin_s(ttl_s: float) -> float:
+def compute_lease_safety_margin_s(ttl_s: float) -> float:
     """Return how many seconds before its expiry a lease must already be treated as lost.
 
     The margin allows for a local clock that is 1% off, and for the time that the lease's holder needs to stop.
@@ -257,13 +258,13 @@ def handle_key_watcher_event(
         case ClockAdvanced():
             is_lost = (
                 state.pending_consistency_check is not None
-                and state.pending_consistency_check.undelivered_keys
+                and state.pending_consistency_check.keys_differing_from_etcd
                 and now >= state.next_consistency_check_at
             )
             return schedule_relisting(state, WATCH_LOST_CHANGES_REASON, now) if is_lost else state, None
         case LeaseConfirmed() | LeaseGone() | LeaseRequestFailed():
             return (state, None) if rules is None else _handle_lease_event(state, event, now, rules)
-        case _ if event.number != state.request_number:
+        case _ if event.number != state.list_or_watch_request_id:
             return state, None
         case KeysListed():
             return _apply_listing(state, event.listing, now), event.listing
@@ -271,19 +272,19 @@ def handle_key_watcher_event(
             return schedule_relisting(state, ETCD_LOST_DATA_REASON, now + MIN_ETCD_RETRY_DELAY_S), None
         case KeyChangesReceived():
             return _apply_watch_batch(state, event.batch, now)
-        case KeysListedForCheck():
+        case KeysListedForConsistencyCheck():
             return state if state.pending_consistency_check is None else _apply_consistency_check_result(
                 state, state.pending_consistency_check, event.listing, now
             ), None
         case ListOrWatchFailed(is_compacted=True):
             return schedule_relisting(state, event.reason, now + MIN_ETCD_RETRY_DELAY_S), None
         case ListOrWatchFailed():
-            state = with_outage(state, event.reason, now)
+            state = record_etcd_outage(state, event.reason, now)
             at = now + compute_retry_delay_s(state, now, is_refused=event.is_refused)
             # A store that has lost its data may have reached its previous revision again.
-            return schedule_watch_resumption(state, at) if state.should_resume_broken_watch else schedule_relisting(
-                state, event.reason, at
-            ), event
+            return schedule_etcd_watch_restart(
+                state, at
+            ) if state.resumes_watch_without_relisting else schedule_relisting(state, event.reason, at), event
         case _:
             assert_never(event)
 
@@ -319,7 +320,7 @@ def _handle_lease_event(
         case LeaseGone():
             return lose_lease(state, event.lease, now)
         case LeaseRequestFailed():
-            state = with_outage(state, event.reason, now)
+            state = record_etcd_outage(state, event.reason, now)
             delay_s = compute_retry_delay_s(state, now, is_refused=event.is_refused)
             # A request without an answer has taken some time itself.
             at = now + delay_s if event.is_refused else max(now + MIN_ETCD_RETRY_DELAY_S, asked_at + delay_s)
@@ -351,13 +352,13 @@ def _apply_listing(state: KeyWatcherState, listing: Listing, now: float) -> KeyW
         next_list_or_watch_at=None,
         hashes_by_key=PersistentMap[str, int]().with_changes(_hash_entries(listing.entries)),
         was_watch_interrupted=False,
-        last_consistent_revision=listing.revision,
+        revision_of_last_passed_check=listing.revision,
         next_consistency_check_at=now + MIN_CONSISTENCY_CHECK_INTERVAL_S,
     )
 
 
 def _apply_watch_batch(state: KeyWatcherState, batch: WatchBatch, now: float) -> tuple[KeyWatcherState, WatchBatch]:
-    if state.should_resume_broken_watch and batch.events and batch.events[0].mod_revision <= state.revision:
+    if state.resumes_watch_without_relisting and batch.events and batch.events[0].mod_revision <= state.revision:
         batch = replace(batch, events=tuple(each for each in batch.events if each.mod_revision > state.revision))
     if not batch.events:
         return replace(state, phase=KeyWatcherPhase.WATCHING), batch
@@ -371,14 +372,14 @@ def _apply_watch_batch(state: KeyWatcherState, batch: WatchBatch, now: float) ->
     )
     if check is None:
         return state, batch
-    if check.undelivered_keys:
-        return _finish_check_or_await_keys(
-            state, replace(check, undelivered_keys=check.undelivered_keys.difference(changes)), now
+    if check.keys_differing_from_etcd:
+        return _advance_consistency_check(
+            state, replace(check, keys_differing_from_etcd=check.keys_differing_from_etcd.difference(changes)), now
         ), batch
     return replace(
         state,
         pending_consistency_check=replace(
-            check, keys_delivered_by_watch=check.keys_delivered_by_watch.with_changes(dict.fromkeys(changes, True))
+            check, keys_changed_during_check=check.keys_changed_during_check.with_changes(dict.fromkeys(changes, True))
         ),
     ), batch
 
@@ -387,26 +388,28 @@ def _apply_consistency_check_result(
     state: KeyWatcherState, check: ConsistencyCheck, listing: Listing | None, now: float
 ) -> KeyWatcherState:
     if listing is None:
-        return _finish_check_or_await_keys(state, check, now)
+        return _advance_consistency_check(state, check, now)
     if listing.revision < check.revision:
         return schedule_relisting(state, ETCD_LOST_DATA_REASON, now)
     known, found = state.hashes_by_key or PersistentMap(), _hash_entries(listing.entries)
     differing = {key for key in {*known, *found} if known.get(key) != found.get(key)}
     # The watch may be ahead of the answer. Such keys are left to the next check.
-    missing = frozenset(differing.difference(check.keys_delivered_by_watch))
-    state = replace(state, last_consistent_revision=0 if differing else listing.revision)
-    return _finish_check_or_await_keys(state, replace(check, revision=listing.revision, undelivered_keys=missing), now)
+    missing = frozenset(differing.difference(check.keys_changed_during_check))
+    state = replace(state, revision_of_last_passed_check=0 if differing else listing.revision)
+    return _advance_consistency_check(
+        state, replace(check, revision=listing.revision, keys_differing_from_etcd=missing), now
+    )
 
 
-def _finish_check_or_await_keys(state: KeyWatcherState, check: ConsistencyCheck, now: float) -> KeyWatcherState:
+def _advance_consistency_check(state: KeyWatcherState, check: ConsistencyCheck, now: float) -> KeyWatcherState:
     """Decide what follows after a consistency check has compared the local keys with etcd.
 
     If no key differs, schedule the next check. Otherwise wait for the watch to deliver the missing changes. If the
     watch has already passed their revision, they are lost, so list all keys again.
     """
-    if not check.undelivered_keys:
+    if not check.keys_differing_from_etcd:
         interval_s = min(
-            max(MIN_CONSISTENCY_CHECK_INTERVAL_S, CHECK_INTERVAL_TO_DURATION_RATIO * (now - check.requested_at)),
+            max(MIN_CONSISTENCY_CHECK_INTERVAL_S, CONSISTENCY_CHECK_INTERVAL_FACTOR * (now - check.requested_at)),
             MAX_CONSISTENCY_CHECK_INTERVAL_S,
         )
         return replace(
@@ -433,7 +436,7 @@ def schedule_relisting(state: KeyWatcherState, reason: str, at: float) -> KeyWat
     return replace(_interrupt_watch(state, at), relist_reason=reason)
 
 
-def schedule_watch_resumption(state: KeyWatcherState, at: float) -> KeyWatcherState:
+def schedule_etcd_watch_restart(state: KeyWatcherState, at: float) -> KeyWatcherState:
     """Return the state with a new watch from the known revision scheduled for the time `at` or later.
 
     A consistency check follows the new watch.
@@ -441,7 +444,7 @@ def schedule_watch_resumption(state: KeyWatcherState, at: float) -> KeyWatcherSt
     return replace(
         _interrupt_watch(state, at),
         was_watch_interrupted=True,
-        last_consistent_revision=0,
+        revision_of_last_passed_check=0,
         next_consistency_check_at=at,
     )
 
@@ -451,7 +454,7 @@ def _interrupt_watch(state: KeyWatcherState, at: float) -> KeyWatcherState:
     return replace(
         state,
         phase=KeyWatcherPhase.NONE,
-        request_number=state.request_number + 1,
+        list_or_watch_request_id=state.list_or_watch_request_id + 1,
         next_list_or_watch_at=next_follow_at,
         pending_consistency_check=None,
     )
@@ -460,7 +463,7 @@ def _interrupt_watch(state: KeyWatcherState, at: float) -> KeyWatcherState:
 # Requests
 
 
-def take_due_requests(
+def collect_due_etcd_requests(
     state: KeyWatcherState, now: float, rules: LeaseSettings | None = None, *, may_list: bool = True
 ) -> tuple[KeyWatcherState, list[KeyWatcherRequest]]:
     """Return the new state and the requests that are now due to be sent to etcd.
@@ -486,20 +489,22 @@ def take_due_requests(
         state = replace(
             state,
             phase=KeyWatcherPhase.LISTING if state.relist_reason else KeyWatcherPhase.BEGINNING,
-            request_number=state.request_number + 1,
+            list_or_watch_request_id=state.list_or_watch_request_id + 1,
         )
         # etcd may drop a deletion at the revision of a compaction, and still accept a watch from there. One from a
         # revision earlier fails instead.
         first = max(1, state.revision) if state.was_watch_interrupted else state.revision + 1
         requests.append(
-            ListAllKeys(number=state.request_number)
+            ListAllKeys(number=state.list_or_watch_request_id)
             if state.relist_reason
-            else WatchKeys(number=state.request_number, from_revision=first)
+            else WatchKeys(number=state.list_or_watch_request_id, from_revision=first)
         )
     elif _can_start_consistency_check(state) and now >= state.next_consistency_check_at:
         state = replace(state, pending_consistency_check=ConsistencyCheck(requested_at=now, revision=state.revision))
         requests.append(
-            ListKeysForCheck(number=state.request_number, skip_if_at_revision=state.last_consistent_revision)
+            ListKeysForConsistencyCheck(
+                number=state.list_or_watch_request_id, last_checked_etcd_revision=state.revision_of_last_passed_check
+            )
         )
     return state, requests
 
@@ -507,13 +512,13 @@ def take_due_requests(
 def list_deadlines(state: KeyWatcherState, rules: LeaseSettings | None = None) -> list[float]:
     """Return the times at which the key watcher needs a `ClockAdvanced` event, as for a lease renewal.
 
-    Call this after `take_due_requests`, with the same lease settings in `rules`.
+    Call this after `collect_due_etcd_requests`, with the same lease settings in `rules`.
     """
     times = [] if state.next_list_or_watch_at is None else [state.next_list_or_watch_at]
     if rules is not None and state.pending_lease_request is None:
         times.append(state.next_lease_request_at)
     if _can_start_consistency_check(state) or (
-        state.pending_consistency_check is not None and state.pending_consistency_check.undelivered_keys
+        state.pending_consistency_check is not None and state.pending_consistency_check.keys_differing_from_etcd
     ):
         times.append(state.next_consistency_check_at)
     return times
@@ -526,7 +531,7 @@ def _can_start_consistency_check(state: KeyWatcherState) -> bool:
 # Outages of the store
 
 
-def with_outage(state: KeyWatcherState, reason: str, now: float) -> KeyWatcherState:
+def record_etcd_outage(state: KeyWatcherState, reason: str, now: float) -> KeyWatcherState:
     """Return the state with etcd marked as unavailable, because a request has failed.
 
     Callers also use this when one of their own writes to etcd fails.
@@ -534,12 +539,12 @@ def with_outage(state: KeyWatcherState, reason: str, now: float) -> KeyWatcherSt
     return replace(state, outage=StoreOutage(since=now if state.outage is None else state.outage.since, reason=reason))
 
 
-def clear_resolved_outage(state: KeyWatcherState) -> KeyWatcherState:
+def clear_etcd_outage_if_recovered(state: KeyWatcherState) -> KeyWatcherState:
     """Return the state with the etcd outage cleared, if the lease and the watch work again.
 
     The state does not track writes, so call this only while the caller's own writes to etcd succeed.
     """
-    is_over = state.outage is not None and state.is_lease_healthy and state.is_watch_verified
+    is_over = state.outage is not None and state.is_lease_healthy and state.is_watch_running_and_consistent
     return replace(state, outage=None) if is_over else state
 
 

@@ -6,15 +6,15 @@ from dataclasses import dataclass
 
 from quaestor_actors.core.wire_message import WireMessage
 
-MAX_REPLACED_ADDRESSES_PER_QUERY = 16
-"""The most addresses of old processes that one `SuccessorOfferQuery` sends to a balancer.
+MAX_OLD_ADDRESSES_PER_OFFER_QUERY = 16
+"""The most addresses of old processes that one `IsSuccessorOfferedQuery` sends to a balancer.
 
 If an agent has more members, this sample represents all of them.
 """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SuccessorOfferQuery(WireMessage):
+class IsSuccessorOfferedQuery(WireMessage):
     """A query to a balancer: do all clients that can get the old processes now get the new one, too?
 
     The balancer answers with an empty text for yes, or with a text that says where the new process is not offered (an
@@ -31,7 +31,7 @@ class SuccessorOfferQuery(WireMessage):
 ServiceAddress = tuple[str, str]
 """A pair of a service's name and the `host:port` of one of its locations."""
 
-DEPARTED_MEMBERS_PSEUDO_ADDRESS = ""
+ADDRESS_KEY_FOR_REMOVED_MEMBERS = ""
 """The dummy address under which balancers count recent calls to members that have left a service."""
 
 

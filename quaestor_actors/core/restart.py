@@ -92,13 +92,13 @@ def derive_random_for_name(draw: float, name: str) -> float:
     return (draw + zlib.crc32(name.encode()) / 2**32) % 1.0
 
 
-MAX_LEASE_TAKEOVER_GAP_S = 10.0
+MAX_CRASH_LOOP_RESTART_INTERVAL_S = 10.0
 """The longest time between two restarts of an etcd lease's holder that counts as a crash loop.
 
 It is longer than any restart delay. A process that has run for this long, or for the lease's time to live, counts as
 having worked.
 """
-MIN_TAKEOVERS_FOR_CRASH_LOOP = 5
+MIN_RESTARTS_FOR_CRASH_LOOP = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,15 +120,15 @@ class Takeovers:
         """The seconds from the first to the last of the counted restarts of the lease's holder."""
         return self.last_at - self.first_at
 
-    def with_takeover(self, now: float, ttl_s: float) -> Takeovers:
+    def count_lease_holder_restart(self, now: float, ttl_s: float) -> Takeovers:
         """Return a copy that also counts a restart at `now`, in which a new process took over the lease.
 
         Counting starts again if the previous restart was too long ago, or before a reboot.
         """
-        if self.count and 0 <= now - self.last_at <= min(ttl_s, MAX_LEASE_TAKEOVER_GAP_S):
+        if self.count and 0 <= now - self.last_at <= min(ttl_s, MAX_CRASH_LOOP_RESTART_INTERVAL_S):
             return Takeovers(self.count + 1, self.first_at, now)
         return Takeovers(1, now, now)
 
-    def is_crash_loop(self, ttl_s: float) -> bool:
+    def is_lease_holder_in_crash_loop(self, ttl_s: float) -> bool:
         """Return whether crashing processes have kept renewing one etcd lease for longer than `ttl_s`."""
-        return self.count >= MIN_TAKEOVERS_FOR_CRASH_LOOP and self.duration_s > ttl_s
+        return self.count >= MIN_RESTARTS_FOR_CRASH_LOOP and self.duration_s > ttl_s

@@ -66,10 +66,10 @@ class KeyChangesReceived:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeysListedForCheck:
+class KeysListedForConsistencyCheck:
     """The event that carries etcd's current keys, for a consistency check of the local copy.
 
-    It answers `ListKeysForCheck`.
+    It answers `ListKeysForConsistencyCheck`.
     """
 
     number: int
@@ -187,14 +187,14 @@ class WatchKeys:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ListKeysForCheck:
+class ListKeysForConsistencyCheck:
     """A request to list all keys without ending the watch, to detect changes that the watch has lost.
 
-    It carries the request id of that watch, and is answered by `KeysListedForCheck` or `ListOrWatchFailed`.
+    It carries the request id of that watch, and is answered by `KeysListedForConsistencyCheck` or `ListOrWatchFailed`.
     """
 
     number: int
-    skip_if_at_revision: int
+    last_checked_etcd_revision: int
     """The revision of the last check. If etcd is still at this revision, the listing is skipped."""
 
 
@@ -226,5 +226,12 @@ class ChangeStore:
 
 
 StoreRequest = (
-    GrantLease | KeepLeaseAlive | RevokeLease | ListAllKeys | WatchKeys | ListKeysForCheck | WriteKeys | ChangeStore
+    GrantLease
+    | KeepLeaseAlive
+    | RevokeLease
+    | ListAllKeys
+    | WatchKeys
+    | ListKeysForConsistencyCheck
+    | WriteKeys
+    | ChangeStore
 )

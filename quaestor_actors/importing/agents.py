@@ -49,9 +49,9 @@ class TranslationWarning:
 class ImportedDependency:
     """An imported agent's dependency on another program in the source configuration."""
 
-    program: str
+    required_program_name: str
     condition: str
-    setting: str
+    source_setting_name: str
     origin: SourceLine
 
 
@@ -97,7 +97,7 @@ class ImportedAgent:
             self.set_key("processCount", 0, origin)
             self.add_warning(origin, setting, "became processCount: 0; `quaestor scale` starts the agent")
 
-    def prevent_overlap_if_stateful(self) -> None:
+    def forbid_successor_for_databases(self) -> None:
         """Keep the old and new process from overlapping if the program is a well-known database or queue.
 
         Two processes must not run on the same data.
@@ -131,7 +131,7 @@ class ImportResult:
     """The agents and warnings that result from importing another tool's configuration."""
 
     sources: SourceFiles
-    pm2_profile: str = ""
+    pm2_environment_name: str = ""
     """The pm2 environment that the user has chosen, which is the NAME in pm2's `env_NAME`."""
     source_tool_name: str = ""
     """The name of the tool whose configuration is imported, such as `systemd`."""
@@ -197,22 +197,22 @@ class ImportResult:
         for agent in self.agents:
             conditions: dict[str, str] = {}
             for dependency in agent.dependencies:
-                targets = by_program.get(dependency.program, [])
-                if reason := _explain_unusable_dependency(dependency, targets):
-                    agent.add_warning(dependency.origin, dependency.setting, reason)
+                targets = by_program.get(dependency.required_program_name, [])
+                if reason := _explain_why_dependency_is_dropped(dependency, targets):
+                    agent.add_warning(dependency.origin, dependency.source_setting_name, reason)
                 else:
                     conditions |= {target.name: dependency.condition for target in targets}
             if conditions:
                 agent.set_key("dependsOn", conditions, agent.dependencies[0].origin)
 
 
-def _explain_unusable_dependency(dependency: ImportedDependency, targets: list[ImportedAgent]) -> str:
+def _explain_why_dependency_is_dropped(dependency: ImportedDependency, targets: list[ImportedAgent]) -> str:
     if not targets:
-        return f"{dependency.program} is not among the imported programs, so nothing waits for it"
+        return f"{dependency.required_program_name} is not among the imported programs, so nothing waits for it"
     if targets[0].get_key_value("schedule") or targets[0].get_key_value("processCount") == 0:
-        return f"{dependency.program} does not start with the cluster, so nothing waits for it"
+        return f"{dependency.required_program_name} does not start with the cluster, so nothing waits for it"
     if dependency.condition == "completed" and targets[0].get_key_value("restart") == "permanent":
-        return f"{dependency.program} always restarts and never completes, so nothing waits for it"
+        return f"{dependency.required_program_name} always restarts and never completes, so nothing waits for it"
     return ""
 
 

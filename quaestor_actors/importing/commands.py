@@ -12,7 +12,7 @@ from typing import Final
 
 from quaestor_actors.config.yaml.report import SPECIAL_SPACE_PATTERN
 from quaestor_actors.importing.agents import ImportedAgent
-from quaestor_actors.importing.references import has_placeholders, resolve_path
+from quaestor_actors.importing.references import has_placeholders, resolve_path_in_directory
 from quaestor_actors.importing.source import SourceLine
 
 _QUOTED_TEXT_PATTERN: Final = re.compile(r"""'[^']*'|"[^"$`\\]*\"""")
@@ -38,7 +38,7 @@ def split_command(command: str) -> list[str]:
         raise ValueError("a quote is not closed, or a backslash ends the command; close or remove it") from None
 
 
-def convert_shell_command(command: str, shell: Sequence[str] = ("sh", "-c")) -> list[str]:
+def convert_shell_command_to_argv(command: str, shell: Sequence[str] = ("sh", "-c")) -> list[str]:
     """Convert a shell command into an argument list, which invokes a shell only if the command needs one."""
     command = command.strip()
     bare = _QUOTED_TEXT_PATTERN.sub("", command)
@@ -54,7 +54,7 @@ def convert_shell_command(command: str, shell: Sequence[str] = ("sh", "-c")) -> 
     return shlex.split(command)
 
 
-def set_command(agent: ImportedAgent, words: Sequence[str], origin: SourceLine | None) -> None:
+def set_agent_command_keys(agent: ImportedAgent, words: Sequence[str], origin: SourceLine | None) -> None:
     """Set an agent's program and arguments.
 
     The agent's working directory and environment variables must be set first.
@@ -65,7 +65,7 @@ def set_command(agent: ImportedAgent, words: Sequence[str], origin: SourceLine |
             origin or agent.origin, "the command", "has a special space, which divides no words; type it again"
         )
     if "/" in program:
-        program = resolve_path(str(agent.get_key_value("workingDirectory")), program)
+        program = resolve_path_in_directory(str(agent.get_key_value("workingDirectory")), program)
     elif "PATH" in agent.environment_variables and program not in {"sh", "bash"}:
         # The cluster would look for the program in its own PATH.
         program, arguments = "env", list(words)

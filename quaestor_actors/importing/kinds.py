@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.importing.agents import ImportResult, TranslationWarning
-from quaestor_actors.importing.source import SourceFiles, SourceLine, make_absolute
+from quaestor_actors.importing.source import SourceFiles, SourceLine, make_absolute_keeping_symlinks
 from quaestor_actors.importing.tools import docker_compose, pm2, process_compose, procfile, supervisord, systemd
 from quaestor_actors.importing.tools.systemd_units import find_unit_or_template_file
 from quaestor_actors.importing.warning_report import format_warning_locations
@@ -18,7 +18,7 @@ from quaestor_actors.util.paths import is_directory
 
 
 @dataclass(frozen=True, slots=True)
-class _SourceTool:
+class _ImportableTool:
     translate: Callable[[Sequence[Path], ImportResult], None]
     file_patterns: str
     """The glob patterns of the tool's usual file names, in lower case and separated by spaces."""
@@ -26,23 +26,25 @@ class _SourceTool:
     """A regular expression that recognises the tool's files by their content."""
 
 
-_SOURCE_TOOLS: Final = {
-    "systemd": _SourceTool(systemd.translate, "*.service *.timer *.socket *.target", r"^[ \t]*\[(?:Service|Timer)\]"),
-    "supervisord": _SourceTool(
+_IMPORTABLE_TOOLS_BY_NAME: Final = {
+    "systemd": _ImportableTool(
+        systemd.translate, "*.service *.timer *.socket *.target", r"^[ \t]*\[(?:Service|Timer)\]"
+    ),
+    "supervisord": _ImportableTool(
         supervisord.translate, "supervisor*.conf", r"^[ \t]*\[(?:program:|supervisord\]|include\])"
     ),
-    "process-compose": _SourceTool(
+    "process-compose": _ImportableTool(
         process_compose.translate, "process-compose*.y*ml", r"""^(?:processes|[ \t{]*"processes") *:"""
     ),
-    "docker-compose": _SourceTool(
+    "docker-compose": _ImportableTool(
         docker_compose.translate, "docker-compose*.y*ml compose*.y*ml", r"""^(?:services|[ \t{]*"services") *:"""
     ),
-    "pm2": _SourceTool(
+    "pm2": _ImportableTool(
         pm2.translate,
         "ecosystem.* *.js *.cjs *.mjs pm2*.* process*.json",
         r"""\b(?:apps|script)["']?\s*:|module\.exports""",
     ),
-    "procfile": _SourceTool(
+    "procfile": _ImportableTool(
         procfile.translate, "procfile procfile.* *.procfile", r"\A(?:\s*#.*\n)*\s*(?:web|worker|release): *\S"
     ),
 }
@@ -64,17 +66,17 @@ def import_configuration(paths: Sequence[Path], *, kind: str | None = None, prof
         ConfigError: the files cannot be read, or have no program.
     """
     try:
-        return _translate_paths(paths, kind, ImportResult(SourceFiles(), profile))
+        return _import_files_and_directories(paths, kind, ImportResult(SourceFiles(), profile))
     except OSError as error:
         file = Path(error.filename or paths[0])
-        raise SourceLine(make_absolute(file)).build_error(
+        raise SourceLine(make_absolute_keeping_symlinks(file)).build_error(
             f"{error.strerror}; import as a user who can read it"
         ) from None
 
 
-def _translate_paths(paths: Sequence[Path], kind: str | None, result: ImportResult) -> ImportResult:
+def _import_files_and_directories(paths: Sequence[Path], kind: str | None, result: ImportResult) -> ImportResult:
     files: list[Path] = []
-    for path in dict.fromkeys(map(make_absolute, paths)):
+    for path in dict.fromkeys(map(make_absolute_keeping_symlinks, paths)):
         kinds = (
             _find_files_to_import(path, kind)
             if is_directory(path)
@@ -86,11 +88,11 @@ def _translate_paths(paths: Sequence[Path], kind: str | None, result: ImportResu
                 f"has files of {other} beside those of {result.source_tool_name}; choose with --from, or name a file"
             )
         files += [path] if result.source_tool_name == "systemd" else kinds
-    if result.pm2_profile and result.source_tool_name != "pm2":
+    if result.pm2_environment_name and result.source_tool_name != "pm2":
         raise SourceLine(files[0]).build_error(
             f"is a file of {result.source_tool_name}, and --env is for pm2; leave it out"
         )
-    _SOURCE_TOOLS[result.source_tool_name].translate(files, result)
+    _IMPORTABLE_TOOLS_BY_NAME[result.source_tool_name].translate(files, result)
     if not result.agents:
         raise SourceLine(files[0]).build_error(
             f"has no programs of {result.source_tool_name} to import; {_explain_empty_import(result.warnings)}"
@@ -98,7 +100,7 @@ def _translate_paths(paths: Sequence[Path], kind: str | None, result: ImportResu
     result.name = result.name or (files[0] if is_directory(files[0]) else files[0].parent).name
     result.resolve_dependencies()
     for agent in result.agents:
-        agent.prevent_overlap_if_stateful()
+        agent.forbid_successor_for_databases()
     result.warn_about_placeholders()
     return result
 
@@ -119,7 +121,7 @@ def _detect_tool_by_name(file: Path, sources: SourceFiles) -> str | None:
     name = file.name.lower()
     kinds = (
         kind
-        for kind, tool in _SOURCE_TOOLS.items()
+        for kind, tool in _IMPORTABLE_TOOLS_BY_NAME.items()
         if any(fnmatchcase(name, one) for one in tool.file_patterns.split())
     )
     kind = next(kinds, None)
@@ -134,7 +136,12 @@ def _detect_tool_by_name(file: Path, sources: SourceFiles) -> str | None:
 def _detect_tool_by_content(file: Path, sources: SourceFiles) -> str | None:
     text = sources.read(file).text
     return next(
-        (kind for kind, tool in _SOURCE_TOOLS.items() if re.search(tool.content_pattern, text, re.MULTILINE)), None
+        (
+            kind
+            for kind, tool in _IMPORTABLE_TOOLS_BY_NAME.items()
+            if re.search(tool.content_pattern, text, re.MULTILINE)
+        ),
+        None,
     )
 
 
@@ -142,7 +149,9 @@ def _detect_tool(file: Path, sources: SourceFiles) -> str:
     sources.read(find_unit_or_template_file(file))
     if kind := _detect_tool_by_name(file, sources) or _detect_tool_by_content(file, sources):
         return kind
-    raise SourceLine(file).build_error(f"looks like no file of {', '.join(_SOURCE_TOOLS)}; name its tool with --from")
+    raise SourceLine(file).build_error(
+        f"looks like no file of {', '.join(_IMPORTABLE_TOOLS_BY_NAME)}; name its tool with --from"
+    )
 
 
 def _find_files_to_import(directory: Path, kind: str | None) -> dict[Path, str]:
@@ -162,6 +171,6 @@ def _find_files_to_import(directory: Path, kind: str | None) -> dict[Path, str]:
     found = {file: each for file, each in found.items() if kind in {None, each}}
     if not found:
         raise SourceLine(directory).build_error(
-            f"has no file of {kind or ', '.join(_SOURCE_TOOLS)} under its usual name; name the file"
+            f"has no file of {kind or ', '.join(_IMPORTABLE_TOOLS_BY_NAME)} under its usual name; name the file"
         )
     return found

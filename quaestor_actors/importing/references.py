@@ -64,15 +64,15 @@ def resolve_placeholders(text: str) -> str:
         UntranslatableSettingError: one of them has no value.
     """
 
-    def look_up_value(name: str, default: str | None) -> str:
+    def look_up_environment_variable(name: str, default: str | None) -> str:
         if value := os.environ.get(name) or default:
             return value
         raise UntranslatableSettingError(f"depends on the variable {name}, which is not set; set it, and import again")
 
-    return replace_placeholders(text, look_up_value)
+    return replace_placeholders(text, look_up_environment_variable)
 
 
-def to_config_syntax(text: str) -> str:
+def to_quaestor_placeholder_syntax(text: str) -> str:
     """Convert the placeholders in a text to quaestor's syntax, such as `{env:NAME}` and `{Port}`."""
     text = re.sub(r"(?i)(?<!\$)\{env:[^{}]*\}", r"{\g<0>}", text).replace(PORT_PLACEHOLDER, "{Port}")
     return replace_placeholders(
@@ -80,7 +80,7 @@ def to_config_syntax(text: str) -> str:
     )
 
 
-def resolve_path(directory: str, path: str) -> str:
+def resolve_path_in_directory(directory: str, path: str) -> str:
     """Resolve a path against a directory. A path that begins with a variable counts as absolute."""
     joined = path if path.startswith("\0") else os.path.join(directory, path)  # noqa: PTH118 - it may have placeholders
     return joined if has_placeholders(joined) else os.path.normpath(joined)

@@ -51,7 +51,7 @@ def convert_cron_to_schedule(text: str) -> str:
             raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
 
 
-def convert_interval_to_schedule(seconds: float) -> str:
+def convert_interval_to_cron(seconds: float) -> str:
     """Return a cron expression that runs a job every `seconds` seconds.
 
     Raises:

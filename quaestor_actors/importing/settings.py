@@ -17,7 +17,7 @@ from quaestor_actors.importing.source import SourceLine
 
 T = TypeVar("T")
 
-WarningReasonsBySetting = Mapping[str, str]
+WarningTextsBySettingPattern = Mapping[str, str]
 """A mapping from the names of settings that cannot be imported to the warning that the user gets for them.
 
 A key may list several names, separated by spaces, and a name may contain the wildcard `*`.
@@ -43,7 +43,7 @@ class SettingNode:
 
 
 @dataclass(frozen=True, slots=True)
-class _TranslationContext:
+class _TranslationErrorCatcher:
     """A context manager that reports the errors raised while one setting is translated.
 
     An `UntranslatableSettingError` becomes a warning, and the import continues. A `ValueError` becomes a `ConfigError`,
@@ -51,8 +51,8 @@ class _TranslationContext:
     which ends the import.
     """
 
-    owner: ImportedAgent | ImportResult
-    setting: str
+    warning_collector: ImportedAgent | ImportResult
+    setting_name: str
     origin: SourceLine
 
     def __enter__(self) -> None:
@@ -60,9 +60,9 @@ class _TranslationContext:
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> bool:
         if isinstance(error, ValueError):
-            raise self.origin.build_error(f"{self.setting}: {error}") from None
+            raise self.origin.build_error(f"{self.setting_name}: {error}") from None
         if isinstance(error, UntranslatableSettingError):
-            self.owner.add_warning(self.origin, self.setting, str(error))
+            self.warning_collector.add_warning(self.origin, self.setting_name, str(error))
         return isinstance(error, UntranslatableSettingError)
 
 
@@ -91,11 +91,11 @@ class SourceSettings:
         if not isinstance(node.value, dict | None):
             raise node.origin.build_error(f"{path.rstrip('.') or 'here'}: expected a mapping of settings")
         self.node = node
-        self.owner = owner
+        self.target_agent_or_result = owner
         self._nodes_by_name = node.value or {}
         self._unused_nodes = dict(self._nodes_by_name)
         self._expand_tool_placeholders = expand
-        self._setting_name_prefix = path
+        self._dotted_section_path = path
         self._subsections: list[SourceSettings] = []
 
     def __contains__(self, name: str) -> bool:
@@ -116,9 +116,9 @@ class SourceSettings:
         """Mark a setting as used, and record a warning about it if it is set in the source."""
         self._unused_nodes.pop(name, None)
         if origin := self.find_origin(name):
-            self.owner.add_warning(origin, self._setting_name_prefix + name, reason)
+            self.target_agent_or_result.add_warning(origin, self._dotted_section_path + name, reason)
 
-    def consume_node(self, name: str) -> SettingNode | None:
+    def consume_setting_node(self, name: str) -> SettingNode | None:
         """Mark a setting as used and return its node, or None if it is missing, empty or unknown.
 
         An unknown value also gets a warning.
@@ -130,7 +130,7 @@ class SourceSettings:
             return None
         return None if node is None or node.value is None else node
 
-    def mark_translated(self, *names: str) -> None:
+    def mark_settings_as_used(self, *names: str) -> None:
         """Mark the named settings as used, so that they get no warning. The names may contain the wildcard `*`.
 
         Call it for settings that other code has translated, or that ask for what quaestor does anyway.
@@ -141,23 +141,26 @@ class SourceSettings:
 
     def consume_section(self, name: str) -> SourceSettings:
         """Mark a nested section as used, and return its settings."""
-        node = self.consume_node(name) or SettingNode(None, self.locate_setting(name))
+        node = self.consume_setting_node(name) or SettingNode(None, self.locate_setting(name))
         section = SourceSettings(
-            node, self.owner, expand=self._expand_tool_placeholders, path=f"{self._setting_name_prefix}{name}."
+            node,
+            self.target_agent_or_result,
+            expand=self._expand_tool_placeholders,
+            path=f"{self._dotted_section_path}{name}.",
         )
         self._subsections.append(section)
         return section
 
     def consume_list(self, name: str) -> list[SettingNode]:
         """Mark a setting as used, and return its items as a list. A single value counts as a list of one."""
-        node = self.consume_node(name)
+        node = self.consume_setting_node(name)
         return [] if node is None else node.value if isinstance(node.value, list) else [node]
 
-    def catch_translation_errors(self, name: str, origin: SourceLine) -> _TranslationContext:
+    def catch_translation_errors(self, name: str, origin: SourceLine) -> _TranslationErrorCatcher:
         """Return a context manager that reports errors in the translation of a setting at its source line."""
-        return _TranslationContext(self.owner, self._setting_name_prefix + name, origin)
+        return _TranslationErrorCatcher(self.target_agent_or_result, self._dotted_section_path + name, origin)
 
-    def expand_node(self, node: SettingNode) -> str:
+    def expand_node_to_text(self, node: SettingNode) -> str:
         """Return a node's value as text, with the other tool's placeholders expanded.
 
         Call it within `catch_translation_errors`.
@@ -170,12 +173,12 @@ class SourceSettings:
 
         An untranslatable setting also gets a warning.
         """
-        if node := self.consume_node(name):
+        if node := self.consume_setting_node(name):
             with self.catch_translation_errors(name, node.origin):
-                return parse(self.expand_node(node))
+                return parse(self.expand_node_to_text(node))
         return None
 
-    def consume_text(self, name: str) -> str | None:
+    def consume_setting_text(self, name: str) -> str | None:
         """Mark a setting as used and return its text, which may contain placeholders for variables."""
         return self.consume_and_parse(name, str)
 
@@ -185,28 +188,30 @@ class SourceSettings:
         It is for values that must be known during the import, such as numbers.
         """
 
-        def parse_now(text: str) -> T | None:
+        def resolve_variables_and_parse(text: str) -> T | None:
             now = resolve_placeholders(text).strip()
             if has_placeholders(text):
                 self.add_warning(name, "comes from a variable; the import took its current value")
             return parse(now) if now else None
 
-        value = self.consume_and_parse(name, parse_now)
+        value = self.consume_and_parse(name, resolve_variables_and_parse)
         return default if value is None else value
 
-    def translate_to_key(
+    def translate_setting_to_agent_key(
         self, name: str, key: str, parse: Callable[[str], ConfigValue], default: ConfigValue | None = None
     ) -> None:
         """Parse a setting, and store the result under a configuration key of the imported agent."""
-        assert isinstance(self.owner, ImportedAgent)  # noqa: S101 - for the type checker
+        assert isinstance(self.target_agent_or_result, ImportedAgent)  # noqa: S101 - for the type checker
         value = self.consume_resolved_value(name, parse, default)
         if value is not None:
-            self.owner.set_key(key, value, self.find_origin(name))
+            self.target_agent_or_result.set_key(key, value, self.find_origin(name))
 
-    def warn_about_unused(self, reasons: WarningReasonsBySetting, otherwise: str = UNSUPPORTED_SETTING_REASON) -> None:
+    def warn_about_unused(
+        self, reasons: WarningTextsBySettingPattern, otherwise: str = UNSUPPORTED_SETTING_REASON
+    ) -> None:
         """Record a warning for each setting that was not used."""
         for name in list(self._unused_nodes):
-            path = self._setting_name_prefix + name
+            path = self._dotted_section_path + name
             found = (why for names, why in reasons.items() if any(fnmatchcase(path, one) for one in names.split()))
             self.add_warning(name, next(found, otherwise))
         for section in self._subsections:

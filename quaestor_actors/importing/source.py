@@ -77,13 +77,13 @@ class SourceFile:
         self._line_starts = [0, *(found.end() for found in re.finditer("\n", text))]
         for pattern, message in _REJECTED_CONTENT_PATTERNS:
             if found := pattern.search(text):
-                raise self.locate_offset(found.start()).build_error(message)
+                raise self.find_line_at_offset(found.start()).build_error(message)
 
-    def locate_offset(self, offset: int) -> SourceLine:
+    def find_line_at_offset(self, offset: int) -> SourceLine:
         """Return the source line that contains the given character offset."""
         return SourceLine(self.file, bisect_right(self._line_starts, offset))
 
-    def record_comments(self, spans: Iterable[tuple[int, int]]) -> None:
+    def extract_and_store_comments(self, spans: Iterable[tuple[int, int]]) -> None:
         """Record the file's comments, given as ordered (start, end) offsets in the text.
 
         Raises:
@@ -96,18 +96,18 @@ class SourceFile:
             last = end
         code = "".join(pieces) + self.text[last:]
         if (at := next((at for at in self._non_utf8_offsets if code[at] != " "), None)) is not None:
-            raise self.locate_offset(at).build_error(
+            raise self.find_line_at_offset(at).build_error(
                 f"a byte is not UTF-8 (in Windows-1252 it is {code[at]}); save it as UTF-8"
             )
-        owners = _assign_comment_lines(self.text.split("\n"), code.split("\n"))
+        owners = _map_comment_lines_to_code_lines(self.text.split("\n"), code.split("\n"))
         self.comments = {}
         for start, end in spans:
-            owner = owners[self.locate_offset(start).line]
+            owner = owners[self.find_line_at_offset(start).line]
             comment_lines = [_COMMENT_DELIMITERS.sub("", line).rstrip() for line in self.text[start:end].split("\n")]
             self.comments.setdefault(owner, []).extend(line for line in comment_lines if line)
 
 
-def _assign_comment_lines(lines: list[str], code: list[str]) -> dict[int, int]:
+def _map_comment_lines_to_code_lines(lines: list[str], code: list[str]) -> dict[int, int]:
     """Return, for each line number, the number of the code line that a comment on that line describes.
 
     That is usually the next code line. Comments that follow code and end at a blank line, or at the end of the file,
@@ -139,7 +139,7 @@ class SourceFiles:
         Raises:
             ConfigError: it cannot be read, or is no text.
         """
-        file = make_absolute(file)
+        file = make_absolute_keeping_symlinks(file)
         if file not in self.files:
             place, name = named_at or SourceLine(file), f"{file}: " if named_at else ""
             try:
@@ -164,7 +164,7 @@ class SourceFiles:
         )
 
 
-def make_absolute(path: Path) -> Path:
+def make_absolute_keeping_symlinks(path: Path) -> Path:
     """Make a path absolute without resolving symbolic links.
 
     A path through a link such as `current` thus stays valid when the link is switched to a new version of a program.

@@ -20,7 +20,7 @@ from quaestor_actors.util.paths import is_file
 _VARIABLE_PATTERN: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)((?:[^{}]|\{[^{}]*\})*)\})", re.ASCII)
 
 
-def read_dotenv(sources: SourceFiles, file: Path) -> dict[str, str]:
+def read_dotenv_file(sources: SourceFiles, file: Path) -> dict[str, str]:
     """Read the variables of a dotenv file, or return an empty dict if the file is missing.
 
     References to other variables become placeholders.
@@ -87,9 +87,9 @@ def consume_environment_variables(
         if isinstance(item.value, dict):
             for key, node in item.value.items():
                 with settings.catch_translation_errors(f"{name}.{key}", node.origin):
-                    add_variable(key, None if node.value is None else settings.expand_node(node), node.origin)
+                    add_variable(key, None if node.value is None else settings.expand_node_to_text(node), node.origin)
         else:
             with settings.catch_translation_errors(name, item.origin):
-                key, has_value, value = settings.expand_node(item).partition("=")
+                key, has_value, value = settings.expand_node_to_text(item).partition("=")
                 add_variable(key, value if has_value else None, item.origin)
     return found

@@ -16,7 +16,7 @@ from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.config.yaml.values import BOOLEAN_WORDS
 from quaestor_actors.importing.agents import ConfigValue, ImportedAgent, ImportedValue, ImportResult, TranslationWarning
-from quaestor_actors.importing.references import has_placeholders, to_config_syntax
+from quaestor_actors.importing.references import has_placeholders, to_quaestor_placeholder_syntax
 from quaestor_actors.importing.source import SourceLine
 from quaestor_actors.importing.warning_report import format_warning_locations
 
@@ -31,7 +31,7 @@ _KEYS_WRITTEN_FIRST: Final = (
 )
 _COMMAND_KEYS: Final = frozenset({"commandLineArguments", "probeCommand"})
 _PATH_KEYS: Final = frozenset({"executablePath", "workingDirectory", "envFile"})
-_AGENT_DEFAULTS_KEYS: Final = (
+_KEYS_MOVABLE_TO_AGENT_DEFAULTS: Final = (
     "workingDirectory",
     "user",
     "umask",
@@ -48,7 +48,7 @@ _AGENT_DEFAULTS_KEYS: Final = (
     "logFiles",
 )
 """The configuration keys that are moved to `agentDefaults` if all agents set them."""
-_KEYS_SHARED_ONLY_IF_EQUAL: Final = frozenset({"workingDirectory", "user", "umask"})
+_KEYS_DEFAULTED_ONLY_IF_ALL_EQUAL: Final = frozenset({"workingDirectory", "user", "umask"})
 
 _PLAIN_SCALAR_PATTERN: Final = re.compile(
     r"(?:[A-Za-z_/]|--?[A-Za-z]|\.\.?/)(?:[\w./=@%+,'\" -]|:(?! |$))*(?<! )|\.", re.ASCII
@@ -145,7 +145,7 @@ def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, ConfigValu
     Jobs are not counted for the keys `probe` and `restart`, which they cannot have.
     """
     defaults: dict[str, ConfigValue] = {}
-    for key in _AGENT_DEFAULTS_KEYS:
+    for key in _KEYS_MOVABLE_TO_AGENT_DEFAULTS:
         values = [
             agent.get_key_value(key)
             for agent in agents
@@ -153,7 +153,7 @@ def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, ConfigValu
         ]
         if values and None not in values:
             value, times = Counter(values).most_common(1)[0]
-            is_usual = key not in _KEYS_SHARED_ONLY_IF_EQUAL or times == len(values)
+            is_usual = key not in _KEYS_DEFAULTED_ONLY_IF_ALL_EQUAL or times == len(values)
             if value is not None and times > 1 and is_usual and (key != "probe" or value == "none"):
                 defaults[key] = value
     return defaults
@@ -208,7 +208,7 @@ def _quote_argument(word: str) -> str:
 def _format_yaml_scalar(value: ConfigValue) -> str:
     if not isinstance(value, str):
         return json.dumps(value).removesuffix(".0")
-    text = to_config_syntax(value)
+    text = to_quaestor_placeholder_syntax(value)
     if _PLAIN_SCALAR_PATTERN.fullmatch(text) and text.lower() not in {*BOOLEAN_WORDS, "null"}:
         return text
     if re.search(r'["\\]', text) and "'" not in text and text.isprintable():

@@ -24,9 +24,9 @@ _TIME_FORMATS_HINT = "write 10m (ago), 03:15, yesterday, or 2026-12-22 03:15"
 class ParsedTime:
     """A time that the user has typed."""
 
-    at: float
+    epoch_s: float
     """The time in seconds since the epoch."""
-    later_today_at: float | None = None
+    same_time_later_today_epoch_s: float | None = None
     """The alternative reading of a time such as `23:15` as later today, in seconds since the epoch, or None.
 
     It is set only if the user gave no date and that time is still to come today. `epoch_s` is then yesterday's.
@@ -83,7 +83,7 @@ def parse_time(text: str, now: datetime) -> ParsedTime:
         if parts[1] or named <= now:
             return ParsedTime(named.timestamp())
         # At one in the morning, 23:15 means last night.
-        return ParsedTime((named - timedelta(days=1)).timestamp(), later_today_at=named.timestamp())
+        return ParsedTime((named - timedelta(days=1)).timestamp(), same_time_later_today_epoch_s=named.timestamp())
     return ParsedTime(_parse_date(text.strip(), now).timestamp())
 
 
@@ -116,13 +116,18 @@ def build_period(since: ParsedTime | None, until: ParsedTime | None, now: float)
     Raises:
         ValueError: there is no such period.
     """
-    begin = None if since is None else since.at
-    end = None if until is None else until.at
+    begin = None if since is None else since.epoch_s
+    end = None if until is None else until.epoch_s
     if begin is not None and begin > now:
         raise ValueError(f"--since is in the future: {_format_timestamp(begin)}")
-    if begin is not None and until is not None and until.later_today_at is not None and until.at < begin:
+    if (
+        begin is not None
+        and until is not None
+        and until.same_time_later_today_epoch_s is not None
+        and until.epoch_s < begin
+    ):
         # At half past ten in the evening, the hour from 22:00 to 23:00 is that of today.
-        end = until.later_today_at
+        end = until.same_time_later_today_epoch_s
     if begin is not None and end is not None and end < begin:
         raise ValueError(f"--since {_format_timestamp(begin)} is later than --until {_format_timestamp(end)}")
     return Period(since=begin, until=end)

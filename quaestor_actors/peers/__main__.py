@@ -22,13 +22,13 @@ from quaestor_actors.cluster.control_socket import (
 )
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.daemon_directory import DaemonDirectory, lock_daemon_directory
-from quaestor_actors.peers.keeper import start_etcd, supervise_daemon
+from quaestor_actors.peers.keeper import run_daemon_with_restarts, start_etcd
 from quaestor_actors.util import running_code
 
 DAEMON_LOG_FILE_NAME = "daemon.log"
 MAX_LOG_BYTES = 1_000_000
 DEFAULT_IDLE_TIMEOUT_S = 30.0
-_CLUSTER_ONLY_SYSTEM_CALLS = frozenset({"waitid with P_PIDFD", "memfd_create", "timerfd_create", "timerfd_settime"})
+_SYSTEM_CALLS_UNUSED_BY_DAEMON = frozenset({"waitid with P_PIDFD", "memfd_create", "timerfd_create", "timerfd_settime"})
 """System calls that only a cluster needs."""
 
 
@@ -59,7 +59,7 @@ def main() -> int:
     if find_spec("pyetcd") is None:
         return _report_start_failure("it needs the package etcd-sdk-python: pip install 'quaestor-actors[etcd]'")
     try:
-        require_system_calls(optional=_CLUSTER_ONLY_SYSTEM_CALLS)
+        require_system_calls(optional=_SYSTEM_CALLS_UNUSED_BY_DAEMON)
         directory = lock_daemon_directory(Path(find_peers_directory(os.environ)))
     except OperationError as error:
         return _report_start_failure(str(error))
@@ -98,7 +98,7 @@ def _fork_daemon(directory: DaemonDirectory, *, idle_s: float, has_etcd: bool) -
     def run_daemon(control_socket: socket.socket, etcd: int | None) -> int:
         return PeersDaemon(directory, control_socket, etcd=etcd, idle_s=idle_s).run()
 
-    return supervise_daemon(run_daemon, directory, control_socket, etcd)
+    return run_daemon_with_restarts(run_daemon, directory, control_socket, etcd)
 
 
 def _import_asyncio_without_ssl() -> None:

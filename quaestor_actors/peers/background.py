@@ -9,17 +9,19 @@ from collections.abc import Callable
 from functools import partial
 from typing import ParamSpec, TypeVar
 
-P = ParamSpec("P")
-T = TypeVar("T")
+ParamsT = ParamSpec("ParamsT")
+ResultT = TypeVar("ResultT")
 
 
-async def run_in_daemon_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def run_in_daemon_thread(
+    function: Callable[ParamsT, ResultT], *args: ParamsT.args, **kwargs: ParamsT.kwargs
+) -> ResultT:
     """Run a function on a daemon thread, and return its result.
 
     Unlike asyncio's threads, that thread never delays the exit of the process.
     """
     loop = asyncio.get_running_loop()
-    result: asyncio.Future[T] = loop.create_future()
+    result: asyncio.Future[ResultT] = loop.create_future()
 
     def run() -> None:
         finish: Callable[[], None]

@@ -14,12 +14,12 @@ If hundreds of members join together, etcd still answers each change in time. Mo
 """
 
 
-class EtcdChangeQueue:
+class EtcdWriteQueue:
     """A queue that limits the number of changes that are in flight to etcd."""
 
     def __init__(self, send: Callable[[ChangeStore], None]) -> None:
         """Store the function that sends a change."""
-        self._send = send
+        self._send_to_etcd = send
         self._queued_changes: deque[ChangeStore] = deque()
         self._in_flight_count = 0
 
@@ -36,4 +36,4 @@ class EtcdChangeQueue:
     def _send_queued_changes(self) -> None:
         while self._queued_changes and self._in_flight_count < MAX_CHANGES_IN_FLIGHT:
             self._in_flight_count += 1
-            self._send(self._queued_changes.popleft())
+            self._send_to_etcd(self._queued_changes.popleft())

@@ -47,9 +47,9 @@ class ControlConnection(asyncio.Protocol):
             on_message: gets the messages.
             on_closed: called at the end.
         """
-        self.number = number
+        self.connection_id = number
         self.opened_at = read_boot_clock()
-        self.process: ProcessId | None = None
+        self.client_process: ProcessId | None = None
         """The client process at the other end of the connection."""
         self._refusal_reason = refusal
         self._on_message = on_message
@@ -96,7 +96,7 @@ class ControlConnection(asyncio.Protocol):
         if ticks is None:
             self.refuse("input", "the peers daemon cannot see this process: it runs in another container")
             return
-        self.process = ProcessId(pid=pid, start_ticks=ticks)
+        self.client_process = ProcessId(pid=pid, start_ticks=ticks)
 
     def data_received(self, data: bytes) -> None:
         """Buffer the received bytes, and handle each complete line as a message."""

@@ -29,10 +29,10 @@ from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.requests import RequestDispatcher
 from quaestor_actors.peers.sessions import SessionPool
-from quaestor_actors.peers.snapshot import build_snapshot, list_services
+from quaestor_actors.peers.snapshot import build_daemon_snapshot, list_services_in_daemon_etcds
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.snapshot import ServiceDocument
+    from quaestor_actors.cluster.snapshot import MemberServiceJson
     from quaestor_actors.util.json_types import JsonObject
 
 HOUSEKEEPING_INTERVAL_S = 1.0
@@ -80,9 +80,9 @@ class PeersDaemon:
         self._connections: dict[int, ControlConnection] = {}
         self._last_connection_number = 0
         self._max_connections = (getrlimit(RLIMIT_NOFILE)[0] - RESERVED_FILE_DESCRIPTORS) // 2
-        self._service_list_subscribers: dict[int, list[ServiceDocument] | None] = {}
+        self._service_list_subscribers: dict[int, list[MemberServiceJson] | None] = {}
         """The last list of services that each subscriber got, by connection number."""
-        self._etcd = DaemonManagedEtcd(etcd)
+        self._managed_etcd = DaemonManagedEtcd(etcd)
         self._process_lock = ProcessLock(ProcessRole.PEERS_DAEMON, directory.path)
         self._event_log = GroupEventLog()
         self._sessions = SessionPool(
@@ -91,12 +91,16 @@ class PeersDaemon:
             records=self._event_log,
             on_members_changed=self._notify_service_subscribers,
             get_etcd_error=lambda store: (
-                self._etcd.recent_error if store.is_own else self._components.get_etcd_error(store)
+                self._managed_etcd.recent_exit_reason
+                if store.is_own
+                else self._lazily_started_components.get_etcd_error(store)
             ),
             idle_s=idle_s,
         )
-        self._components = LazyDaemonComponents(self._sessions, self._connections, self._event_log, self)
-        self._request_dispatcher = RequestDispatcher(self._sessions, self._etcd, self._components, self)
+        self._lazily_started_components = LazyDaemonComponents(self._sessions, self._connections, self._event_log, self)
+        self._request_dispatcher = RequestDispatcher(
+            self._sessions, self._managed_etcd, self._lazily_started_components, self
+        )
         self._tasks: set[asyncio.Task[None]] = set()
         self._has_fatal_error = False
         self._log = logging.getLogger("daemon")
@@ -113,12 +117,12 @@ class PeersDaemon:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_loop_exception)
         loop.add_signal_handler(signal.SIGTERM, self._stop_event.set)
-        self._etcd.watch_adopted_process()
+        self._managed_etcd.watch_adopted_process()
         server = await loop.create_unix_server(
             self._create_connection, sock=self._control_socket, backlog=LISTEN_BACKLOG
         )
         self._log.info("the peers daemon runs, pid %d", os.getpid())
-        for store in self._sessions.claim_stores_to_resume():
+        for store in self._sessions.take_etcds_to_resume():
             self.spawn(self._request_dispatcher.resume_shared_etcd(store))
         end = await self._wait_for_exit_reason()
         if end is DaemonExitReason.BROKEN:
@@ -137,8 +141,8 @@ class PeersDaemon:
         await self._sessions.close(is_over=end is not DaemonExitReason.STOPPED)
         for task in self._tasks:
             task.cancel()
-        await self._components.close()
-        await self._etcd.stop()
+        await self._lazily_started_components.close()
+        await self._managed_etcd.stop()
         self._event_log.close()
         self._log.info("the peers daemon ends")
         return end
@@ -160,8 +164,8 @@ class PeersDaemon:
                 self._log.error("the socket was removed: the next daemon creates it again")
                 return DaemonExitReason.BROKEN
             self._sessions.close_unused_sessions()
-            self._components.poll()
-            self._etcd.maintain_log_and_data()
+            self._lazily_started_components.poll_hosts_and_etcd_space()
+            self._managed_etcd.maintain_log_and_data()
             if self._sessions.has_needed_sessions():
                 busy_at = time.monotonic()
             elif time.monotonic() - busy_at > self._idle_timeout_s:
@@ -211,12 +215,12 @@ class PeersDaemon:
             on_message=self._handle_message,
             on_closed=self._on_connection_lost,
         )
-        self._connections[connection.number] = connection
+        self._connections[connection.connection_id] = connection
         return connection
 
     def _on_connection_lost(self, connection: ControlConnection) -> None:
-        del self._connections[connection.number]
-        self._service_list_subscribers.pop(connection.number, None)
+        del self._connections[connection.connection_id]
+        self._service_list_subscribers.pop(connection.connection_id, None)
         self._request_dispatcher.on_connection_lost(connection)
         self._notify_service_subscribers()
 
@@ -224,9 +228,9 @@ class PeersDaemon:
         for name, fields in message.items():
             match name:
                 case "show":
-                    connection.send({"shown": build_snapshot(self._sessions, self._components)})
+                    connection.send({"shown": build_daemon_snapshot(self._sessions, self._lazily_started_components)})
                 case "services":
-                    self._service_list_subscribers[connection.number] = None
+                    self._service_list_subscribers[connection.connection_id] = None
                     self._notify_service_subscribers()
                 case _:
                     self._request_dispatcher.handle(connection, name, fields)
@@ -236,7 +240,7 @@ class PeersDaemon:
     def _notify_service_subscribers(self) -> None:
         if not self._service_list_subscribers:
             return
-        found = list_services(self._sessions)
+        found = list_services_in_daemon_etcds(self._sessions)
         for number, before in self._service_list_subscribers.items():
             if found != before:
                 self._service_list_subscribers[number] = found

@@ -42,13 +42,13 @@ class EtcdLaunchPlan(NamedTuple):
 
     name: str
     """The name of the etcd, which is the prefix of its files."""
-    module: str
+    starter_module: str
     """The Python module that is run to start this etcd, and that then execs the etcd program."""
     data_directory: str
     """The data directory of the etcd."""
     arguments: tuple[str, ...] = ()
     """The extra arguments of the start module, after the parent's pid and the path of etcd."""
-    outlives_daemon: bool = False
+    should_survive_daemon_exit: bool = False
     """Whether the daemon's parent adopts the etcd, so that it outlives the daemon."""
 
 
@@ -75,8 +75,8 @@ def spawn_etcd(program: str, plan: EtcdLaunchPlan) -> int:
     Raises:
         OSError: the system cannot start a process now.
     """
-    module = running_code.build_module_command(plan.module)
-    if plan.outlives_daemon:
+    module = running_code.build_module_command(plan.starter_module)
+    if plan.should_survive_daemon_exit:
         # The shell ends at once.
         shell = ["sh", "-c", '"$@" >/dev/null 2>&1 & echo $!', "sh"]
         command = [*shell, *module, str(os.getppid()), program, *plan.arguments]

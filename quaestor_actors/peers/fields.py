@@ -14,10 +14,10 @@ from quaestor_actors.core.peers.join_request import UnusableMessageError
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import (
         AskMemberFields,
-        ContentFields,
         FailureKind,
         GetStateFields,
-        MemberAnswer,
+        MemberAnswerOrFailure,
+        MessageContentFields,
         OneWayMessageFields,
         SetStateFields,
         SubscribeStateFields,
@@ -72,7 +72,7 @@ def read_value_field(fields: JsonObject) -> str | None:
     return found
 
 
-def read_tell_request(fields: JsonObject) -> OneWayMessageFields:
+def read_one_way_message_fields(fields: JsonObject) -> OneWayMessageFields:
     """Validate and return the recipient, payload and trace of a message from one member to others.
 
     The message is for one member, for the leader or for all.
@@ -86,20 +86,26 @@ def read_tell_request(fields: JsonObject) -> OneWayMessageFields:
     return {**found, "trace": cast("dict[str, str]", trace)}
 
 
-def read_ask_request(fields: JsonObject) -> AskMemberFields:
+def read_member_request_fields(fields: JsonObject) -> AskMemberFields:
     """Validate and return the fields of a request from one member to another that needs an answer."""
     timeout_s, until = fields.get("timeout_s"), fields.get("until")
     if not _is_duration(timeout_s) or not _is_duration(until, max_s=inf):
         raise UnusableMessageError(f"timeout_s must be seconds from 0 to {MAX_REQUEST_TIMEOUT_S:g}, and until a time")
     key = read_text_field(fields, "key", is_required=True)
-    return {**read_tell_request(fields), "id": fields.get("id"), "key": key, "timeout_s": timeout_s, "until": until}
+    return {
+        **read_one_way_message_fields(fields),
+        "id": fields.get("id"),
+        "key": key,
+        "timeout_s": timeout_s,
+        "until": until,
+    }
 
 
 def _is_duration(value: object, *, max_s: float = MAX_REQUEST_TIMEOUT_S) -> TypeGuard[float]:
     return isinstance(value, int | float) and not isinstance(value, bool) and 0 <= value <= max_s
 
 
-def read_member_answer(fields: JsonObject) -> tuple[str, MemberAnswer]:
+def read_member_answer(fields: JsonObject) -> tuple[str, MemberAnswerOrFailure]:
     """Validate a member's answer to a request, and return the request's key with that answer.
 
     The answer may be a failure.
@@ -111,15 +117,15 @@ def read_member_answer(fields: JsonObject) -> tuple[str, MemberAnswer]:
     return key, content
 
 
-def _read_message_payload(fields: JsonObject) -> ContentFields:
+def _read_message_payload(fields: JsonObject) -> MessageContentFields:
     """Return the payload of a message between members, which the daemon does not interpret."""
     found = {name: fields[name] for name in ("body", "bytes") if name in fields}
     if not all(isinstance(each, str) for each in found.values()):
         raise UnusableMessageError("body must be the text of a JSON value, and bytes a text in base64")
-    return cast("ContentFields", found)
+    return cast("MessageContentFields", found)
 
 
-def read_follow_request(fields: JsonObject) -> SubscribeStateFields:
+def read_state_subscription_fields(fields: JsonObject) -> SubscribeStateFields:
     """Validate and return the fields of a member's request to subscribe to a shared state."""
     since = None if fields.get("since") is None else read_integer_field(fields, "since")
     state = read_text_field(fields, "state", is_required=True)

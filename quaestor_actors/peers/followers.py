@@ -24,9 +24,9 @@ from quaestor_actors.core.store import Deleted, KeyValue, Listing, StoreDeniedEr
 from quaestor_actors.core.store_requests import (
     KeyChangesReceived,
     KeysListed,
-    KeysListedForCheck,
+    KeysListedForConsistencyCheck,
     ListAllKeys,
-    ListKeysForCheck,
+    ListKeysForConsistencyCheck,
     ListOrWatchFailed,
     WatchKeys,
 )
@@ -42,7 +42,7 @@ MESSAGE_PART_BYTES = 200_000
 Splitting lets other messages reach the member between the parts.
 """
 
-Entry = TypeVar("Entry", bound=KeyValue | Deleted)
+EtcdEntryT = TypeVar("EtcdEntryT", bound=KeyValue | Deleted)
 
 
 @dataclass(eq=False, slots=True)
@@ -75,11 +75,11 @@ class SharedStateSubscriber:
         """Detach this subscriber from its watch, and close the watch if it has no other subscribers."""
         watch, self.watch = self.watch, None
         if watch is not None:
-            watch.readers.remove(self)
-            if not watch.readers:
+            watch.subscribers.remove(self)
+            if not watch.subscribers:
                 watch.close()
 
-    def fail(self, kind: FailureKind, reason: str) -> None:
+    def end_with_failure(self, kind: FailureKind, reason: str) -> None:
         """End the subscription, and send the member the reason."""
         self.connection.send({"failed": {"id": self.request_id, "kind": kind, "reason": reason}})
         self.leave_watch()
@@ -95,15 +95,17 @@ class SharedStateWatchRegistry:
     """A function that returns the number to add to an etcd revision before it is sent to members."""
     watches_by_prefix: dict[str, set[SharedStateWatch]] = field(default_factory=dict)
 
-    def add_reader(self, reader: SharedStateSubscriber, prefix: str, check_etcd: Callable[[], Awaitable[str]]) -> None:
+    def add_subscriber(
+        self, reader: SharedStateSubscriber, prefix: str, check_etcd: Callable[[], Awaitable[str]]
+    ) -> None:
         """Start an etcd watch that sends a shared state to a new subscriber.
 
         `check_etcd` returns why this etcd must not be used, or an empty text.
         """
-        state = KeyWatcherState(should_resume_broken_watch=True)
+        state = KeyWatcherState(resumes_watch_without_relisting=True)
         if reader.since is not None:
             reader.revision = reader.since - self.get_revision_offset()
-            state = follower.schedule_watch_resumption(
+            state = follower.schedule_etcd_watch_restart(
                 replace(state, revision=reader.revision, relist_reason=""), _read_loop_time()
             )
         SharedStateWatch(self, prefix, reader, state, check_etcd=check_etcd)
@@ -136,10 +138,15 @@ class SharedStateWatch:
             check_etcd: returns why this etcd must not be used, or an empty text; None: it is in use already.
             unsent: changes that the reader has yet to get.
         """
-        self._watches, self._prefix, self._follower_state, self._check_etcd = watches, prefix, state, check_etcd
-        self.readers: set[SharedStateSubscriber] = set()
-        self._events: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue(maxsize=1)
-        self._is_idle = False
+        self._watch_registry, self._prefix, self._key_watcher_state, self._find_reason_to_refuse_etcd = (
+            watches,
+            prefix,
+            state,
+            check_etcd,
+        )
+        self.subscribers: set[SharedStateSubscriber] = set()
+        self._key_watcher_event_queue: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue(maxsize=1)
+        self._is_waiting_for_next_event = False
         """Whether the watch waits for the next event, and its subscribers have received everything."""
         self._request_tasks: list[asyncio.Task[None]] = []
         """The tasks of this watch's running etcd requests.
@@ -147,7 +154,7 @@ class SharedStateWatch:
         This is either one task that lists all keys, or one that watches them, followed by the latest task that verifies
         the watch.
         """
-        self._adopt_reader(reader)
+        self._move_subscriber_to_this_watch(reader)
         watches.watches_by_prefix.setdefault(prefix, set()).add(self)
         self._task = watches.loop.spawn(self._follow_state(unsent))
 
@@ -155,73 +162,82 @@ class SharedStateWatch:
         """Cancel all requests to etcd, and unregister this watch."""
         for task in (self._task, *self._request_tasks):
             task.cancel()
-        self._watches.watches_by_prefix[self._prefix].remove(self)
-        if not self._watches.watches_by_prefix[self._prefix]:
-            del self._watches.watches_by_prefix[self._prefix]
+        self._watch_registry.watches_by_prefix[self._prefix].remove(self)
+        if not self._watch_registry.watches_by_prefix[self._prefix]:
+            del self._watch_registry.watches_by_prefix[self._prefix]
 
-    def _adopt_reader(self, reader: SharedStateSubscriber) -> None:
+    def _move_subscriber_to_this_watch(self, reader: SharedStateSubscriber) -> None:
         reader.leave_watch()
         reader.watch = self
-        self.readers.add(reader)
+        self.subscribers.add(reader)
 
     async def _follow_state(self, unsent: Sequence[KeyValue | Deleted]) -> None:
         await self._send_changes(unsent)
-        while self.readers:
-            self._follower_state, requests = follower.take_due_requests(self._follower_state, _read_loop_time())
+        while self.subscribers:
+            self._key_watcher_state, requests = follower.collect_due_etcd_requests(
+                self._key_watcher_state, _read_loop_time()
+            )
             for request in requests:
-                self._start_request(request)
-            self._is_idle = True
-            self._merge_equivalent_watches()
-            event = await receive_event(self._events, self._follower_state)
-            self._is_idle = False
+                self._start_etcd_request(request)
+            self._is_waiting_for_next_event = True
+            self._merge_with_watches_of_same_state()
+            event = await receive_event(self._key_watcher_event_queue, self._key_watcher_state)
+            self._is_waiting_for_next_event = False
             await self._apply_event(event)
 
     async def _apply_event(self, event: follower.KeyWatcherEvent) -> None:
         hashed = event
         if isinstance(event, KeyChangesReceived):
-            hashed = replace(event, batch=replace(event.batch, events=_hash_values(event.batch.events)))
-        state, update = follower.handle_key_watcher_event(self._follower_state, hashed, _read_loop_time())
-        was_current, self._follower_state = (
-            self._follower_state.are_keys_up_to_date,
-            follower.clear_resolved_outage(state),
+            hashed = replace(event, batch=replace(event.batch, events=_replace_values_with_hashes(event.batch.events)))
+        state, update = follower.handle_key_watcher_event(self._key_watcher_state, hashed, _read_loop_time())
+        was_current, self._key_watcher_state = (
+            self._key_watcher_state.are_keys_up_to_date,
+            follower.clear_etcd_outage_if_recovered(state),
         )
         if isinstance(event, KeyChangesReceived) and isinstance(update, WatchBatch):
             await self._send_changes(event.batch.events)
         stale_reason = (
-            state.relist_reason if self._follower_state.outage is None else self._follower_state.outage.reason
+            state.relist_reason if self._key_watcher_state.outage is None else self._key_watcher_state.outage.reason
         )
-        for reader in tuple(self.readers):
+        for reader in tuple(self.subscribers):
             has_copy = reader.since is None and reader.revision > 0
             if isinstance(update, ListOrWatchFailed) and update.is_refused and not has_copy:
-                reader.fail("input", update.reason)
+                reader.end_with_failure("input", update.reason)
             elif reader.since is not None and not state.are_keys_up_to_date:
-                reader.fail("gone", f"the changes since {reader.since} are not kept any more: {state.relist_reason}")
+                reader.end_with_failure(
+                    "gone", f"the changes since {reader.since} are not kept any more: {state.relist_reason}"
+                )
             elif reader.since is None and stale_reason != reader.stale_reason:
                 reader.stale_reason = stale_reason
                 reader.connection.send({"stale": {"id": reader.request_id, "reason": stale_reason or None}})
         if was_current and not state.are_keys_up_to_date:
             # Each reader gets the whole state at its own speed.
-            for reader in tuple(self.readers)[1:]:
-                SharedStateWatch(self._watches, self._prefix, reader, self._follower_state)
+            for reader in tuple(self.subscribers)[1:]:
+                SharedStateWatch(self._watch_registry, self._prefix, reader, self._key_watcher_state)
 
     # Sharing one watch
 
-    def _merge_equivalent_watches(self) -> None:
-        for other in tuple(self._watches.watches_by_prefix[self._prefix] - {self}):
+    def _merge_with_watches_of_same_state(self) -> None:
+        for other in tuple(self._watch_registry.watches_by_prefix[self._prefix] - {self}):
             for kept, ended in ((other, self), (self, other)):
-                if kept._can_replace_watch(ended):  # noqa: SLF001 - of this class
-                    for reader in tuple(ended.readers):
-                        kept._adopt_reader(reader)  # noqa: SLF001 - of this class
+                if kept._can_serve_subscribers_of_watch(ended):  # noqa: SLF001 - of this class
+                    for reader in tuple(ended.subscribers):
+                        kept._move_subscriber_to_this_watch(reader)  # noqa: SLF001 - of this class
 
-    def _can_replace_watch(self, other: SharedStateWatch) -> bool:
+    def _can_serve_subscribers_of_watch(self, other: SharedStateWatch) -> bool:
         """Return whether this watch can serve the subscribers of another watch as well.
 
         That requires that this watch will send every change that they still lack, and that its consistency checks cover
         the keys that they have received.
         """
-        if not all(each.readers and each._is_idle and each._follower_state.is_watch_verified for each in (self, other)):  # noqa: SLF001 - of this class
+        if not all(
+            each.subscribers
+            and each._is_waiting_for_next_event  # noqa: SLF001 - of this class
+            and each._key_watcher_state.is_watch_running_and_consistent  # noqa: SLF001 - of this class
+            for each in (self, other)
+        ):
             return False
-        own, theirs = self._follower_state, other._follower_state
+        own, theirs = self._key_watcher_state, other._key_watcher_state
         if theirs.hashes_by_key is None:
             return own.revision == theirs.revision
         return (
@@ -235,47 +251,49 @@ class SharedStateWatch:
     async def _send_changes(self, changes: Sequence[KeyValue | Deleted]) -> None:
         if not changes:
             return
-        revision, offset = changes[-1].mod_revision, self._watches.get_revision_offset()
+        revision, offset = changes[-1].mod_revision, self._watch_registry.get_revision_offset()
         lines: dict[int, list[bytes]] = {}
-        for reader in [each for each in self.readers if each.revision < revision]:
+        for reader in [each for each in self.subscribers if each.revision < revision]:
             known = max(reader.revision, changes[0].mod_revision - 1)
             if known not in lines:
                 unknown = (each for each in changes if each.mod_revision > known)
                 lines[known] = list(_encode_lines(self._prefix, unknown, revision, offset, is_whole=False))
-            if len(self.readers) == 1:
-                await _send_with_backpressure(reader, lines[known])
+            if len(self.subscribers) == 1:
+                await _send_lines_when_writable(reader, lines[known])
             elif reader.connection.is_writable:
                 for line in lines[known]:
                     reader.send(line)
             else:
-                state = replace(self._follower_state, phase=KeyWatcherPhase.NONE, pending_consistency_check=None)
-                SharedStateWatch(self._watches, self._prefix, reader, state, unsent=changes)
+                state = replace(self._key_watcher_state, phase=KeyWatcherPhase.NONE, pending_consistency_check=None)
+                SharedStateWatch(self._watch_registry, self._prefix, reader, state, unsent=changes)
                 continue
             reader.revision = revision
 
     # Requests to etcd
 
-    def _start_request(self, request: follower.KeyWatcherRequest) -> None:
-        assert isinstance(request, ListAllKeys | WatchKeys | ListKeysForCheck)  # noqa: S101 - there is no lease
-        kept = 1 if isinstance(request, ListKeysForCheck) else 0
+    def _start_etcd_request(self, request: follower.KeyWatcherRequest) -> None:
+        assert isinstance(request, ListAllKeys | WatchKeys | ListKeysForConsistencyCheck)  # noqa: S101 - there is no lease
+        kept = 1 if isinstance(request, ListKeysForConsistencyCheck) else 0
         for task in self._request_tasks[kept:]:
             task.cancel()
-        self._request_tasks[kept:] = [self._watches.loop.spawn(self._perform_request(request))]
+        self._request_tasks[kept:] = [self._watch_registry.loop.spawn(self._perform_etcd_request(request))]
 
-    async def _perform_request(self, request: ListAllKeys | WatchKeys | ListKeysForCheck) -> None:
-        etcd, number, answer = self._watches.etcd, request.number, self._events.put
+    async def _perform_etcd_request(self, request: ListAllKeys | WatchKeys | ListKeysForConsistencyCheck) -> None:
+        etcd, number, answer = self._watch_registry.etcd, request.number, self._key_watcher_event_queue.put
         try:
             await self._require_usable_etcd()
             match request:
                 case ListAllKeys():
                     await answer(
-                        KeysListed(number=number, listing=await self._list_and_send_state(tuple(self.readers)))
+                        KeysListed(
+                            number=number, listing=await self._fetch_and_send_whole_state(tuple(self.subscribers))
+                        )
                     )
-                case ListKeysForCheck():
-                    is_unchanged = (await etcd.get(self._prefix)).revision == request.skip_if_at_revision
+                case ListKeysForConsistencyCheck():
+                    is_unchanged = (await etcd.get(self._prefix)).revision == request.last_checked_etcd_revision
                     await answer(
-                        KeysListedForCheck(
-                            number=number, listing=None if is_unchanged else await self._list_and_send_state(())
+                        KeysListedForConsistencyCheck(
+                            number=number, listing=None if is_unchanged else await self._fetch_and_send_whole_state(())
                         )
                     )
                 case WatchKeys():
@@ -286,26 +304,26 @@ class SharedStateWatch:
             await answer(build_watch_failure_event(number, error))
 
     async def _require_usable_etcd(self) -> None:
-        if self._check_etcd is not None and (reason := await self._check_etcd()):
+        if self._find_reason_to_refuse_etcd is not None and (reason := await self._find_reason_to_refuse_etcd()):
             raise StoreDeniedError(reason)
-        self._check_etcd = None
+        self._find_reason_to_refuse_etcd = None
 
-    async def _list_and_send_state(self, readers: Sequence[SharedStateSubscriber]) -> Listing:
+    async def _fetch_and_send_whole_state(self, readers: Sequence[SharedStateSubscriber]) -> Listing:
         """Read the whole shared state from etcd, and send it to the given subscribers.
 
         Return the listing, with hashes in place of its values.
         """
         entries: list[KeyValue] = []
-        revision, offset = 0, self._watches.get_revision_offset()
-        async with aclosing(self._watches.etcd.iter_pages(self._prefix, page_bytes=MESSAGE_PART_BYTES)) as pages:
+        revision, offset = 0, self._watch_registry.get_revision_offset()
+        async with aclosing(self._watch_registry.etcd.iter_pages(self._prefix, page_bytes=MESSAGE_PART_BYTES)) as pages:
             async for page in pages:
                 revision = page.revision
-                entries += _hash_values(page.entries)
+                entries += _replace_values_with_hashes(page.entries)
                 for reader in readers:
                     lines = _encode_lines(self._prefix, page.entries, revision, offset, is_whole=True, has_more=True)
-                    await _send_with_backpressure(reader, lines)
+                    await _send_lines_when_writable(reader, lines)
         for reader in readers:
-            await _send_with_backpressure(reader, _encode_lines(self._prefix, (), revision, offset, is_whole=True))
+            await _send_lines_when_writable(reader, _encode_lines(self._prefix, (), revision, offset, is_whole=True))
             reader.revision, reader.stale_reason = revision, ""
         return Listing(revision=revision, entries=tuple(entries))
 
@@ -314,11 +332,11 @@ def _read_loop_time() -> float:
     return asyncio.get_running_loop().time()
 
 
-def _hash_values(entries: Iterable[Entry]) -> tuple[Entry, ...]:
+def _replace_values_with_hashes(entries: Iterable[EtcdEntryT]) -> tuple[EtcdEntryT, ...]:
     return tuple(replace(each, value=str(hash(each.value))) if isinstance(each, KeyValue) else each for each in entries)
 
 
-async def _send_with_backpressure(reader: SharedStateSubscriber, lines: Iterable[bytes]) -> None:
+async def _send_lines_when_writable(reader: SharedStateSubscriber, lines: Iterable[bytes]) -> None:
     """Send lines to a subscriber, waiting before each until its connection is writable."""
     for line in lines:
         await reader.connection.wait_until_writable()

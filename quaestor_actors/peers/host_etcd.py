@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from quaestor_actors.adapters.connections.cookie_identity import CookieIdentity, list_own_addresses, make_identity
-from quaestor_actors.adapters.etcd.program import choose_etcd
+from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.start import EtcdStartPlan, prepare_etcd_start
-from quaestor_actors.adapters.machine.parent_process import wait_for_adoption
+from quaestor_actors.adapters.machine.parent_process import wait_until_reparented
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.core.location import join_address
@@ -51,7 +51,7 @@ class MultiHostEtcdPlan(NamedTuple):
 
 def main(parent: int, program: str, plan: MultiHostEtcdPlan) -> None:
     """Find the other hosts of the etcd, and replace this process with etcd."""
-    wait_for_adoption(parent)
+    wait_until_reparented(parent)
     prepare_etcd_process(parent, plan.name)
     # The wait reason and the daemon's log say the same, and only once.
     logging.disable()
@@ -61,7 +61,7 @@ def main(parent: int, program: str, plan: MultiHostEtcdPlan) -> None:
     identity = make_identity(cookie, {plan.host, *list_own_addresses()})
     for name, text in identity._asdict().items():
         write_atomically(local_etcd.files.directory / f"{name}.pem", text)
-    start = asyncio.run(_prepare_start_over_link(local_etcd, plan, identity))
+    start = asyncio.run(_prepare_start_via_other_daemons(local_etcd, plan, identity))
     if start.cluster_version:
         program = _choose_program(local_etcd, start.cluster_version)
     exec_etcd(
@@ -70,12 +70,12 @@ def main(parent: int, program: str, plan: MultiHostEtcdPlan) -> None:
 
 
 def _choose_program(local_etcd: LocalEtcd, cluster_version: Version) -> str:
-    return choose_etcd(
-        local_etcd.files.etcd, search_path=os.environ.get("PATH", os.defpath), joins=cluster_version
+    return select_and_record_etcd_program(
+        local_etcd.files.etcd_data_dir, search_path=os.environ.get("PATH", os.defpath), joins=cluster_version
     ).path
 
 
-async def _prepare_start_over_link(
+async def _prepare_start_via_other_daemons(
     local_etcd: LocalEtcd, plan: MultiHostEtcdPlan, identity: CookieIdentity
 ) -> EtcdStartPlan:
     link = PeersDaemonLink(LinkSettings(plan.host, 0, plan.cookie_file), {})
@@ -93,11 +93,11 @@ def _build_etcd_arguments(plan: MultiHostEtcdPlan, local_etcd: LocalEtcd) -> tup
     # etcd listens at names only if they are `localhost`.
     listening = plan.host if plan.host == "localhost" else _resolve_host(plan.host)
     return (
-        *(f"--name={plan.address}", f"--data-dir={local_etcd.files.etcd}"),
+        *(f"--name={plan.address}", f"--data-dir={local_etcd.files.etcd_data_dir}"),
         *(f"--listen-client-urls={socket_name}", f"--advertise-client-urls={socket_name}"),
         f"--listen-peer-urls=https://{join_address(listening, derive_etcd_port(plan.port))}",
         f"--initial-advertise-peer-urls={local_etcd.this_host.url}",
-        *("--peer-client-cert-auth", f"--peer-trusted-ca-file={local_etcd.tls.authority}"),
+        *("--peer-client-cert-auth", f"--peer-trusted-ca-file={local_etcd.tls.ca_certificate}"),
         *(f"--peer-cert-file={local_etcd.tls.certificate}", f"--peer-key-file={local_etcd.tls.key}"),
     )
 
@@ -110,10 +110,10 @@ def _resolve_host(host: str) -> str:
 
 
 if __name__ == "__main__":
-    host_plan = MultiHostEtcdPlan(**json.loads(sys.argv[3]))
+    plan_from_command_line = MultiHostEtcdPlan(**json.loads(sys.argv[3]))
     try:
-        main(int(sys.argv[1]), sys.argv[2], host_plan)
+        main(int(sys.argv[1]), sys.argv[2], plan_from_command_line)
     except OperationError as error:
         # The daemon reports this as the reason for which the groups wait.
-        locate_etcd_files(host_plan.name).wait_reason = str(error)
+        locate_etcd_files(plan_from_command_line.name).start_delay_reason = str(error)
         sys.exit(f"quaestor: {error}")

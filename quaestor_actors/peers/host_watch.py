@@ -11,7 +11,7 @@ from quaestor_actors.cluster.snapshot_states import EtcdHostState
 from quaestor_actors.core.etcd.majority import describe_missing_majority
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.peers.host_watch import WatchedHost, record_host_check
-from quaestor_actors.peers.group_session import GroupSession
+from quaestor_actors.peers.group_session import DaemonEtcdSession
 from quaestor_actors.peers.links import PeersDaemonLink
 from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenEtcd
@@ -27,7 +27,7 @@ HOST_RESPONSE_TIMEOUT_S = 1.5
 class EtcdHostMonitor:
     """Tracks the state of each other host of an etcd."""
 
-    def __init__(self, sessions: Iterable[GroupSession], records: GroupEventLog, loop: TaskSpawner) -> None:
+    def __init__(self, sessions: Iterable[DaemonEtcdSession], records: GroupEventLog, loop: TaskSpawner) -> None:
         """Store the dependencies, without polling yet.
 
         Args:
@@ -47,9 +47,9 @@ class EtcdHostMonitor:
             return
         self._next_poll_at = now + POLL_INTERVAL_S
         links = {
-            address: session.link
+            address: session.link_to_other_daemons
             for session in self._sessions
-            if session.link is not None
+            if session.link_to_other_daemons is not None
             for address in session.store.other_host_addresses
         }
         self._host_states_by_address = {
@@ -67,21 +67,23 @@ class EtcdHostMonitor:
         if (before := self._host_states_by_address.get(address)) is None:
             return
         after = self._host_states_by_address[address] = record_host_check(before, state, time.time())
-        if before.state is not None and (before.state is EtcdHostState.LOST) != (after.state is EtcdHostState.LOST):
-            self._event_log.append([_build_host_event(address, is_lost=after.state is EtcdHostState.LOST)])
+        if before.etcd_host_state is not None and (before.etcd_host_state is EtcdHostState.LOST) != (
+            after.etcd_host_state is EtcdHostState.LOST
+        ):
+            self._event_log.append([_build_host_event(address, is_lost=after.etcd_host_state is EtcdHostState.LOST)])
 
     def describe_hosts(self, store: ChosenEtcd, *, is_serving: bool) -> list[EtcdHostSnapshot]:
         """Return the address and state of each host of a multi-host etcd, with this host first.
 
         The list is empty for any other kind of etcd.
         """
-        if store.hosts is None:
+        if store.multi_host_addresses is None:
             return []
         own = EtcdHostState.SERVES if is_serving else EtcdHostState.WAITS
         hosts: list[EtcdHostSnapshot] = [{"address": store.address, "is_here": True, "state": own, "since": None}]
         for address in sorted(store.other_host_addresses):
             other = self._get_host_state(address)
-            hosts.append({"address": address, "is_here": False, "state": other.state, "since": other.since})
+            hosts.append({"address": address, "is_here": False, "state": other.etcd_host_state, "since": other.since})
         return hosts
 
     def explain_missing_majority(self, store: ChosenEtcd) -> str:
@@ -89,7 +91,11 @@ class EtcdHostMonitor:
 
         The message is empty if they may have a majority, or if the etcd is of another kind.
         """
-        lost = [each for each in store.other_host_addresses if self._get_host_state(each).state is EtcdHostState.LOST]
+        lost = [
+            each
+            for each in store.other_host_addresses
+            if self._get_host_state(each).etcd_host_state is EtcdHostState.LOST
+        ]
         return describe_missing_majority(len(store.other_host_addresses) + 1, lost)
 
     def _get_host_state(self, address: str) -> WatchedHost:

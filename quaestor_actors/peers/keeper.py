@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.program import choose_etcd
+from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
 from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
 from quaestor_actors.peers.daemon_directory import DaemonDirectory, has_control_socket
@@ -38,13 +38,15 @@ def start_etcd() -> int | None:
     After a failure the daemon tries again, and tells its members the reason.
     """
     try:
-        program = choose_etcd(Path(STANDALONE_ETCD_NAME), search_path=os.environ.get("PATH", os.defpath))
+        program = select_and_record_etcd_program(
+            Path(STANDALONE_ETCD_NAME), search_path=os.environ.get("PATH", os.defpath)
+        )
     except (NoSuitableEtcdError, OSError):
         return None
     return fork_etcd(program.path)
 
 
-def supervise_daemon(
+def run_daemon_with_restarts(
     run: Callable[[socket.socket, int | None], int],
     directory: DaemonDirectory,
     control_socket: socket.socket,

@@ -6,7 +6,7 @@ Only type checkers need this module: import it under `TYPE_CHECKING`.
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Literal, TypeAlias, TypedDict
 
-from quaestor_actors.cluster.protocol import EmptyFields, MemberAnswer, OneWayMessageFields
+from quaestor_actors.cluster.protocol import EmptyFields, MemberAnswerOrFailure, OneWayMessageFields
 from quaestor_actors.util.json_types import JsonObject
 
 
@@ -62,17 +62,17 @@ class DefragmentResponse(TypedDict, total=False):
     has_room: bool
 
 
-DeliverHandler: TypeAlias = Callable[[DeliverRequest], Awaitable[MemberAnswer]]
+DeliverRequestHandler: TypeAlias = Callable[[DeliverRequest], Awaitable[MemberAnswerOrFailure]]
 LinkRequestName: TypeAlias = Literal["Deliver", "Hello", "Admit", "Defragment"]
 
 
-class LinkHandlers(TypedDict, total=False):
+class LinkRequestHandlers(TypedDict, total=False):
     """The handler for each kind of request from the peers daemon of another host.
 
     Each handler also gets `until`, which is the sender's deadline by this host's clock.
     """
 
-    Deliver: DeliverHandler
+    Deliver: DeliverRequestHandler
     Hello: Callable[[EmptyFields], Awaitable[Mapping[str, object]]]
     Admit: Callable[[EtcdAdmissionRequest], Awaitable[EtcdAdmissionResponse]]
     Defragment: Callable[[DefragmentRequest], Awaitable[DefragmentResponse]]

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.keeper.data import EtcdFiles
-from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership
+from quaestor_actors.adapters.keeper.hosts import EtcdJoinParameters, LocalEtcd
 from quaestor_actors.adapters.keeper.peer_port import EtcdPeerTlsFiles
-from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, MissingReportReason, parse_host_report
+from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, MissingReportReason, parse_host_report
 from quaestor_actors.core.etcd.membership import CannotJoinError, ListedEtcdMember
 from quaestor_actors.core.peers.hosts import build_etcd_host
 from quaestor_actors.peers.links import PeersDaemonLink
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quaestor_actors.peers.link_protocol import EtcdAdmissionRequest
 
 HOST_RESPONSE_TIMEOUT_S = 1.0
-ETCD_ADMISSION_TIMEOUT_S = 12.0
+ADD_ETCD_MEMBER_TIMEOUT_S = 12.0
 """The seconds to wait for another host to add this one as an etcd member.
 
 etcd may need some seconds before it changes its members.
@@ -42,7 +42,7 @@ def build_local_etcd(name: str, address: str, addresses: Iterable[str]) -> Local
         this_host=build_etcd_host(address),
         hosts=tuple(map(build_etcd_host, sorted(addresses))),
         files=locate_etcd_files(name),
-        tls=EtcdPeerTlsFiles(*(f"{name}/{each}.pem" for each in EtcdPeerTlsFiles._fields)),
+        tls=EtcdPeerTlsFiles(*(f"{name}/{each}.pem" for each in ("authority", "certificate", "key"))),
     )
 
 
@@ -52,11 +52,11 @@ class LinkedEtcdHosts:
     It implements `OtherHostsClient`.
     """
 
-    def __init__(self, link: PeersDaemonLink, this: EtcdHost) -> None:
+    def __init__(self, link: PeersDaemonLink, this: EtcdMemberHost) -> None:
         """Store the link to the other hosts' peers daemons, and this host's own address and etcd URL."""
         self._link, self._this_host = link, this
 
-    async def fetch_report(self, host: EtcdHost) -> HostReport | MissingReportReason:
+    async def fetch_report(self, host: EtcdMemberHost) -> EtcdHostReport | MissingReportReason:
         """Return the state of a host's etcd, or the reason why the host does not answer."""
         try:
             return parse_host_report(await self._link.ask(host.address, "Hello", {}, timeout_s=HOST_RESPONSE_TIMEOUT_S))
@@ -65,7 +65,7 @@ class LinkedEtcdHosts:
         except HostUnreachableError:
             return MissingReportReason.LOST
 
-    async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
+    async def admit(self, host: EtcdMemberHost, ticket: str) -> EtcdJoinParameters | None:
         """Ask another host to add this host to the etcd cluster. Return None if it does not answer.
 
         Raises:
@@ -73,14 +73,14 @@ class LinkedEtcdHosts:
         """
         question: EtcdAdmissionRequest = {"url": self._this_host.url, "name": self._this_host.address, "ticket": ticket}
         try:
-            answer = await self._link.ask(host.address, "Admit", question, timeout_s=ETCD_ADMISSION_TIMEOUT_S)
+            answer = await self._link.ask(host.address, "Admit", question, timeout_s=ADD_ETCD_MEMBER_TIMEOUT_S)
         except HostUnreachableError:
             return None
         if "cluster" not in answer:
             raise CannotJoinError(answer["reason"])
-        return NewMembership(answer["cluster"], answer["member"])
+        return EtcdJoinParameters(answer["cluster"], answer["member"])
 
-    async def defragment(self, host: EtcdHost, *, is_quiet: bool) -> bool | None:
+    async def defragment(self, host: EtcdMemberHost, *, is_quiet: bool) -> bool | None:
         """Ask a host to defragment its etcd if needed, and return whether it then has free space.
 
         Return None if that is unknown.

@@ -30,14 +30,14 @@ from quaestor_actors.peers.streams import ForeignCookieError, HostStream, HostUn
 from quaestor_actors.util.secret_file import COOKIE_FILE_RULES, describe_read_error, load_secret
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.protocol import EmptyFields, MemberAnswer
+    from quaestor_actors.cluster.protocol import EmptyFields, MemberAnswerOrFailure
     from quaestor_actors.peers.link_protocol import (
         DefragmentRequest,
         DefragmentResponse,
         DeliverRequest,
         EtcdAdmissionRequest,
         EtcdAdmissionResponse,
-        LinkHandlers,
+        LinkRequestHandlers,
         LinkRequestName,
         RequestFrame,
     )
@@ -93,7 +93,7 @@ class LinkSettings(NamedTuple):
 class PeersDaemonLink:
     """The gRPC server at which other hosts reach this one, and the client streams to those hosts."""
 
-    def __init__(self, settings: LinkSettings, handlers: LinkHandlers) -> None:
+    def __init__(self, settings: LinkSettings, handlers: LinkRequestHandlers) -> None:
         """Create the link without opening it.
 
         Args:
@@ -174,7 +174,7 @@ class PeersDaemonLink:
     @overload
     async def ask(
         self, address: str, name: Literal["Deliver"], message: DeliverRequest, *, timeout_s: float
-    ) -> MemberAnswer: ...
+    ) -> MemberAnswerOrFailure: ...
     @overload
     async def ask(
         self, address: str, name: Literal["Hello"], message: EmptyFields, *, timeout_s: float

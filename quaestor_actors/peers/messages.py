@@ -24,7 +24,7 @@ from quaestor_actors.core.peers.routing import (
 )
 from quaestor_actors.core.peers.session_state import LocalMember
 from quaestor_actors.peers.connection import ControlConnection
-from quaestor_actors.peers.group_session import GroupSession
+from quaestor_actors.peers.group_session import DaemonEtcdSession
 from quaestor_actors.peers.streams import ForeignCookieError, HostUnreachableError
 from quaestor_actors.util.backoff import grow_delay
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import (
         AskMemberFields,
         IncomingMessageFields,
-        MemberAnswer,
+        MemberAnswerOrFailure,
         OneWayMessageFields,
     )
     from quaestor_actors.peers.link_protocol import DeliverRequest, PeerEnvelope
@@ -59,7 +59,7 @@ class MessageRouter:
     """Routes all messages that are sent or received by members on this host."""
 
     def __init__(
-        self, sessions: Iterable[GroupSession], connections: Mapping[int, ControlConnection], loop: TaskSpawner
+        self, sessions: Iterable[DaemonEtcdSession], connections: Mapping[int, ControlConnection], loop: TaskSpawner
     ) -> None:
         """Store the daemon's sessions, connections and event loop."""
         self.delivered_count_by_group: Counter[str] = Counter()
@@ -67,39 +67,43 @@ class MessageRouter:
         self.failed_count_by_group: Counter[str] = Counter()
         """The number of messages from local members that failed, by group."""
         self._sessions = sessions
-        self._connections = connections
+        self._control_connections = connections
         self._loop = loop
         self._in_flight_bytes = 0
-        self._pending_answers: dict[_PendingAnswerKey, asyncio.Future[MemberAnswer]] = {}
+        self._pending_answers: dict[_PendingAnswerKey, asyncio.Future[MemberAnswerOrFailure]] = {}
         """The futures of the answers awaited from local members, by connection number and request key."""
 
     # From members here
 
-    def send_request(self, session: GroupSession, connection: ControlConnection, fields: AskMemberFields) -> None:
+    def send_request(self, session: DaemonEtcdSession, connection: ControlConnection, fields: AskMemberFields) -> None:
         """Forward a local member's request to its receiver, and send the answer back."""
         # The member may have left before the task begins.
         self._loop.spawn(
-            self._forward_request_and_reply(session, connection, session.state.local_members[connection.number], fields)
+            self._forward_request_and_reply(
+                session, connection, session.session_state.local_members[connection.connection_id], fields
+            )
         )
 
     async def _forward_request_and_reply(
-        self, session: GroupSession, connection: ControlConnection, local: LocalMember, fields: AskMemberFields
+        self, session: DaemonEtcdSession, connection: ControlConnection, local: LocalMember, fields: AskMemberFields
     ) -> None:
         # A request older than this connection may have been sent already, by this daemon or the previous one.
         is_repeat = fields["until"] - fields["timeout_s"] < connection.opened_at
         answer = await self._send_and_count_outcome(
-            session, {**fields, "is_repeat": is_repeat, "group": local.group, "sender": local.peer.identifier}
+            session, {**fields, "is_repeat": is_repeat, "group": local.group, "sender": local.peer_record.identifier}
         )
         if "kind" in answer:
             connection.send({"failed": {"id": fields["id"], "kind": answer["kind"], "reason": answer["reason"]}})
         else:
             connection.send({"answered": {**answer, "id": fields["id"]}})
 
-    def send_one_way(self, session: GroupSession, connection: ControlConnection, fields: OneWayMessageFields) -> None:
+    def send_one_way(
+        self, session: DaemonEtcdSession, connection: ControlConnection, fields: OneWayMessageFields
+    ) -> None:
         """Forward a message that needs no answer to one member, or to all other members of the group."""
-        local = session.state.local_members[connection.number]
-        members = session.state.groups.get(local.group, GroupState()).members
-        others = [name for name in members if name != local.peer.identifier]
+        local = session.session_state.local_members[connection.connection_id]
+        members = session.session_state.groups.get(local.group, GroupState()).members
+        others = [name for name in members if name != local.peer_record.identifier]
         for to in others if fields["to"] is None else [fields["to"]]:
             envelope: PeerEnvelope = {
                 **fields,
@@ -109,22 +113,24 @@ class MessageRouter:
                 "timeout_s": ONE_WAY_MESSAGE_TIMEOUT_S,
                 "until": read_boot_clock() + ONE_WAY_MESSAGE_TIMEOUT_S,
                 "group": local.group,
-                "sender": local.peer.identifier,
+                "sender": local.peer_record.identifier,
             }
             self._loop.spawn(self._send_one_way(session, envelope))
 
-    async def _send_one_way(self, session: GroupSession, envelope: PeerEnvelope) -> None:
+    async def _send_one_way(self, session: DaemonEtcdSession, envelope: PeerEnvelope) -> None:
         # Nobody waits for the outcome.
         await self._send_and_count_outcome(session, envelope)
 
-    async def _send_and_count_outcome(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswer:
+    async def _send_and_count_outcome(
+        self, session: DaemonEtcdSession, envelope: PeerEnvelope
+    ) -> MemberAnswerOrFailure:
         """Send a message, count it as delivered or failed, and return the answer or the failure."""
         size = len(envelope.get("body") or envelope.get("bytes") or "")
         if self._in_flight_bytes + size > MAX_IN_FLIGHT_BYTES:
             reason = (
                 f"messages with {self._in_flight_bytes:,} bytes are on their way from this host: send fewer at once"
             )
-            answer: MemberAnswer = {"kind": "input", "reason": reason}
+            answer: MemberAnswerOrFailure = {"kind": "input", "reason": reason}
         else:
             self._in_flight_bytes += size
             answer = await self._send_with_retries(session, envelope)
@@ -132,11 +138,11 @@ class MessageRouter:
         (self.failed_count_by_group if "kind" in answer else self.delivered_count_by_group)[envelope["group"]] += 1
         return answer
 
-    async def _send_with_retries(self, session: GroupSession, envelope: PeerEnvelope) -> MemberAnswer:
+    async def _send_with_retries(self, session: DaemonEtcdSession, envelope: PeerEnvelope) -> MemberAnswerOrFailure:
         """Send a message repeatedly until it is answered or its deadline has passed."""
         delay_s, why = FIRST_RETRY_DELAY_S, ""
         while read_boot_clock() < envelope["until"]:
-            group = session.state.groups.get(envelope["group"], GroupState())
+            group = session.session_state.groups.get(envelope["group"], GroupState())
             found = select_receiver(envelope["group"], group, envelope["to"], is_repeat=envelope["is_repeat"])
             if isinstance(found, DeliveryFailure):
                 return {"kind": found.kind, "reason": found.reason}
@@ -154,7 +160,9 @@ class MessageRouter:
             delay_s = grow_delay(delay_s, max_s=MAX_RETRY_DELAY_S)
         return {"kind": "timeout", "reason": f"there was no answer within {envelope['timeout_s']:g} s{why}"}
 
-    async def _send_once(self, session: GroupSession, member: StoredMember, unaddressed: PeerEnvelope) -> MemberAnswer:
+    async def _send_once(
+        self, session: DaemonEtcdSession, member: StoredMember, unaddressed: PeerEnvelope
+    ) -> MemberAnswerOrFailure:
         """Send a message to its receiver once."""
         peer = member.peer
         envelope: DeliverRequest = {**unaddressed, "receiver": peer.identifier, "process": _identify_process(peer)}
@@ -162,11 +170,13 @@ class MessageRouter:
             _has_lease(each, member.lease) for each in self._sessions
         ):
             return await self.deliver(envelope)
-        if not peer.daemon_address or session.link is None:
+        if not peer.daemon_address or session.link_to_other_daemons is None:
             return {"kind": "input", "reason": _explain_missing_link(member, envelope["group"])}
         try:
             timeout_s = envelope["until"] - read_boot_clock()
-            return await session.link.ask(peer.daemon_address, "Deliver", envelope, timeout_s=timeout_s)
+            return await session.link_to_other_daemons.ask(
+                peer.daemon_address, "Deliver", envelope, timeout_s=timeout_s
+            )
         except ForeignCookieError as error:
             return {"kind": "input", "reason": str(error)}
         except HostUnreachableError as error:
@@ -174,7 +184,7 @@ class MessageRouter:
 
     # To members here
 
-    async def deliver(self, envelope: DeliverRequest) -> MemberAnswer:
+    async def deliver(self, envelope: DeliverRequest) -> MemberAnswerOrFailure:
         """Deliver a message to a member on this host, and return the member's answer."""
         connection, name = self._find_receiver_connection(envelope), envelope["receiver"]
         if connection is None:
@@ -184,7 +194,7 @@ class MessageRouter:
         if envelope["key"] is None:
             connection.send({"message": _build_delivered_message(envelope, to_leader=False)})
             return {}
-        answer_key = connection.number, envelope["key"]
+        answer_key = connection.connection_id, envelope["key"]
         if (answer := self._pending_answers.get(answer_key)) is None:
             answer = self._pending_answers[answer_key] = asyncio.get_running_loop().create_future()
             connection.send({"message": _build_delivered_message(envelope, to_leader=envelope["to"] is None)})
@@ -216,29 +226,33 @@ class MessageRouter:
 
     def _is_replaced_leader(self, number: int, name: str) -> bool:
         for session in self._sessions:
-            if (local := session.state.local_members.get(number)) is not None:
-                leader = session.state.get_group(local).leader
-                is_silent = local.has_heartbeat_timed_out(read_boot_clock(), session.rules)
+            if (local := session.session_state.local_members.get(number)) is not None:
+                leader = session.session_state.get_group(local).leader
+                is_silent = local.has_heartbeat_timed_out(read_boot_clock(), session.session_settings)
                 return is_silent and leader is not None and leader.value != name
         return False
 
-    def _resolve_pending_answer(self, answer_key: _PendingAnswerKey, answer: MemberAnswer) -> None:
+    def _resolve_pending_answer(self, answer_key: _PendingAnswerKey, answer: MemberAnswerOrFailure) -> None:
         if (awaited := self._pending_answers.pop(answer_key, None)) is not None:
             awaited.set_result(answer)
 
-    def on_answer(self, connection: ControlConnection, key: str, answer: MemberAnswer) -> None:
+    def on_answer(self, connection: ControlConnection, key: str, answer: MemberAnswerOrFailure) -> None:
         """Pass the answer of a local member to the task that waits for it."""
-        self._resolve_pending_answer((connection.number, key), answer)
+        self._resolve_pending_answer((connection.connection_id, key), answer)
 
     def on_connection_lost(self, connection: ControlConnection) -> None:
         """Fail all requests that still wait for an answer on a connection that has closed."""
-        for answer_key in [answer_key for answer_key in self._pending_answers if answer_key[0] == connection.number]:
+        for answer_key in [
+            answer_key for answer_key in self._pending_answers if answer_key[0] == connection.connection_id
+        ]:
             self._resolve_pending_answer(
                 answer_key, {"kind": CONNECTION_CUT, "reason": "the connection of the member has ended"}
             )
 
     def _find_receiver_connection(self, envelope: DeliverRequest) -> ControlConnection | None:
-        connections = (self._connections.get(number) for number in self._list_receiver_connection_numbers(envelope))
+        connections = (
+            self._control_connections.get(number) for number in self._list_receiver_connection_numbers(envelope)
+        )
         return next((each for each in connections if each is not None), None)
 
     def _list_receiver_connection_numbers(self, envelope: DeliverRequest) -> list[int]:
@@ -247,9 +261,9 @@ class MessageRouter:
         return [
             number
             for session in self._sessions
-            for number in session.state.connection_numbers_by_key.get(name, ())
-            if session.state.local_members[number].has_joined
-            and _identify_process(session.state.local_members[number].peer) == envelope["process"]
+            for number in session.session_state.connections_by_name_or_location.get(name, ())
+            if session.session_state.local_members[number].has_joined
+            and _identify_process(session.session_state.local_members[number].peer_record) == envelope["process"]
         ]
 
 
@@ -276,8 +290,8 @@ def _identify_process(peer: PeerRecord) -> list[str | int]:
     return [peer.boot, peer.process.pid, peer.process.start_ticks]
 
 
-def _has_lease(session: GroupSession, lease: int) -> bool:
-    return session.state.lease is not None and session.state.lease.number == lease
+def _has_lease(session: DaemonEtcdSession, lease: int) -> bool:
+    return session.session_state.lease is not None and session.session_state.lease.number == lease
 
 
 def _explain_missing_link(member: StoredMember, group: str) -> str:

@@ -9,21 +9,23 @@ from typing import TYPE_CHECKING
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.core.peers.join_request import Address, UnusableMessageError
 from quaestor_actors.errors import OperationError
-from quaestor_actors.peers.group_session import GroupSession
+from quaestor_actors.peers.group_session import DaemonEtcdSession
 from quaestor_actors.peers.host_cluster import MultiHostEtcd
 from quaestor_actors.peers.links import LinkSettings, PeersDaemonLink
 from quaestor_actors.peers.stores import ChosenEtcd
 
 if TYPE_CHECKING:
-    from quaestor_actors.peers.link_protocol import DeliverHandler, LinkHandlers
+    from quaestor_actors.peers.link_protocol import DeliverRequestHandler, LinkRequestHandlers
 
 ETCD_CHECK_INTERVAL_S = 1.0
 
 
-class NeighbourHosts:
+class HostLinkManager:
     """Opens links to other hosts and starts multi-host etcds when a group member needs them."""
 
-    def __init__(self, sessions: Iterable[GroupSession], deliver: DeliverHandler, loop: TaskSpawner) -> None:
+    def __init__(
+        self, sessions: Iterable[DaemonEtcdSession], deliver: DeliverRequestHandler, loop: TaskSpawner
+    ) -> None:
         """Start without any link or etcd.
 
         Args:
@@ -32,9 +34,9 @@ class NeighbourHosts:
             loop: runs tasks.
         """
         self._sessions = sessions
-        self._deliver_handler = deliver
+        self._deliver_to_local_member = deliver
         self._loop = loop
-        self._links: dict[LinkSettings, PeersDaemonLink] = {}
+        self._links_by_settings: dict[LinkSettings, PeersDaemonLink] = {}
         self._etcds_by_address: dict[Address, MultiHostEtcd] = {}
 
     async def open_link(self, store: ChosenEtcd, host: str) -> PeersDaemonLink | None:
@@ -49,25 +51,29 @@ class NeighbourHosts:
         """
         if not store.cookie_file:
             return None
-        address = store.this or (host, 0)
-        cluster = None if store.this is None else self._ensure_multi_host_etcd(store.this)
+        address = store.this_host_address or (host, 0)
+        cluster = None if store.this_host_address is None else self._ensure_multi_host_etcd(store.this_host_address)
         settings = LinkSettings(*address, store.cookie_file)
-        if (link := self._links.get(settings)) is None:
-            handlers: LinkHandlers = {"Deliver": self._deliver_handler}
+        if (link := self._links_by_settings.get(settings)) is None:
+            handlers: LinkRequestHandlers = {"Deliver": self._deliver_to_local_member}
             if cluster is not None:
                 handlers |= {
                     "Hello": cluster.handle_hello,
-                    "Admit": cluster.handle_admit,
+                    "Admit": cluster.handle_admission_request,
                     "Defragment": cluster.handle_defragment,
                 }
-            link = self._links[settings] = PeersDaemonLink(settings, handlers)
-        if cluster is not None and store.hosts is not None:
-            cluster.hosts = store.hosts.address_strings
+            link = self._links_by_settings[settings] = PeersDaemonLink(settings, handlers)
+        if cluster is not None and store.multi_host_addresses is not None:
+            cluster.hosts = store.multi_host_addresses.address_strings
         try:
             await link.open()
         except OperationError as error:
             raise UnusableMessageError(str(error)) from error
-        if cluster is not None and store.hosts is not None and (start_error := cluster.start(store.hosts, link)):
+        if (
+            cluster is not None
+            and store.multi_host_addresses is not None
+            and (start_error := cluster.start(store.multi_host_addresses, link))
+        ):
             raise UnusableMessageError(start_error)
         return link
 
@@ -76,7 +82,7 @@ class NeighbourHosts:
 
         Return an empty string if that process is up, or if this host does not run one.
         """
-        cluster = None if store.this is None else self._etcds_by_address.get(store.this)
+        cluster = None if store.this_host_address is None else self._etcds_by_address.get(store.this_host_address)
         return "" if cluster is None else cluster.outage_reason
 
     def _ensure_multi_host_etcd(self, this_host: Address) -> MultiHostEtcd:
@@ -88,12 +94,12 @@ class NeighbourHosts:
     async def _run_etcd_maintenance(self, cluster: MultiHostEtcd) -> None:
         while True:
             await asyncio.sleep(ETCD_CHECK_INTERVAL_S)
-            sessions = (each for each in self._sessions if each.store.this == cluster.own_address)
-            await cluster.run_periodic_tasks([each for each in sessions if each.state.is_current])
+            sessions = (each for each in self._sessions if each.store.this_host_address == cluster.own_address)
+            await cluster.run_periodic_tasks([each for each in sessions if each.session_state.are_keys_up_to_date])
 
     async def close(self) -> None:
         """Close all links, and stop all etcds."""
-        for open_link in self._links.values():
+        for open_link in self._links_by_settings.values():
             await open_link.close()
         for cluster in self._etcds_by_address.values():
             await cluster.stop()

@@ -17,26 +17,26 @@ import time
 from pathlib import Path
 
 from quaestor_actors.adapters.etcd.members import EtcdAdminClient
-from quaestor_actors.adapters.etcd.program import choose_etcd
+from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
 from quaestor_actors.adapters.keeper.maintenance import EtcdMaintainer
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
-from quaestor_actors.core.etcd.upkeep import UpkeepRules
+from quaestor_actors.core.etcd.upkeep import EtcdMaintenanceSettings
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_PLAN, EtcdLaunchPlan, spawn_etcd
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.backoff import grow_delay
 
-OWN_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SOCKET_PREFIX}localhost:1", 0),))
+STANDALONE_ETCD_SPEC = StoreSpec(endpoints=((f"{UNIX_SOCKET_PREFIX}localhost:1", 0),))
 """The connection settings of the single-machine etcd that the peers daemon runs.
 
 This etcd listens on a Unix socket in the daemon's working directory. The socket is named `localhost:1`, because etcd
 requires the form `name:number`.
 """
 
-ETCD_MAINTENANCE_RULES = UpkeepRules(is_saved_by_daemon=True)
+ETCD_MAINTENANCE_RULES = EtcdMaintenanceSettings(is_db_saved_by_peers_daemon=True)
 
 FIRST_RESTART_DELAY_S = 0.1
 """The initial delay in seconds before etcd is restarted.
@@ -47,7 +47,7 @@ MAX_RESTART_DELAY_S = 5.0
 MIN_STABLE_UPTIME_S = 2.0
 """The seconds that etcd must run for its start to count as successful."""
 EXIT_REASON_RETENTION_S = 10.0
-"""The seconds after etcd's exit during which `recent_error` still returns the reason for that exit."""
+"""The seconds after etcd's exit during which `recent_exit_reason` still returns the reason for that exit."""
 STOP_TIMEOUT_S = 5.0
 POLL_INTERVAL_S = 0.01
 MAX_LOG_BYTES = 1_000_000
@@ -62,7 +62,7 @@ class DaemonManagedEtcd:
     """
 
     def __init__(
-        self, pid: int | None, plan: EtcdLaunchPlan = STANDALONE_ETCD_PLAN, spec: StoreSpec = OWN_ETCD_SPEC
+        self, pid: int | None, plan: EtcdLaunchPlan = STANDALONE_ETCD_PLAN, spec: StoreSpec = STANDALONE_ETCD_SPEC
     ) -> None:
         """Adopt an etcd that was started already.
 
@@ -74,7 +74,7 @@ class DaemonManagedEtcd:
         self.plan = plan
         """The settings for the next start of etcd."""
         self.store = EtcdAdminClient(spec, environ={}, log=logging.getLogger("etcd.care"))
-        self.maintenance = EtcdMaintainer(self.store, ETCD_MAINTENANCE_RULES)
+        self.maintainer = EtcdMaintainer(self.store, ETCD_MAINTENANCE_RULES)
         self._maintenance_task: asyncio.Task[None] | None = None
         self._pid = pid
         self._pidfd: int | None = None
@@ -92,7 +92,7 @@ class DaemonManagedEtcd:
         self._log = logging.getLogger("etcd")
 
     @property
-    def recent_error(self) -> str:
+    def recent_exit_reason(self) -> str:
         """The reason for etcd's last exit or failed start, if that was only a few seconds ago.
 
         Otherwise, or if the reason is unknown, it is an empty string.
@@ -116,7 +116,9 @@ class DaemonManagedEtcd:
         if self._pid is not None or self._restart_timer is not None:
             return ""
         try:
-            program = choose_etcd(Path(self.plan.data_directory), search_path=os.environ.get("PATH", os.defpath))
+            program = select_and_record_etcd_program(
+                Path(self.plan.data_directory), search_path=os.environ.get("PATH", os.defpath)
+            )
             self._pid = spawn_etcd(program.path, self.plan)
         except NoSuitableEtcdError as error:
             return str(error)
@@ -181,7 +183,7 @@ class DaemonManagedEtcd:
         with contextlib.suppress(LogRotationError):
             rotate(self._log_file, max_bytes=MAX_LOG_BYTES, files=1)
         if self._maintenance_task is None and self._pid is not None:
-            self._maintenance_task = asyncio.get_running_loop().create_task(self.maintenance.run())
+            self._maintenance_task = asyncio.get_running_loop().create_task(self.maintainer.run())
         elif self._maintenance_task is not None and self._maintenance_task.done():
             # The task ends only with an error.
             self._maintenance_task.result()

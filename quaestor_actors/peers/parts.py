@@ -9,14 +9,14 @@ from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.sessions import SessionPool
-from quaestor_actors.peers.spaces import EtcdSpaceMonitor
+from quaestor_actors.peers.spaces import EtcdDatabaseSizeMonitor
 from quaestor_actors.peers.stores import ChosenEtcd
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import EtcdHostSnapshot
     from quaestor_actors.peers.host_watch import EtcdHostMonitor
     from quaestor_actors.peers.messages import MessageRouter
-    from quaestor_actors.peers.neighbours import NeighbourHosts
+    from quaestor_actors.peers.neighbours import HostLinkManager
 
 
 class LazyDaemonComponents:
@@ -34,12 +34,12 @@ class LazyDaemonComponents:
     ) -> None:
         """Store the dependencies of the components, which are created later."""
         self._sessions = sessions
-        self._connections = connections
+        self._control_connections = connections
         self._event_log = records
         self._loop = loop
-        self.etcd_space_monitor = EtcdSpaceMonitor(sessions, loop)
+        self.etcd_space_monitor = EtcdDatabaseSizeMonitor(sessions, loop)
         self._message_router: MessageRouter | None = None
-        self._neighbours: NeighbourHosts | None = None
+        self._host_link_manager: HostLinkManager | None = None
         self._etcd_host_monitor: EtcdHostMonitor | None = None
 
     @property
@@ -48,23 +48,23 @@ class LazyDaemonComponents:
         if self._message_router is None:
             from quaestor_actors.peers.messages import MessageRouter  # noqa: PLC0415
 
-            self._message_router = MessageRouter(self._sessions, self._connections, self._loop)
+            self._message_router = MessageRouter(self._sessions, self._control_connections, self._loop)
         return self._message_router
 
     @property
-    def neighbours(self) -> NeighbourHosts:
+    def host_link_manager(self) -> HostLinkManager:
         """The manager of the connections to other hosts' peers daemons, and of the multi-host etcds."""
-        if self._neighbours is None:
+        if self._host_link_manager is None:
             from quaestor_actors.peers.host_watch import EtcdHostMonitor  # noqa: PLC0415
-            from quaestor_actors.peers.neighbours import NeighbourHosts  # noqa: PLC0415
+            from quaestor_actors.peers.neighbours import HostLinkManager  # noqa: PLC0415
 
-            self._neighbours = NeighbourHosts(self._sessions, self.message_router.deliver, self._loop)
+            self._host_link_manager = HostLinkManager(self._sessions, self.message_router.deliver, self._loop)
             self._etcd_host_monitor = EtcdHostMonitor(self._sessions, self._event_log, self._loop)
-        return self._neighbours
+        return self._host_link_manager
 
-    def poll(self) -> None:
+    def poll_hosts_and_etcd_space(self) -> None:
         """Check that other hosts are reachable and that etcds have space. The daemon calls this every second."""
-        self.etcd_space_monitor.update()
+        self.etcd_space_monitor.start_and_stop_readers()
         if self._etcd_host_monitor is not None:
             self._etcd_host_monitor.poll_hosts()
 
@@ -86,9 +86,9 @@ class LazyDaemonComponents:
 
     def get_etcd_error(self, store: ChosenEtcd) -> str:
         """Return why a multi-host etcd does not answer, or an empty string if the reason is unknown."""
-        if self._neighbours is None or self._etcd_host_monitor is None:
+        if self._host_link_manager is None or self._etcd_host_monitor is None:
             return ""
-        return self._neighbours.get_etcd_error(store) or self._etcd_host_monitor.explain_missing_majority(store)
+        return self._host_link_manager.get_etcd_error(store) or self._etcd_host_monitor.explain_missing_majority(store)
 
     def describe_hosts(self, store: ChosenEtcd, *, is_serving: bool) -> list[EtcdHostSnapshot]:
         """Return the state of each host of a multi-host etcd. See `EtcdHostMonitor.describe_hosts`."""
@@ -100,5 +100,5 @@ class LazyDaemonComponents:
 
     async def close(self) -> None:
         """Close the connections to other hosts, and stop this host's processes of multi-host etcds."""
-        if self._neighbours is not None:
-            await self._neighbours.close()
+        if self._host_link_manager is not None:
+            await self._host_link_manager.close()

@@ -35,17 +35,17 @@ from quaestor_actors.peers.background import run_in_daemon_thread
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.fields import (
     MAX_KEY_OR_NAME_BYTES,
-    read_ask_request,
-    read_follow_request,
     read_integer_field,
     read_member_answer,
+    read_member_request_fields,
+    read_one_way_message_fields,
     read_state_change,
     read_state_key,
-    read_tell_request,
+    read_state_subscription_fields,
     read_text_field,
     read_value_field,
 )
-from quaestor_actors.peers.group_session import GroupSession
+from quaestor_actors.peers.group_session import DaemonEtcdSession
 from quaestor_actors.peers.own_etcd import DaemonManagedEtcd
 from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.peers.session_updates import SessionUpdater
@@ -56,9 +56,7 @@ if TYPE_CHECKING:
     from quaestor_actors.peers.links import PeersDaemonLink
     from quaestor_actors.util.json_types import JsonObject
 
-_MESSAGES_WITH_NON_FATAL_ERRORS = frozenset(
-    {"change", "hand_over", "write", "read", "ask", "tell", "follow", "set", "get"}
-)
+_MESSAGES_ALLOWED_TO_FAIL = frozenset({"change", "hand_over", "write", "read", "ask", "tell", "follow", "set", "get"})
 """The names of the messages whose errors are answered with `failed`.
 
 An error in any other message closes the connection.
@@ -74,34 +72,34 @@ class RequestDispatcher:
         """Store the components of the daemon that handle the messages."""
         self._sessions = sessions
         self._etcd = etcd
-        self._components = components
+        self._daemon_components = components
         self._loop = loop
         self._session_updater = SessionUpdater(sessions, components, loop)
-        self._sessions_by_connection: dict[int, GroupSession] = {}
+        self._sessions_by_connection: dict[int, DaemonEtcdSession] = {}
         """The session of each connection that has asked to join."""
         self._log = logging.getLogger("daemon")
 
     def handle(self, connection: ControlConnection, name: str, fields: object) -> None:
         """Dispatch one message from a connection, and report an unusable message to its sender."""
-        session = self._sessions_by_connection.get(connection.number)
+        session = self._sessions_by_connection.get(connection.connection_id)
         try:
             if not isinstance(fields, dict):
                 raise UnusableMessageError(f"{name[:50]} must be an object")  # noqa: TRY301 - as the handlers do
             self._dispatch(session, connection, name, fields)
         except UnusableMessageError as error:
-            if name in _MESSAGES_WITH_NON_FATAL_ERRORS and isinstance(fields, dict):
+            if name in _MESSAGES_ALLOWED_TO_FAIL and isinstance(fields, dict):
                 connection.send({"failed": {"id": fields.get("id"), "kind": "input", "reason": str(error)}})
             else:
                 connection.refuse("input", str(error))
 
     def on_connection_lost(self, connection: ControlConnection) -> None:
         """Tell the session and the components that a connection has closed."""
-        if (session := self._sessions_by_connection.pop(connection.number, None)) is not None:
-            self._components.on_connection_lost(connection)
+        if (session := self._sessions_by_connection.pop(connection.connection_id, None)) is not None:
+            self._daemon_components.on_connection_lost(connection)
             session.on_connection_lost(connection)
 
     def _dispatch(
-        self, session: GroupSession | None, connection: ControlConnection, name: str, fields: JsonObject
+        self, session: DaemonEtcdSession | None, connection: ControlConnection, name: str, fields: JsonObject
     ) -> None:
         match name:
             case "hand_over" if session is None:
@@ -110,51 +108,60 @@ class RequestDispatcher:
                 request = parse_join_request(fields)
                 # The next messages wait until this one is handled.
                 connection.pause_messages()
-                self._loop.spawn(self._join(connection, request))
+                self._loop.spawn(self._handle_join_request(connection, request))
             case "join":
                 raise UnusableMessageError("this connection has joined already: open another one for another group")
             case _ if session is None:
                 raise UnusableMessageError(f"{name[:50]} needs `join` before it")
-            case _ if connection.number in session.state.local_members:
+            case _ if connection.connection_id in session.session_state.local_members:
                 self._handle_member_message(session, connection, name, fields)
             case _:
                 # The membership has just ended, and the reason is on its way.
                 return
 
     def _handle_member_message(
-        self, session: GroupSession, connection: ControlConnection, name: str, fields: JsonObject
+        self, session: DaemonEtcdSession, connection: ControlConnection, name: str, fields: JsonObject
     ) -> None:
-        number = connection.number
+        number = connection.connection_id
         match name:
             case "alive":
-                session.apply(HeartbeatReceived(number=number))
+                session.apply_event(HeartbeatReceived(number=number))
             case "stopped":
                 # It may be the text of an error, of any length.
                 token, why = read_integer_field(fields, "token"), str(fields.get("why") or "")[:MAX_KEY_OR_NAME_BYTES]
-                session.apply(
-                    StoppedLeading(number=number, token=to_etcd_revision(token, session.state.token_offset), why=why)
+                session.apply_event(
+                    StoppedLeading(
+                        number=number,
+                        token=to_etcd_revision(token, session.session_state.fencing_token_offset),
+                        why=why,
+                    )
                 )
             case "leave":
-                session.apply(LeaveRequested(number=number))
+                session.apply_event(LeaveRequested(number=number))
             case "change":
-                session.apply(
+                session.apply_event(
                     PeerUpdated(
-                        number=number, peer=_apply_peer_changes(session.state.local_members[number].peer, fields)
+                        number=number,
+                        peer=_apply_peer_changes(session.session_state.local_members[number].peer_record, fields),
                     )
                 )
             case "hand_over":
-                self._request_leader_handover(connection, fields, session.state.local_members[number].group)
+                self._request_leader_handover(connection, fields, session.session_state.local_members[number].group)
             case "ask":
-                self._components.message_router.send_request(session, connection, read_ask_request(fields))
+                self._daemon_components.message_router.send_request(
+                    session, connection, read_member_request_fields(fields)
+                )
             case "tell":
-                self._components.message_router.send_one_way(session, connection, read_tell_request(fields))
+                self._daemon_components.message_router.send_one_way(
+                    session, connection, read_one_way_message_fields(fields)
+                )
             case "answer":
-                self._components.message_router.on_answer(connection, *read_member_answer(fields))
+                self._daemon_components.message_router.on_answer(connection, *read_member_answer(fields))
             case _:
                 self._handle_data_message(session, connection, name, fields)
 
     def _handle_data_message(
-        self, session: GroupSession, connection: ControlConnection, name: str, fields: JsonObject
+        self, session: DaemonEtcdSession, connection: ControlConnection, name: str, fields: JsonObject
     ) -> None:
         """Handle a message that reads, writes or watches a group's stored values or shared states."""
         match name:
@@ -169,15 +176,17 @@ class RequestDispatcher:
             case "read":
                 session.read_value(connection, fields.get("id"), read_text_field(fields, "key", is_required=True))
             case "follow":
-                session.states.subscribe(
-                    connection, session.state.local_members[connection.number].group, read_follow_request(fields)
+                session.shared_state_server.subscribe_member(
+                    connection,
+                    session.session_state.local_members[connection.connection_id].group,
+                    read_state_subscription_fields(fields),
                 )
             case "forget":
-                session.states.cancel_request(connection, fields.get("id"))
+                session.shared_state_server.cancel_request(connection, fields.get("id"))
             case "set":
-                session.write_state(connection, fields.get("id"), read_state_change(fields))
+                session.write_shared_state(connection, fields.get("id"), read_state_change(fields))
             case "get":
-                session.read_state(connection, fields.get("id"), read_state_key(fields))
+                session.read_shared_state_key(connection, fields.get("id"), read_state_key(fields))
             case _:
                 # A later version may send it.
                 self._log.info("a service sends %r, which this version does not know", name[:50])
@@ -185,19 +194,21 @@ class RequestDispatcher:
     async def resume_shared_etcd(self, store: ChosenEtcd) -> None:
         """Start this host's process of a multi-host etcd again, for the sake of group members on other hosts."""
         try:
-            link = await self._components.neighbours.open_link(store, "")
-            self._sessions.open(store, "").link = link
+            link = await self._daemon_components.host_link_manager.open_link(store, "")
+            self._sessions.get_or_create_session(store, "").link_to_other_daemons = link
         except UnusableMessageError as error:
             self._log.error("the other hosts must do without %s: %s", store.address, error)
 
-    async def _join(self, connection: ControlConnection, request: JoinRequest) -> None:
+    async def _handle_join_request(self, connection: ControlConnection, request: JoinRequest) -> None:
         """Join a process to its group, then resume handling its messages."""
         try:
-            if request.hosts is not None:
-                request = replace(request, hosts=await run_in_daemon_thread(stores.with_own_address, request.hosts))
+            if request.etcd_hosts is not None:
+                request = replace(
+                    request, etcd_hosts=await run_in_daemon_thread(stores.with_own_address, request.etcd_hosts)
+                )
             if request.environment_tag:
                 await run_in_daemon_thread(stores.update_cluster_files_copy, request)
-            store = stores.choose_store(request)
+            store = stores.choose_etcd_for_group(request)
             # On a busy machine, opening the link can take longer than the lease lasts.
             self._sessions.resume_saved_lease(store, request.group)
             here = (
@@ -205,9 +216,9 @@ class RequestDispatcher:
                 if store.is_own
                 else await run_in_daemon_thread(stores.find_advertised_address, request, store)
             )
-            link = await self._components.neighbours.open_link(store, here) if store.cookie_file else None
-            if connection.process is not None and not connection.is_closing:
-                self._begin_joining(connection, connection.process, request, store, request.host or here, link)
+            link = await self._daemon_components.host_link_manager.open_link(store, here) if store.cookie_file else None
+            if connection.client_process is not None and not connection.is_closing:
+                self._begin_joining(connection, connection.client_process, request, store, request.host or here, link)
         except UnusableMessageError as error:
             connection.refuse("input", str(error))
         finally:
@@ -222,8 +233,8 @@ class RequestDispatcher:
         host: str,
         link: PeersDaemonLink | None,
     ) -> None:
-        session = self._sessions.open(store, request.group)
-        session.link = link or session.link
+        session = self._sessions.get_or_create_session(store, request.group)
+        session.link_to_other_daemons = link or session.link_to_other_daemons
         self._session_updater.track_session(session, request)
         if store.is_own and (start_error := self._etcd.start()):
             raise UnusableMessageError(start_error)
@@ -240,23 +251,25 @@ class RequestDispatcher:
             boot=read_boot_id(),
             process=process,
             since=time.time(),
-            daemon_address="" if session.link is None else session.link.address,
+            daemon_address="" if session.link_to_other_daemons is None else session.link_to_other_daemons.address,
         )
         locations = tuple(
             replace(each, host_name=each.host_name or host) for each in stores.list_services_to_register(request)
         )
-        self._sessions_by_connection[connection.number] = session
-        session.apply(JoinRequested(number=connection.number, group=request.group, peer=peer, services=locations))
+        self._sessions_by_connection[connection.connection_id] = session
+        session.apply_event(
+            JoinRequested(number=connection.connection_id, group=request.group, peer=peer, services=locations)
+        )
 
     def _request_leader_handover(self, connection: ControlConnection, fields: JsonObject, group: str) -> None:
         to = read_text_field(fields, "to")
-        by = read_text_field(fields, "by") or f"pid {connection.process.pid if connection.process else 0}"
+        by = read_text_field(fields, "by") or f"pid {connection.client_process.pid if connection.client_process else 0}"
         request = read_integer_field(fields, "id") if fields.get("id") is not None else 0
         for session in self._sessions:
-            if group in session.state.groups:
-                session.apply(
+            if group in session.session_state.groups:
+                session.apply_event(
                     HandOverRequested(
-                        number=connection.number, request_number=request, group=group, to=to, requester=by
+                        number=connection.connection_id, request_number=request, group=group, to=to, requester=by
                     )
                 )
                 return

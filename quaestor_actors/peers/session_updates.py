@@ -16,7 +16,7 @@ from quaestor_actors.core.peers.session_state import PeerUpdated
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import stores
 from quaestor_actors.peers.background import run_in_daemon_thread
-from quaestor_actors.peers.group_session import GroupSession
+from quaestor_actors.peers.group_session import DaemonEtcdSession
 from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.peers.sessions import SessionPool
 from quaestor_actors.peers.stores import ChosenEtcd
@@ -26,9 +26,9 @@ SESSION_UPDATE_INTERVAL_S = 2.0
 
 @dataclass(slots=True)
 class _TrackedSession:
-    request: JoinRequest
+    last_join_request: JoinRequest
     """The join request of the member that joined the session last."""
-    host: ClusterHost | None = None
+    cluster_host: ClusterHost | None = None
     """This machine's entry in the cluster's hosts, as it was when the link to other hosts was opened."""
     last_logged_error: str = ""
     """The last update error that was logged for the session."""
@@ -40,12 +40,12 @@ class SessionUpdater:
     def __init__(self, sessions: SessionPool, components: LazyDaemonComponents, loop: TaskSpawner) -> None:
         """Start without any tracked session."""
         self._sessions = sessions
-        self._components = components
+        self._daemon_components = components
         self._loop = loop
-        self._tracked_sessions: dict[GroupSession, _TrackedSession] = {}
+        self._tracked_sessions: dict[DaemonEtcdSession, _TrackedSession] = {}
         self._log = logging.getLogger("daemon")
 
-    def track_session(self, session: GroupSession, request: JoinRequest) -> None:
+    def track_session(self, session: DaemonEtcdSession, request: JoinRequest) -> None:
         """Start a task that keeps a session's etcd settings and its link to other hosts up to date."""
         # The certificates of an etcd that the daemon keeps change only with a restart.
         if session.store.is_run_by_daemon or not (request.environment_tag or request.cookie_file):
@@ -55,9 +55,9 @@ class SessionUpdater:
                 request, stores.find_cluster_host(request.environment_tag)
             )
             self._loop.spawn(self._update_periodically(session, self._tracked_sessions[session]))
-        self._tracked_sessions[session].request = request
+        self._tracked_sessions[session].last_join_request = request
 
-    async def _update_periodically(self, session: GroupSession, tracked: _TrackedSession) -> None:
+    async def _update_periodically(self, session: DaemonEtcdSession, tracked: _TrackedSession) -> None:
         while session in self._sessions:
             await asyncio.sleep(SESSION_UPDATE_INTERVAL_S)
             try:
@@ -70,26 +70,34 @@ class SessionUpdater:
                 tracked.last_logged_error = ""
         del self._tracked_sessions[session]
 
-    async def _update_session(self, session: GroupSession, tracked: _TrackedSession) -> None:
-        store, host = await run_in_daemon_thread(_choose_store_and_host, tracked.request)
+    async def _update_session(self, session: DaemonEtcdSession, tracked: _TrackedSession) -> None:
+        store, host = await run_in_daemon_thread(_find_etcd_and_cluster_host, tracked.last_join_request)
         # Otherwise the cluster has no etcd any more, or its runtime directory is gone.
         if store == session.store:
-            session.update_store(store)
-            if store.cookie_file and host != tracked.host:
-                await self._replace_link(session, tracked.request)
-                tracked.host = host
-        if session.link is not None:
-            await session.link.open()
+            session.update_etcd_settings(store)
+            if store.cookie_file and host != tracked.cluster_host:
+                await self._replace_link(session, tracked.last_join_request)
+                tracked.cluster_host = host
+        if session.link_to_other_daemons is not None:
+            await session.link_to_other_daemons.open()
 
-    async def _replace_link(self, session: GroupSession, request: JoinRequest) -> None:
+    async def _replace_link(self, session: DaemonEtcdSession, request: JoinRequest) -> None:
         """Reopen the link to other hosts at this host's current address, and announce that address."""
         here = await run_in_daemon_thread(stores.find_advertised_address, request, session.store)
-        link = session.link = await self._components.neighbours.open_link(session.store, here)
-        for number, local in tuple(session.state.local_members.items()):
-            if link is not None and not local.end_reason and local.peer.daemon_address != link.address:
-                session.apply(PeerUpdated(number=number, peer=replace(local.peer, daemon_address=link.address)))
+        link = session.link_to_other_daemons = await self._daemon_components.host_link_manager.open_link(
+            session.store, here
+        )
+        for number, local in tuple(session.session_state.local_members.items()):
+            if (
+                link is not None
+                and not local.membership_end_reason
+                and local.peer_record.daemon_address != link.address
+            ):
+                session.apply_event(
+                    PeerUpdated(number=number, peer=replace(local.peer_record, daemon_address=link.address))
+                )
 
 
-def _choose_store_and_host(request: JoinRequest) -> tuple[ChosenEtcd, ClusterHost | None]:
+def _find_etcd_and_cluster_host(request: JoinRequest) -> tuple[ChosenEtcd, ClusterHost | None]:
     stores.update_cluster_files_copy(request)
-    return stores.choose_store(request), stores.find_cluster_host(request.environment_tag)
+    return stores.choose_etcd_for_group(request), stores.find_cluster_host(request.environment_tag)

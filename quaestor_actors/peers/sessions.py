@@ -12,16 +12,16 @@ from pathlib import Path
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
-from quaestor_actors.adapters.records.takeovers import may_adopt_lease
+from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
 from quaestor_actors.core.peers.join_request import UnusableMessageError
 from quaestor_actors.peers.connection import ControlConnection
-from quaestor_actors.peers.group_session import GroupSession
-from quaestor_actors.peers.kept_hosts import KeptEtcdsFile
+from quaestor_actors.peers.group_session import DaemonEtcdSession
+from quaestor_actors.peers.kept_hosts import EtcdsToResumeFile
 from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenEtcd
 from quaestor_actors.util.atomic_file import write_atomically
 
-LEASES_FILE_NAME = "leases.json"
+SAVED_LEASES_FILE_NAME = "leases.json"
 ETCD_MAJORITY_TIMEOUT_S = 3600.0
 """The seconds for which a host without group members keeps running an etcd that has no quorum.
 
@@ -44,28 +44,28 @@ class SessionPool:
     ) -> None:
         """Store the sessions' dependencies, and how long a session stays open after its last member.
 
-        `GroupSession` explains the dependencies.
+        `DaemonEtcdSession` explains the dependencies.
         """
         self._loop = loop
-        self._connections = connections
+        self._control_connections = connections
         self._event_log = records
         self._on_members_changed = on_members_changed
         self._get_etcd_error = get_etcd_error
         self._idle_timeout_s = idle_s
-        self._sessions: dict[ChosenEtcd, GroupSession] = {}
+        self._sessions: dict[ChosenEtcd, DaemonEtcdSession] = {}
         self._unused_since: dict[ChosenEtcd, float] = {}
         self._last_etcd_response_at: dict[ChosenEtcd, float] = {}
         """The time at which each etcd was last known to answer, or at which its session began."""
-        self._leases = _load_leases()
-        self._kept_etcds_file = KeptEtcdsFile()
-        self._resumed_stores: set[ChosenEtcd] = set()
+        self._saved_lease_ids = _load_leases()
+        self._etcds_to_resume_file = EtcdsToResumeFile()
+        self._unconfirmed_resumed_etcds: set[ChosenEtcd] = set()
         """The multi-host etcds that were adopted from the previous daemon and have not answered yet.
 
         Until one answers, it is unknown whether members on other hosts still need it.
         """
         self._log = logging.getLogger("daemon")
 
-    def __iter__(self) -> Iterator[GroupSession]:
+    def __iter__(self) -> Iterator[DaemonEtcdSession]:
         """Yield all sessions."""
         return iter(tuple(self._sessions.values()))
 
@@ -73,37 +73,42 @@ class SessionPool:
         """Return whether any group member, connected or not, still needs a session of this daemon."""
         return any(map(self._is_session_needed, self))
 
-    def _is_session_needed(self, session: GroupSession) -> bool:
+    def _is_session_needed(self, session: DaemonEtcdSession) -> bool:
         """Return whether a local or remote group member needs the session.
 
         Remote members need it if this host runs a part of their etcd.
         """
-        state, store, now = session.state, session.store, read_boot_clock()
-        if state.is_current:
-            self._resumed_stores.discard(store)
+        state, store, now = session.session_state, session.store, read_boot_clock()
+        if state.are_keys_up_to_date:
+            self._unconfirmed_resumed_etcds.discard(store)
             self._last_etcd_response_at[store] = now
         may_answer = now < self._last_etcd_response_at.setdefault(store, now) + ETCD_MAJORITY_TIMEOUT_S
         # The keys of members that have ended are deleted as soon as etcd answers.
-        return _has_live_local_members(session) or (
+        return _has_live_members_on_this_host(session) or (
             may_answer
-            and (bool(state.local_members) or _is_needed_by_other_hosts(session) or store in self._resumed_stores)
+            and (
+                bool(state.local_members)
+                or _is_etcd_needed_by_other_hosts(session)
+                or store in self._unconfirmed_resumed_etcds
+            )
         )
 
-    def claim_stores_to_resume(self) -> tuple[ChosenEtcd, ...]:
+    def take_etcds_to_resume(self) -> tuple[ChosenEtcd, ...]:
         """Return the etcds that the previous daemon ran for members on other hosts, to be started again.
 
         From now on, their sessions count as needed until etcd answers.
         """
-        self._resumed_stores |= {*self._kept_etcds_file.previous_daemon_stores}
-        return self._kept_etcds_file.previous_daemon_stores
+        self._unconfirmed_resumed_etcds |= {*self._etcds_to_resume_file.etcds_of_previous_daemon}
+        return self._etcds_to_resume_file.etcds_of_previous_daemon
 
     def compute_latest_term_end(self) -> float:
         """Return the latest time until which a local member may believe that it is the leader."""
         return max(
-            (local.leads_until for session in self for local in session.state.local_members.values()), default=0.0
+            (local.leadership_expires_at for session in self for local in session.session_state.local_members.values()),
+            default=0.0,
         )
 
-    def open(self, store: ChosenEtcd, group: str) -> GroupSession:
+    def get_or_create_session(self, store: ChosenEtcd, group: str) -> DaemonEtcdSession:
         """Return the session with the given etcd for a member that joins a group, creating it if needed.
 
         Raises:
@@ -112,7 +117,7 @@ class SessionPool:
         for session in self:
             other = session.store
             if not store.is_same_etcd_as(other) and any(
-                each.group == group for each in session.state.local_members.values()
+                each.group == group for each in session.session_state.local_members.values()
             ):
                 raise UnusableMessageError(
                     f"{group} has members here that use another etcd ({other.name}, not {store.name}), so it would "
@@ -121,41 +126,50 @@ class SessionPool:
         self._unused_since.pop(store, None)
         if store not in self._sessions:
             self._sessions[store] = self._create_session(store)
-        self._sessions[store].update_store(store)
+        self._sessions[store].update_etcd_settings(store)
         return self._sessions[store]
 
     def resume_saved_lease(self, store: ChosenEtcd, group: str) -> None:
         """Open a member's session early if the previous daemon saved a lease for that etcd.
 
-        This raises the same errors as `open`.
+        This raises the same errors as `get_or_create_session`.
         """
-        if self._leases.get(_build_lease_key(store)):
-            self.open(store, group)
+        if self._saved_lease_ids.get(_build_lease_key(store)):
+            self.get_or_create_session(store, group)
 
-    def _create_session(self, store: ChosenEtcd) -> GroupSession:
+    def _create_session(self, store: ChosenEtcd) -> DaemonEtcdSession:
         key = _build_lease_key(store)
         # Version 0.2.0 named the lease in a cluster's etcd like any other.
         previous = replace(store, cluster=None)
-        if key not in self._leases and all(_build_lease_key(each.store) != _build_lease_key(previous) for each in self):
-            self._leases[key] = self._leases.pop(_build_lease_key(previous), 0)
+        if key not in self._saved_lease_ids and all(
+            _build_lease_key(each.store) != _build_lease_key(previous) for each in self
+        ):
+            self._saved_lease_ids[key] = self._saved_lease_ids.pop(_build_lease_key(previous), 0)
 
         def save_lease(lease: int) -> None:
-            self._leases = (
-                {**self._leases, key: lease} if lease else {k: v for k, v in self._leases.items() if k != key}
+            self._saved_lease_ids = (
+                {**self._saved_lease_ids, key: lease}
+                if lease
+                else {k: v for k, v in self._saved_lease_ids.items() if k != key}
             )
             try:
-                write_atomically(Path(LEASES_FILE_NAME), json.dumps(self._leases))
+                write_atomically(Path(SAVED_LEASES_FILE_NAME), json.dumps(self._saved_lease_ids))
             except OSError as error:
                 # Only if this daemon is killed now, its members lose their places for a moment.
-                self._log.error("cannot write %s: %s", LEASES_FILE_NAME, error.strerror)
+                self._log.error("cannot write %s: %s", SAVED_LEASES_FILE_NAME, error.strerror)
 
-        lease, takeovers = self._leases.get(key, 0), Path(f"takeovers-{zlib.crc32(ascii(key).encode()):08x}.json")
-        if lease and not may_adopt_lease(takeovers, now=read_boot_clock(), ttl_s=store.spec.lease_ttl_s):
+        lease, takeovers = (
+            self._saved_lease_ids.get(key, 0),
+            Path(f"takeovers-{zlib.crc32(ascii(key).encode()):08x}.json"),
+        )
+        if lease and not may_reuse_lease_after_restart(
+            takeovers, now=read_boot_clock(), ttl_s=store.connection_spec.lease_ttl_s
+        ):
             lease = 0
-        return GroupSession(
+        return DaemonEtcdSession(
             store,
             loop=self._loop,
-            connections=self._connections,
+            connections=self._control_connections,
             lease=lease,
             save_lease=save_lease,
             records=self._event_log,
@@ -172,11 +186,11 @@ class SessionPool:
             elif now > self._unused_since.setdefault(store, now) + self._idle_timeout_s:
                 del self._sessions[store], self._unused_since[store], self._last_etcd_response_at[store]
                 self._loop.spawn(session.close(is_over=True))
-        self._kept_etcds_file.save_stores(
+        self._etcds_to_resume_file.save_etcds(
             session.store
             for session in self
-            if not _has_live_local_members(session)
-            and (_is_needed_by_other_hosts(session) or session.store in self._resumed_stores)
+            if not _has_live_members_on_this_host(session)
+            and (_is_etcd_needed_by_other_hosts(session) or session.store in self._unconfirmed_resumed_etcds)
         )
 
     async def close(self, *, is_over: bool) -> None:
@@ -191,23 +205,25 @@ class SessionPool:
 
 def _build_lease_key(store: ChosenEtcd) -> str:
     """Return the name under which the lease of a session is saved."""
-    etcd = store.cluster or f"{store.name} {store.spec.user or ''}"
-    return f"{etcd} {store.spec.lease_ttl_s:g}"
+    etcd = store.cluster or f"{store.name} {store.connection_spec.user or ''}"
+    return f"{etcd} {store.connection_spec.lease_ttl_s:g}"
 
 
-def _has_live_local_members(session: GroupSession) -> bool:
+def _has_live_members_on_this_host(session: DaemonEtcdSession) -> bool:
     """Return whether the session has a local member that has not ended."""
-    return any(not local.end_reason for local in session.state.local_members.values())
+    return any(not local.membership_end_reason for local in session.session_state.local_members.values())
 
 
-def _is_needed_by_other_hosts(session: GroupSession) -> bool:
+def _is_etcd_needed_by_other_hosts(session: DaemonEtcdSession) -> bool:
     """Return whether members on other hosts need this host's part of the session's etcd."""
-    return session.store.this is not None and any(group.members for group in session.state.groups.values())
+    return session.store.this_host_address is not None and any(
+        group.members for group in session.session_state.groups.values()
+    )
 
 
 def _load_leases() -> dict[str, int]:
     try:
-        document = json.loads(Path(LEASES_FILE_NAME).read_text(encoding="utf-8"))
+        document = json.loads(Path(SAVED_LEASES_FILE_NAME).read_text(encoding="utf-8"))
         return {str(key): int(lease) for key, lease in document.items()}
     except (FileNotFoundError, ValueError, TypeError, AttributeError):
         return {}

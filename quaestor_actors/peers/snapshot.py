@@ -14,7 +14,7 @@ from quaestor_actors.core.peers.group import GroupState
 from quaestor_actors.core.peers.peer import PeerRecord, to_document
 from quaestor_actors.core.peers.space_snapshot import describe_database_space
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.peers.group_session import GroupSession, build_leader_document
+from quaestor_actors.peers.group_session import DaemonEtcdSession, build_leader_document
 from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.util import running_code
 
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
         DaemonSnapshot,
         EtcdTlsSnapshot,
         GroupSnapshot,
+        MemberServiceJson,
         PeerSnapshot,
-        ServiceDocument,
     )
 
 
-def build_snapshot(sessions: Iterable[GroupSession], components: LazyDaemonComponents) -> DaemonSnapshot:
+def build_daemon_snapshot(sessions: Iterable[DaemonEtcdSession], components: LazyDaemonComponents) -> DaemonSnapshot:
     """Return a snapshot of the peers daemon, with all groups in all etcds that it uses."""
     return {
         "version": get_package_version(),
@@ -39,7 +39,7 @@ def build_snapshot(sessions: Iterable[GroupSession], components: LazyDaemonCompo
     }
 
 
-def list_services(sessions: Iterable[GroupSession]) -> list[ServiceDocument]:
+def list_services_in_daemon_etcds(sessions: Iterable[DaemonEtcdSession]) -> list[MemberServiceJson]:
     """Return the services of the group members whose etcd is run by the peers daemon.
 
     Balancers cannot find these services in an etcd themselves.
@@ -55,21 +55,21 @@ def list_services(sessions: Iterable[GroupSession]) -> list[ServiceDocument]:
     return list({tuple(each.values()): each for each in found}.values())
 
 
-def _iter_offered_members(session: GroupSession) -> Iterator[tuple[str, PeerRecord]]:
+def _iter_offered_members(session: DaemonEtcdSession) -> Iterator[tuple[str, PeerRecord]]:
     """Yield the group name and record of each member whose services belong in the list for balancers."""
     if session.store.is_own:
         yield from (
-            (each.group, each.peer)
-            for each in session.state.local_members.values()
-            if each.has_joined and not each.end_reason
+            (each.group, each.peer_record)
+            for each in session.session_state.local_members.values()
+            if each.has_joined and not each.membership_end_reason
         )
     else:
         yield from (
-            (name, each.peer) for name, group in session.state.groups.items() for each in group.members.values()
+            (name, each.peer) for name, group in session.session_state.groups.items() for each in group.members.values()
         )
 
 
-def _describe_service(service: Location, group: str, peer: PeerRecord) -> ServiceDocument:
+def _describe_service(service: Location, group: str, peer: PeerRecord) -> MemberServiceJson:
     return {
         "service": service.service_name,
         "host": service.host_name,
@@ -81,37 +81,39 @@ def _describe_service(service: Location, group: str, peer: PeerRecord) -> Servic
     }
 
 
-def _describe_store(session: GroupSession, components: LazyDaemonComponents) -> DaemonEtcdSnapshot:
-    state, spec, now = session.state, session.store.spec, read_boot_clock()
+def _describe_store(session: DaemonEtcdSession, components: LazyDaemonComponents) -> DaemonEtcdSnapshot:
+    state, spec, now = session.session_state, session.store.connection_spec, read_boot_clock()
     return {
         "etcd": session.store.name,
         "is_own": session.store.is_run_by_daemon,
         "endpoints": [] if session.store.is_run_by_daemon else [join_address(*each) for each in spec.endpoints],
         "hosts": components.describe_hosts(session.store, is_serving=not session.etcd_error),
         "tls": _describe_tls(spec),
-        "space": describe_database_space(components.etcd_space_monitor.get(session.store)),
+        "space": describe_database_space(components.etcd_space_monitor.get_database_space(session.store)),
         "user": spec.user,
         "password_file": spec.password_file,
-        "offset": state.token_offset,
-        "lease_s": session.rules.ttl_s,
+        "offset": state.fencing_token_offset,
+        "lease_s": session.session_settings.ttl_s,
         "lease_left_s": None if state.lease is None else max(0.0, round(state.lease.expires_at - now, 3)),
-        "renewal_s": round(session.last_lease_renewal_s, 6),
+        "renewal_s": round(session.last_lease_renewal_duration_s, 6),
         "trouble": session.etcd_error or None,
         "groups": [_describe_group(session, name, group, components) for name, group in sorted(state.groups.items())],
         "waiting": [
-            {"group": local.group, "identifier": local.peer.identifier, "pid": local.peer.process.pid}
+            {"group": local.group, "identifier": local.peer_record.identifier, "pid": local.peer_record.process.pid}
             for local in state.local_members.values()
-            if not local.has_joined and not local.end_reason
+            if not local.has_joined and not local.membership_end_reason
         ],
     }
 
 
 def _describe_group(
-    session: GroupSession, name: str, group: GroupState, components: LazyDaemonComponents
+    session: DaemonEtcdSession, name: str, group: GroupState, components: LazyDaemonComponents
 ) -> GroupSnapshot:
-    leader, term = build_leader_document(group, session.state.token_offset), session.terms.get(name)
+    leader, term = build_leader_document(group, session.session_state.fencing_token_offset), session.terms.get(name)
     messages, failed = components.count_messages(name)
-    here = {local.peer.identifier for local in session.state.local_members.values() if local.group == name}
+    here = {
+        local.peer_record.identifier for local in session.session_state.local_members.values() if local.group == name
+    }
     return {
         "group": name,
         "leader": None if leader is None else {**leader, "since": None if term is None else term.since},

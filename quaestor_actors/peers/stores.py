@@ -37,12 +37,12 @@ class ChosenEtcd:
     The daemon opens one session for all instances that compare equal.
     """
 
-    spec: StoreSpec
+    connection_spec: StoreSpec
     is_own: bool
     """Whether the peers daemon runs this etcd itself, for this machine alone."""
-    this: Address | None = None
+    this_host_address: Address | None = None
     """This host's address in a multi-host etcd, or None for any other kind of etcd."""
-    hosts: EtcdHostAddresses | None = None
+    multi_host_addresses: EtcdHostAddresses | None = None
     cookie_file: str = ""
     """The path of the cookie that secures messages between hosts, or "" if they send none."""
     is_run_by_cluster: bool = False
@@ -51,73 +51,87 @@ class ChosenEtcd:
     """The runtime directory of the cluster that configures this etcd, or None if no cluster does."""
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, ChosenEtcd) and self._identity == other._identity
+        return isinstance(other, ChosenEtcd) and self._equality_key == other._equality_key
 
     def __hash__(self) -> int:
-        return hash(self._identity)
+        return hash(self._equality_key)
 
     @property
-    def _identity(self) -> tuple[object, ...]:
+    def _equality_key(self) -> tuple[object, ...]:
         # The etcd of a cluster stays the same, whatever its addresses and credentials become.
-        return (self.cluster, self.spec.lease_ttl_s) if self.cluster else (self.spec, self.is_own, self.this)
+        return (
+            (self.cluster, self.connection_spec.lease_ttl_s)
+            if self.cluster
+            else (self.connection_spec, self.is_own, self.this_host_address)
+        )
 
     def is_same_etcd_as(self, other: ChosenEtcd) -> bool:
         """Return whether both seem to be the same etcd, so that members of one group may use either."""
         if (
-            self.hosts is not None
-            and other.hosts is not None
-            and self.hosts.address_strings == other.hosts.address_strings
+            self.multi_host_addresses is not None
+            and other.multi_host_addresses is not None
+            and self.multi_host_addresses.address_strings == other.multi_host_addresses.address_strings
         ):
             # This machine stands for several hosts.
             return True
-        return (self.is_own, self.this) == (other.is_own, other.this)
+        return (self.is_own, self.this_host_address) == (other.is_own, other.this_host_address)
 
     @property
     def is_run_by_daemon(self) -> bool:
         """Whether the peers daemon runs this etcd, alone or together with other hosts."""
-        return self.is_own or self.this is not None
+        return self.is_own or self.this_host_address is not None
 
     @property
     def address(self) -> str:
         """This host's `HOST:PORT` in a multi-host etcd, or "" for any other kind of etcd."""
-        return "" if self.this is None else join_address(*self.this)
+        return "" if self.this_host_address is None else join_address(*self.this_host_address)
 
     @property
     def other_host_addresses(self) -> frozenset[str]:
         """The addresses of the other hosts of a multi-host etcd."""
-        return frozenset() if self.hosts is None else self.hosts.address_strings - {self.address}
+        return (
+            frozenset()
+            if self.multi_host_addresses is None
+            else self.multi_host_addresses.address_strings - {self.address}
+        )
 
     @property
     def name(self) -> str:
         """A human-readable name of the etcd, made from its addresses."""
         if self.is_own:
             return "the peers daemon's own"
-        if self.this is not None:
+        if self.this_host_address is not None:
             return f"the peers daemon's own at {self.address}"
-        return ", ".join(join_address(host, port) for host, port in self.spec.endpoints)
+        return ", ".join(join_address(host, port) for host, port in self.connection_spec.endpoints)
 
 
-def choose_store(request: JoinRequest) -> ChosenEtcd:
+def choose_etcd_for_group(request: JoinRequest) -> ChosenEtcd:
     """Return the etcd that a joining member's group is to use.
 
     Raises:
         UnusableMessageError: the member must name one; the text says why.
     """
-    if request.hosts is not None and request.hosts.own_address is not None:
-        this = request.hosts.own_address
+    if request.etcd_hosts is not None and request.etcd_hosts.own_address is not None:
+        this = request.etcd_hosts.own_address
         spec = replace(build_multi_host_etcd_spec(this), lease_ttl_s=request.lease_s)
-        return ChosenEtcd(spec, is_own=False, this=this, hosts=request.hosts, cookie_file=request.cookie_file)
-    found = request.store or _find_cluster_store(request.environment_tag)
+        return ChosenEtcd(
+            spec,
+            is_own=False,
+            this_host_address=this,
+            multi_host_addresses=request.etcd_hosts,
+            cookie_file=request.cookie_file,
+        )
+    found = request.store or _find_cluster_etcd(request.environment_tag)
     if found is None:
-        return ChosenEtcd(replace(own_etcd.OWN_ETCD_SPEC, lease_ttl_s=request.lease_s), is_own=True)
+        return ChosenEtcd(replace(own_etcd.STANDALONE_ETCD_SPEC, lease_ttl_s=request.lease_s), is_own=True)
     if found.user is not None and found.password_file is None:
         raise UnusableMessageError(
             f"etcd's user {found.user} needs a password: name its file in storePasswordFile of the cluster's "
             "configuration, or in etcd.password_file of this service"
         )
     _validate_endpoints_and_paths(found)
-    cluster = _try_read_cluster_stores(request.environment_tag)
-    host = None if cluster is None else cluster.host
+    cluster = _try_read_cluster_etcd_settings(request.environment_tag)
+    host = None if cluster is None else cluster.this_host
     return ChosenEtcd(
         replace(found, lease_ttl_s=request.lease_s),
         is_own=False,
@@ -144,8 +158,8 @@ def update_cluster_files_copy(request: JoinRequest) -> None:
     except OperationError as error:
         if (
             request.store is None
-            and request.hosts is None
-            and _try_read_cluster_stores(request.environment_tag) is None
+            and request.etcd_hosts is None
+            and _try_read_cluster_etcd_settings(request.environment_tag) is None
         ):
             raise _build_unknown_etcd_error(f"this user cannot read {directory}, and {error}") from error
         # Members keep running while their launcher is down.
@@ -218,13 +232,13 @@ def _is_this_machine(host: str) -> bool:
 
 def find_cluster_host(environment_tag: str) -> ClusterHost | None:
     """Return this machine's entry in a member's multi-host cluster, or None if it is in no such cluster."""
-    cluster = _try_read_cluster_stores(environment_tag)
-    return None if cluster is None else cluster.host
+    cluster = _try_read_cluster_etcd_settings(environment_tag)
+    return None if cluster is None else cluster.this_host
 
 
 def list_services_to_register(request: JoinRequest) -> tuple[Location, ...]:
     """Return the services that a joining member names, except those that its cluster already registers."""
-    cluster = _try_read_cluster_stores(request.environment_tag)
+    cluster = _try_read_cluster_etcd_settings(request.environment_tag)
     agent = MemberName.parse(parse_member_name(request.environment_tag)).agent
     registered = frozenset() if cluster is None else cluster.services.get(agent, frozenset())
     return tuple(each for each in request.services if each.service_name not in registered)
@@ -253,10 +267,10 @@ def _validate_endpoints_and_paths(spec: StoreSpec) -> None:
             raise UnusableMessageError(f"etcd names the file {file!r}; write its whole path, beginning with /")
 
 
-def _find_cluster_store(environment_tag: str) -> StoreSpec | None:
+def _find_cluster_etcd(environment_tag: str) -> StoreSpec | None:
     """Return the etcd of the cluster that supervises a process, or None without a cluster or an etcd."""
     try:
-        cluster = _read_cluster_stores(environment_tag)
+        cluster = _read_cluster_etcd_settings(environment_tag)
     except OSError as error:
         raise _build_unknown_etcd_error(f"{error.filename}: {error.strerror}") from error
     if cluster is None:
@@ -275,18 +289,18 @@ def _build_unknown_etcd_error(reason: str) -> UnusableMessageError:
     )
 
 
-def _try_read_cluster_stores(environment_tag: str) -> ClusterEtcdSettings | None:
+def _try_read_cluster_etcd_settings(environment_tag: str) -> ClusterEtcdSettings | None:
     """Return the etcd settings of a member's cluster, or None if they cannot be read.
 
     Unreadable settings are not an error, because the member may name an etcd itself.
     """
     try:
-        return _read_cluster_stores(environment_tag)
+        return _read_cluster_etcd_settings(environment_tag)
     except OSError:
         return None
 
 
-def _read_cluster_stores(environment_tag: str) -> ClusterEtcdSettings | None:
+def _read_cluster_etcd_settings(environment_tag: str) -> ClusterEtcdSettings | None:
     """Return the etcd settings of the cluster that a member's environment tag names.
 
     Raises:
@@ -295,9 +309,9 @@ def _read_cluster_stores(environment_tag: str) -> ClusterEtcdSettings | None:
     if (directory := _find_runtime_directory(environment_tag)) is None:
         return None
     try:
-        return store_file.read_stores(directory)
+        return store_file.read_cluster_etcd_settings(directory)
     except PermissionError:
-        if copy := store_file.read_stores(
+        if copy := store_file.read_cluster_etcd_settings(
             store_access.build_copy_directory_path(directory), cookie_name=store_file.IDENTITY_FILE_NAME
         ):
             return copy
@@ -312,7 +326,7 @@ def _find_runtime_directory(environment_tag: str) -> Path | None:
 
 def _is_owned_by_other_user(directory: Path) -> bool:
     try:
-        store_file.read_stores(directory)
+        store_file.read_cluster_etcd_settings(directory)
     except OSError as error:
         return isinstance(error, PermissionError)
     return False
@@ -323,13 +337,13 @@ def find_advertised_address(request: JoinRequest, store: ChosenEtcd) -> str:
 
     This may wait for a DNS server, so the event loop must not call it.
     """
-    if store.this is not None:
-        return store.this[0]
+    if store.this_host_address is not None:
+        return store.this_host_address[0]
     if (host := find_cluster_host(request.environment_tag)) is not None:
         return host.address
     if request.host and not store.cookie_file:
         return request.host
-    found = [each for endpoint in store.spec.endpoints if (each := _find_source_address(*endpoint))]
+    found = [each for endpoint in store.connection_spec.endpoints if (each := _find_source_address(*endpoint))]
     # Each machine may have a member of etcd, so that some endpoints are `localhost`.
     if routable_address := next((each for each in found if not _is_loopback_or_unspecified(each)), ""):
         return routable_address

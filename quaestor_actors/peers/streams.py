@@ -80,7 +80,7 @@ class HostStream:
         self.is_closed = False
         self._address = address
         self._channel = channel
-        self._clock_offset_s = 0.0
+        self._remote_clock_ahead_s = 0.0
         """The seconds by which the other host's clock is ahead of this one, or slightly less than that."""
         self._writer: asyncio.Future[StreamMessageWriter] = asyncio.get_running_loop().create_future()
         self._pending_responses: dict[int, asyncio.Future[JsonObject]] = {}
@@ -101,7 +101,7 @@ class HostStream:
         self._last_request_number += 1
         number, answer = self._last_request_number, asyncio.get_running_loop().create_future()
         self._pending_responses[number] = answer
-        writer.send({"number": number, "name": name, "message": message, "until": until + self._clock_offset_s})
+        writer.send({"number": number, "name": name, "message": message, "until": until + self._remote_clock_ahead_s})
         try:
             found: JsonObject = await answer
             return found
@@ -139,7 +139,7 @@ class HostStream:
         now = read_boot_clock()
         if now > begun_at + MAX_GREETING_DELAY_S:
             raise HostUnreachableError(f"{self._address} was too slow")
-        self._clock_offset_s = 0.0 if greeting is grpc.aio.EOF else json.loads(greeting)["clock"] - now
+        self._remote_clock_ahead_s = 0.0 if greeting is grpc.aio.EOF else json.loads(greeting)["clock"] - now
         self._writer.set_result(StreamMessageWriter(stream.write))
         while (data := await stream.read()) is not grpc.aio.EOF:
             found: ResponseFrame = json.loads(data)

@@ -29,7 +29,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.testing.clock import FakeClock
-from quaestor_actors.util.ports import PortHolder
+from quaestor_actors.util.ports import ListeningProcess
 
 FIRST_FAKE_PIDFD = 2_000_000
 """The number of the first fake pidfd. It is so high that no real open file has it."""
@@ -37,7 +37,7 @@ FIRST_PID = 100
 FIRST_FREE_PORT = 40_000
 CLOCK_TICKS_PER_S = 100
 UNKNOWN_EXIT_STATUS_REASON = "ended; exit status unknown, as an earlier supervisor had started it"
-OTHER_USER_PORT_HOLDER = PortHolder(pid=None, text="a process of another user")
+OTHER_USER_PORT_HOLDER = ListeningProcess(pid=None, text="a process of another user")
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -359,12 +359,12 @@ class FakeProcesses:
         self._last_port += 1
         return self._last_port
 
-    def holder_of(self, port: int) -> PortHolder:
+    def holder_of(self, port: int) -> ListeningProcess:
         """Return the process that listens on a port."""
         process = self.listener(port)
         if process is None or process.is_hidden:
             return OTHER_USER_PORT_HOLDER
-        return PortHolder(pid=process.pid, text=f"pid {process.pid} ({process.name})")
+        return ListeningProcess(pid=process.pid, text=f"pid {process.pid} ({process.name})")
 
     def listener(self, port: int) -> FakeProcess | None:
         """Return the oldest live process that listens on a port, or None."""

@@ -233,7 +233,10 @@ class RankingContract(ABC):
                         order.update([RankingUpdate(step, None)], now=now)
                     case later_s:
                         now += later_s
-                order.update([RankingUpdate(each, known[each]) for each in order.pop_due_locations(now=now)], now=now)
+                order.update(
+                    [RankingUpdate(each, known[each]) for each in order.pop_locations_due_for_reranking(now=now)],
+                    now=now,
+                )
                 expected = _list_locations(ranking.rank(list(known.values()), now=now))
                 note(f"after {step}: {expected}")
                 assert _list_locations(order.list_best_candidates(0, now=now)) == expected

@@ -143,7 +143,7 @@ async def read_next_batch(watch: WatchStream, timeout_s: float = EVENT_TIMEOUT_S
         return await anext(watch)
 
 
-async def collect_events(watch: WatchStream, number: int) -> list[KeyValue | Deleted]:
+async def collect_watch_events(watch: WatchStream, number: int) -> list[KeyValue | Deleted]:
     """Read batches from a watch until they have at least `number` changes, and return those."""
     events: list[KeyValue | Deleted] = []
     while len(events) < number:
@@ -369,7 +369,7 @@ class WatchesContract(StoreHarness):
                 for key in keys[5:]:
                     await store.put(key, "")
                 await store.delete(keys[0])
-                events = await collect_events(watch, 10)
+                events = await collect_watch_events(watch, 10)
             assert [event.key for event in events] == [*keys[1:], keys[0]]
             assert isinstance(events[-1], Deleted)
             revisions = [event.mod_revision for event in events]
@@ -416,7 +416,7 @@ class WatchesContract(StoreHarness):
                     await store.put(self.prefix + "a", "1")
                     await read_next_batch(closed)
                 await store.put(self.prefix + "a", "2")
-                events = await collect_events(slow, 2)
+                events = await collect_watch_events(slow, 2)
             assert [event.value for event in events if isinstance(event, KeyValue)] == ["1", "2"]
 
     @as_test_case
@@ -440,7 +440,7 @@ class WatchesContract(StoreHarness):
                 last = await store.put(self.prefix, value)
             await self.compact(store, last)
             with expect_error(CompactedError):
-                await self._await_first_changes(store, start)
+                await self._watch_until_first_batch(store, start)
             async with open_watch(store, self.prefix, from_revision=last + 1) as (watch, _):
                 await store.put(self.prefix, "5")
                 assert (await read_next_batch(watch)).revision == last + 1
@@ -538,7 +538,7 @@ class WatchesContract(StoreHarness):
                 await store.put(self.prefix, "")
             await store.close()
 
-    async def _await_first_changes(self, store: Store, revision: int) -> None:
+    async def _watch_until_first_batch(self, store: Store, revision: int) -> None:
         """Watch from a revision until the first changes arrive.
 
         A store may report compaction before or after it confirms the watch.

@@ -102,7 +102,7 @@ def start_system(admin_port: int, *, peers: tuple[str, ...] = (), host: str = ""
     return ActorSystem(systemBase=base, capabilities=capabilities, transientUnique=True)
 
 
-def attach(admin_port: int) -> ActorSystem:
+def attach_to_actor_system(admin_port: int) -> ActorSystem:
     """Attach to a running actor system, and return a handle to it.
 
     Raises:
@@ -114,7 +114,7 @@ def attach(admin_port: int) -> ActorSystem:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ReadyFds:
+class ReadableDescriptors:
     """The result of `receive` when some of the watched descriptors are readable."""
 
     fds: tuple[int, ...]
@@ -128,10 +128,10 @@ class ActorSystemConnection:
 
     def __init__(self, system: ActorSystem) -> None:
         """Wrap an actor system that this process has started or attached to."""
-        self._base = system._systemBase  # noqa: SLF001 - Thespian's public calls cannot watch descriptors
+        self._thespian_system_base = system._systemBase  # noqa: SLF001 - Thespian's public calls cannot watch descriptors
 
     def send(self, address: ActorAddress, message: object) -> None:
-        """Send a message, and wait until it is delivered or `thespian_patches.OPERATION_TIMEOUT` has passed.
+        """Send a message, and wait until it is delivered or `thespian_patches.THESPIAN_OPERATION_TIMEOUT` has passed.
 
         After a timeout the message stays queued, and later calls of `receive` deliver it once the actor responds.
 
@@ -139,27 +139,27 @@ class ActorSystemConnection:
             NotRunningError: the actor at the address has ended.
         """
         try:
-            self._base.tell(address, message)
+            self._thespian_system_base.tell(address, message)
         except ActorSystemException as error:
             raise NotRunningError(f"the actor at {format_address(address)} has ended") from error
 
-    def start_send(self, address: ActorAddress, message: object) -> Callable[[], bool]:
+    def send_without_waiting(self, address: ActorAddress, message: object) -> Callable[[], bool]:
         """Start sending a message; `receive` continues the transmission while it waits.
 
         Returns:
             A function that returns True when it is certain that the actor has ended, and did not get the message.
         """
-        track = self._base._tx_to_actor(address, message)  # noqa: SLF001 - `tell` waits, however silent the actor is
+        track = self._thespian_system_base._tx_to_actor(address, message)  # noqa: SLF001 - `tell` waits, however silent the actor is
         return lambda: track.failure == SendStatus.DeadTarget
 
     def start_admin_ping(self) -> None:
         """Start sending a ping to the administrator; `receive` continues the transmission while it waits."""
-        self._base._tx_to_admin(QueryExists())  # noqa: SLF001 - its public methods wait for the answer
+        self._thespian_system_base._tx_to_admin(QueryExists())  # noqa: SLF001 - its public methods wait for the answer
 
     @property
     def is_admin_send_pending(self) -> bool:
         """Whether a message to the actor system's administrator is still being sent."""
-        return bool(self._base.transport.has_pending_message(self._base.adminAddr))
+        return bool(self._thespian_system_base.transport.has_pending_message(self._thespian_system_base.adminAddr))
 
     def create_actor(self, actor_class: type) -> ActorAddress:
         """Create an actor directly below the administrator.
@@ -168,31 +168,31 @@ class ActorSystemConnection:
             NotRunningError: the actor system ended meanwhile, or did not answer.
         """
         try:
-            return self._base.newPrimaryActor(actor_class, None, None)
+            return self._thespian_system_base.newPrimaryActor(actor_class, None, None)
         except ActorSystemException as error:
             raise NotRunningError(f"the actor system did not create {actor_class.__name__}: {error}") from error
 
     def receive(self, timeout_s: float | None, *, watch_fds: Iterable[int] = ()) -> Any:
-        """Return the next message, `ReadyFds` if a watched descriptor is readable, or None on timeout.
+        """Return the next message, `ReadableDescriptors` if a watched descriptor is readable, or None on timeout.
 
         If `timeout_s` is None, there is no timeout.
         """
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
-        self._base.transport.set_watch(list(watch_fds))
+        self._thespian_system_base.transport.set_watch(list(watch_fds))
         try:
             return self._receive_next(deadline)
         finally:
             # Otherwise the descriptors would wake Thespian's own exchanges, such as a shutdown.
-            self._base.transport.set_watch([])
+            self._thespian_system_base.transport.set_watch([])
 
     def _receive_next(self, deadline: float | None) -> Any:
         while True:
             remaining = None if deadline is None else timedelta(seconds=max(0.0, deadline - time.monotonic()))
-            envelope = self._base._run_transport(remaining)  # noqa: SLF001 - see above
+            envelope = self._thespian_system_base._run_transport(remaining)  # noqa: SLF001 - see above
             if isinstance(envelope, ReceiveEnvelope):
                 message = envelope.message
                 if isinstance(message, WatchMessage):
-                    return ReadyFds(fds=tuple(message.ready))
+                    return ReadableDescriptors(fds=tuple(message.ready))
                 if not isInternalActorSystemMessage(message):
                     return message
             elif deadline is not None and time.monotonic() >= deadline:
@@ -215,7 +215,7 @@ class ActorSystemConnection:
 
     def close(self) -> None:
         """Close this process's connection to the actor system."""
-        self._base.transport.close()
+        self._thespian_system_base.transport.close()
 
 
 def format_address(address: ActorAddress) -> str:

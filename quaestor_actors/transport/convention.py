@@ -31,7 +31,7 @@ from quaestor_actors.core.hosts.membership import (
     Capabilities,
 )
 
-PEERS_CAPABILITY = "Quaestor Peers"
+OTHER_ADMINS_CAPABILITY = "Quaestor Peers"
 """The name of the Thespian capability that lists the other hosts' administrators as `host:port`."""
 
 START_ID_CAPABILITY = "Quaestor Start"
@@ -80,10 +80,10 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         self._peer_addresses = _parse_peer_addresses(capabilities, address)
         # The administrator sleeps until this timer expires, and reads it again only then.
         self._conventionRegistration = ExpirationTimer(HEARTBEAT_INTERVAL)
-        self._checked_at = currentTime()
-        self._refusal_counts: dict[str, int] = {}
+        self._heartbeats_checked_at = currentTime()
+        self._rejected_heartbeats_by_host: dict[str, int] = {}
         """The number of heartbeats in a row that each other host has rejected."""
-        self._pending_refusal_updates: list[ActorSystemConventionUpdate] = []
+        self._unsent_rejection_notifications: list[ActorSystemConventionUpdate] = []
         """The queued notifications for subscribed actors that a host rejects our heartbeats, or no longer does."""
 
     def isConventionLeader(self) -> bool:  # noqa: N802 - Thespian's name
@@ -134,17 +134,17 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
     def check_convention(self) -> list[Any]:
         """Drop silent hosts, and send heartbeats to the others when they are due."""
         now = currentTime()
-        if now - self._checked_at > HEARTBEAT_INTERVAL.total_seconds() + STALL_THRESHOLD_S:
-            self._grant_grace_period(now)
-        self._checked_at = now
+        if now - self._heartbeats_checked_at > HEARTBEAT_INTERVAL.total_seconds() + STALL_THRESHOLD_S:
+            self._extend_heartbeat_deadlines(now)
+        self._heartbeats_checked_at = now
         sends = self._convention_leader_checks(now)
         if self._conventionRegistration.view(now).expired():
             sends = [*sends, *self.setup_convention()]
-        refusals, self._pending_refusal_updates = self._pending_refusal_updates, []
+        refusals, self._unsent_rejection_notifications = self._unsent_rejection_notifications, []
         unknown = (each for each in refusals if self._conventionMembers.find(each.remoteAdminAddress) is None)
         return [*sends, *(intent for each in unknown for intent in self._notifications_of(each))]
 
-    def _grant_grace_period(self, now: float) -> None:
+    def _extend_heartbeat_deadlines(self, now: float) -> None:
         """Give each host with an overdue heartbeat more time, once, because this host itself has stalled."""
         for member in self._conventionMembers.values():
             if member.registryValid.view(now).expired() and not member.is_pardoned:
@@ -166,10 +166,14 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         # A heartbeat that cannot be delivered is useless when the next one is due, so it expires.
         message = ConventionRegister(self.myAddress, dict(self.capabilities), first)
         return TransmitIntent(
-            peer, message, self._count_rejected_heartbeat, self._count_rejected_heartbeat, maxPeriod=HEARTBEAT_INTERVAL
+            peer,
+            message,
+            self._track_heartbeat_rejections,
+            self._track_heartbeat_rejections,
+            maxPeriod=HEARTBEAT_INTERVAL,
         )
 
-    def _count_rejected_heartbeat(self, result: Any, heartbeat: TransmitIntent) -> None:
+    def _track_heartbeat_rejections(self, result: Any, heartbeat: TransmitIntent) -> None:
         """Count the heartbeats in a row that a host has rejected, and queue a notification from the threshold on.
 
         Every further rejection is notified too, because an actor may have subscribed since the last one. So is the
@@ -177,11 +181,11 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         first heartbeat that is not rejected.
         """
         peer = heartbeat.targetAddr
-        before = self._refusal_counts.get(str(peer), 0)
+        before = self._rejected_heartbeats_by_host.get(str(peer), 0)
         is_turned_away = result != SendStatus.Sent and getattr(heartbeat, "is_turned_away", False)
-        count = self._refusal_counts[str(peer)] = before + 1 if is_turned_away else 0
+        count = self._rejected_heartbeats_by_host[str(peer)] = before + 1 if is_turned_away else 0
         if max(before, count) >= REJECTED_HEARTBEATS_THRESHOLD:
-            self._pending_refusal_updates.append(
+            self._unsent_rejection_notifications.append(
                 ActorSystemConventionUpdate(peer, {CONNECTION_REFUSED_CAPABILITY: is_turned_away}, False)  # noqa: FBT003 - Thespian's signature
             )
 
@@ -195,7 +199,7 @@ def build_capabilities(*, peers: tuple[str, ...], start_id: str, host: str) -> C
         host: The name of this host.
     """
     return {
-        PEERS_CAPABILITY: list(peers),
+        OTHER_ADMINS_CAPABILITY: list(peers),
         START_ID_CAPABILITY: start_id,
         HOST_NAME_CAPABILITY: host,
         wire_message.PROTOCOL_VERSIONS_CAPABILITY: wire_message.SUPPORTED_PROTOCOL_VERSIONS,
@@ -208,7 +212,7 @@ def install() -> None:
 
 
 def _parse_peer_addresses(capabilities: Capabilities, own: ActorAddress) -> list[ActorAddress]:
-    addresses = [TCPTransport.getAddressFromString(text) for text in capabilities.get(PEERS_CAPABILITY, ())]
+    addresses = [TCPTransport.getAddressFromString(text) for text in capabilities.get(OTHER_ADMINS_CAPABILITY, ())]
     return [address for address in addresses if address != own]
 
 

@@ -15,7 +15,7 @@ from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES, is_cookie
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util.atomic_file import write_atomically
-from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
+from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
 __all__ = ["COOKIE_BYTES", "is_cookie_incomplete", "load_cookie", "load_or_create_cookie"]
 
@@ -52,7 +52,7 @@ def _is_cookie_file_complete(path: Path) -> bool:
     The result is also True for a symbolic link or an unreadable file, which only the user may correct.
     """
     try:
-        return not is_cookie_incomplete(load_secret(path, UNCHECKED_FILE_RULES)) or path.is_symlink()
+        return not is_cookie_incomplete(load_secret(path, ALLOW_ALL_FLAWS_RULES)) or path.is_symlink()
     except FileNotFoundError:
         return path.is_symlink()
     except OSError:
@@ -65,7 +65,7 @@ def _replace_incomplete_file(path: Path, cookie: bytes) -> None:
     with os.fdopen(descriptor, "rb") as torn:
         # Another process may have replaced the file while this one waited for the lock.
         fcntl.flock(torn, fcntl.LOCK_EX)
-        if is_cookie_incomplete(torn.read()) and _is_file_at_path(torn, path):
+        if is_cookie_incomplete(torn.read()) and _is_open_file_still_at_path(torn, path):
             try:
                 write_atomically(path, cookie, is_synced=True)
             except OSError:
@@ -73,7 +73,7 @@ def _replace_incomplete_file(path: Path, cookie: bytes) -> None:
                 raise
 
 
-def _is_file_at_path(file: IO[bytes], path: Path) -> bool:
+def _is_open_file_still_at_path(file: IO[bytes], path: Path) -> bool:
     try:
         return os.path.samestat(os.fstat(file.fileno()), path.lstat())
     except FileNotFoundError:

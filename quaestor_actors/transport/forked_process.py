@@ -6,14 +6,14 @@ import logging
 import os
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.parent_process import die_with_launcher, die_with_parent
+from quaestor_actors.adapters.machine.parent_process import die_when_launcher_dies, die_with_parent
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.output.output_file import open_quaestor_process_log
-from quaestor_actors.transport.settings import NetworkSettings
+from quaestor_actors.transport.settings import TransportSettings
 from quaestor_actors.util.atomic_file import write_atomically
 
 
-def set_up_process(settings: NetworkSettings, *, is_admin: bool) -> None:
+def set_up_process(settings: TransportSettings, *, is_admin: bool) -> None:
     """Prepare this freshly forked process to run an actor or Thespian's administrator."""
     # The child does not need the parent's descriptors: endpoints, pidfds, locked files. An inherited listening socket
     # would keep its port taken after its owner's death.
@@ -22,8 +22,8 @@ def set_up_process(settings: NetworkSettings, *, is_admin: bool) -> None:
         die_with_parent()
         return
     if settings.launcher_pid is not None:
-        die_with_launcher(settings.launcher_pid)
-    if settings.on_admin_start is not None and not settings.on_admin_start():
+        die_when_launcher_dies(settings.launcher_pid)
+    if settings.admin_startup_check is not None and not settings.admin_startup_check():
         os._exit(1)
     if settings.log_path is not None:
         # No process below may hold on to the terminal of the launcher.

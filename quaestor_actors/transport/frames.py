@@ -40,7 +40,7 @@ class FrameBuffer:
         """Create an empty buffer, ignoring the deserialiser that Thespian passes."""
         self._header = bytearray()
         self._body = bytearray()
-        self._size: int | None = None
+        self._expected_body_bytes: int | None = None
         self._trailing_bytes = b""
 
     def addMore(self, data: bytes) -> None:  # noqa: N802 - Thespian's name
@@ -49,11 +49,11 @@ class FrameBuffer:
         Raises:
             MalformedFrameError: they cannot belong to a frame.
         """
-        if self._size is None:
+        if self._expected_body_bytes is None:
             data = self._consume_header(data)
-        if self._size is None:
+        if self._expected_body_bytes is None:
             return
-        missing = self._size - len(self._body)
+        missing = self._expected_body_bytes - len(self._body)
         self._body += data[:missing]
         self._trailing_bytes += data[missing:]
 
@@ -71,7 +71,7 @@ class FrameBuffer:
         size = int(self._header) if self._header else 0
         if not 0 < size <= MAX_FRAME_BYTES:
             raise MalformedFrameError("its length is impossible")
-        self._size = size
+        self._expected_body_bytes = size
 
     def is_empty(self) -> bool:
         """Return whether no byte has come yet."""
@@ -79,11 +79,13 @@ class FrameBuffer:
 
     def remainingAmount(self) -> int:  # noqa: N802 - Thespian's name
         """Return the maximum number of bytes to read next."""
-        return MAX_LENGTH_DIGITS + 1 if self._size is None else self._size - len(self._body)
+        return (
+            MAX_LENGTH_DIGITS + 1 if self._expected_body_bytes is None else self._expected_body_bytes - len(self._body)
+        )
 
     def isDone(self) -> bool:  # noqa: N802 - Thespian's name
         """Return whether the frame is complete."""
-        return self._size is not None and len(self._body) == self._size
+        return self._expected_body_bytes is not None and len(self._body) == self._expected_body_bytes
 
     def removeExtra(self) -> None:  # noqa: N802 - Thespian's name
         """Discard the bytes that follow the frame."""

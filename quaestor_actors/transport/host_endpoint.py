@@ -49,7 +49,7 @@ class HostEndpoint:
     """
 
     @property
-    def creates_cookie(self) -> bool:
+    def should_create_cookie(self) -> bool:
         """Whether this host creates the cookie itself, in a file of the cluster's runtime directory."""
         return not self.peer_admin_addresses and COOKIE_VARIABLE not in os.environ
 
@@ -91,10 +91,10 @@ class HostEndpoint:
             host=self.name,
             configured_host_name=self.configured_name,
             log_directory=str(logs.absolute()),
-            installation=running_code.get_running_installation(),
+            quaestor_installation=running_code.get_running_installation(),
         )
 
-    def choose_admin_port(self) -> int:
+    def choose_thespian_admin_port(self) -> int:
         """Return a port for the administrator of the next actor system."""
         return self.admin_port or ports.free_port(self.interface.address)
 

@@ -16,7 +16,7 @@ EVENT_READ = 1
 EVENT_WRITE = 2
 
 
-class Key(NamedTuple):
+class SelectorKey(NamedTuple):
     """A registered file descriptor, like `selectors.SelectorKey`."""
 
     fd: int
@@ -28,14 +28,14 @@ class DefaultSelector:
     def __init__(self) -> None:
         """Begin without descriptors."""
         self._poll = select.poll()
-        self._events: dict[int, int] = {}
+        self._event_masks_by_descriptor: dict[int, int] = {}
 
     def register(self, descriptor: int, event: int) -> None:
         """Register a descriptor to be watched for readability or writability."""
         self._poll.register(descriptor, select.POLLIN if event == EVENT_READ else select.POLLOUT)
-        self._events[descriptor] = event
+        self._event_masks_by_descriptor[descriptor] = event
 
-    def select(self, timeout_s: float | None) -> list[tuple[Key, int]]:
+    def select(self, timeout_s: float | None) -> list[tuple[SelectorKey, int]]:
         """Wait up to `timeout_s`, and return the descriptors that are ready or whose other end is closed.
 
         If `timeout_s` is None, there is no timeout.
@@ -47,7 +47,7 @@ class DefaultSelector:
         found = self._poll.poll(None if timeout_s is None else max(0, math.ceil(timeout_s * 1000)))
         if any(events & select.POLLNVAL for _, events in found):
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
-        return [(Key(descriptor), self._events[descriptor]) for descriptor, _ in found]
+        return [(SelectorKey(descriptor), self._event_masks_by_descriptor[descriptor]) for descriptor, _ in found]
 
     def close(self) -> None:
         """Do nothing: this selector has no descriptor of its own."""

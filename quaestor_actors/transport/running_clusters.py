@@ -11,7 +11,10 @@ from itertools import chain
 from pathlib import Path
 
 from quaestor_actors.adapters.records import process_locks, runtime_directory
-from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_PATTERN, select_default_clusters
+from quaestor_actors.adapters.records.launchers import (
+    BALANCER_ONLY_CLUSTER_NAME_PATTERN,
+    select_default_cluster_candidates,
+)
 from quaestor_actors.adapters.records.process_locks import ProcessRole
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
 from quaestor_actors.core.environment import COOKIE_VARIABLE
@@ -74,7 +77,7 @@ def _describe_unreadable_clusters(base: Path, name: str | None) -> str:
     closed = (
         [
             each
-            for each in _filter_by_name(base.iterdir(), name)
+            for each in _filter_directories_by_cluster_name(base.iterdir(), name)
             if each.is_dir() and not is_cluster_directory_readable(each)
         ]
         if base.is_dir()
@@ -90,18 +93,18 @@ def find_cluster(base: Path, name: str | None) -> Path:
         NotRunningError: no cluster of this name runs, or its directory was removed, and cannot be restored.
         OperationError: several clusters run, and `name` is None.
     """
-    running = _filter_by_name(list_running_clusters(base), name)
+    running = _filter_directories_by_cluster_name(list_running_clusters(base), name)
     if not running:
         if lost := find_unreachable_clusters(base, name):
             raise NotRunningError("; ".join(f"{each.problem}; {each.remedy}" for each in lost))
         # The directory may have come back between the two checks.
-        running = _filter_by_name(list_running_clusters(base), name)
+        running = _filter_directories_by_cluster_name(list_running_clusters(base), name)
     if not running:
         left = {each: members for each, members in find_orphans_under(base).items() if name in {None, each}}
         raise NotRunningError(
             _describe_no_running_cluster(base, name, left, remedy="; start one with: quaestor cluster")
         )
-    meant = select_default_clusters([directory.name for directory in running])
+    meant = select_default_cluster_candidates([directory.name for directory in running])
     if len(meant) > 1:
         raise OperationError(f"several clusters run here: {', '.join(meant)}; name one with --cluster")
     return base / meant[0]
@@ -126,7 +129,7 @@ def format_command(command: str, base: Path, name: str) -> str:
         running = {directory.name for directory in list_running_clusters(base)}
     except OperationError:
         running = set()
-    is_meant = select_default_clusters(sorted({*running, name})) == [name]
+    is_meant = select_default_cluster_candidates(sorted({*running, name})) == [name]
     return f"quaestor {command}" if is_meant else shlex.join(("quaestor", command, "--cluster", name))
 
 
@@ -135,7 +138,7 @@ def format_launch_command(directory: Path) -> str:
     record = runtime_directory.read_system_record(directory)
     if record is None or record.configuration is None:
         return "quaestor cluster"
-    command = "load-balancer" if STANDALONE_BALANCER_PATTERN.fullmatch(directory.name) else "cluster"
+    command = "load-balancer" if BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(directory.name) else "cluster"
     host = ("--host", record.configured_host_name) if record.configured_host_name else ()
     return shlex.join(("quaestor", command, "-c", str(Path(record.configuration).parent), *host))
 
@@ -146,7 +149,9 @@ def find_standalone_balancer(directory: Path) -> Path | None:
     It is searched for in the base directory of the given cluster.
     """
     found = [
-        each for each in list_running_clusters(directory.parent) if STANDALONE_BALANCER_PATTERN.fullmatch(each.name)
+        each
+        for each in list_running_clusters(directory.parent)
+        if BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(each.name)
     ]
     return found[0] if len(found) == 1 else None
 
@@ -172,12 +177,12 @@ def find_orphans(environ: Mapping[str, str], name: str | None) -> dict[str, dict
         name: the cluster's name; None: all clusters of this user.
     """
     found: dict[str, dict[int, str]] = {}
-    for directory, members in find_orphans_by_directory(environ, name).items():
+    for directory, members in find_orphans_by_runtime_directory(environ, name).items():
         found[directory.name] = found.get(directory.name, {}) | members
     return found
 
 
-def find_orphans_by_directory(environ: Mapping[str, str], name: str | None) -> dict[Path, dict[int, str]]:
+def find_orphans_by_runtime_directory(environ: Mapping[str, str], name: str | None) -> dict[Path, dict[int, str]]:
     """Return the members that run without their cluster, by the cluster's runtime directory and pid."""
     return {
         place / cluster: members
@@ -202,7 +207,7 @@ def find_all_orphans(environ: Mapping[str, str]) -> dict[str, dict[int, str]]:
 def _list_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
     return (
         runtime_directory.find_runtime_base_directory(environ),
-        *runtime_directory.list_other_runtime_base_dirs(environ),
+        *runtime_directory.list_alternative_runtime_base_dirs(environ),
     )
 
 
@@ -237,12 +242,12 @@ def find_cluster_of_user(environ: Mapping[str, str], name: str | None) -> Path:
     usual = runtime_directory.find_runtime_base_directory(environ)
     others = [
         each
-        for each in runtime_directory.list_other_runtime_base_dirs(environ)
+        for each in runtime_directory.list_alternative_runtime_base_dirs(environ)
         if is_cluster_directory_readable(each) or not each.exists()
     ]
     places = (usual, *others)
-    running = (each for each in places if _filter_by_name(list_running_clusters(each), name))
-    lost = (each for each in places if _find_systems_without_record(each, name))
+    running = (each for each in places if _filter_directories_by_cluster_name(list_running_clusters(each), name))
+    lost = (each for each in places if _find_actor_systems_without_pid_file(each, name))
     left = (each for each in places if any(name in {None, cluster} for cluster in find_orphans_under(each)))
     return find_cluster(next(chain(running, lost, left), usual), name)
 
@@ -263,7 +268,7 @@ def find_live_cluster(environ: Mapping[str, str], name: str | None) -> Path:
         if not living:
             base = runtime_directory.find_runtime_base_directory(environ)
             raise NotRunningError(_describe_no_running_cluster(base, name, find_orphans(environ, name))) from None
-    meant = select_default_clusters(sorted({directory.name for directory in living}))
+    meant = select_default_cluster_candidates(sorted({directory.name for directory in living}))
     if len(meant) > 1:
         raise OperationError(f"several clusters run here: {', '.join(meant)}; name one with --cluster")
     return next(directory for directory in living if directory.name == meant[0])
@@ -279,10 +284,10 @@ def _list_live_clusters(environ: Mapping[str, str], name: str | None) -> list[Pa
     marked |= {directory for place in places for directory in process_locks.find_launchers_without_lock(place)}
     there = {directory for place in places for directory in place.iterdir() if directory.is_dir()}
     found = (each for each in marked | there if each.parent in places)
-    return [directory for directory in _filter_by_name(found, name) if is_cluster_alive(directory)]
+    return [directory for directory in _filter_directories_by_cluster_name(found, name) if is_cluster_alive(directory)]
 
 
-def _filter_by_name(directories: Iterable[Path], name: str | None) -> list[Path]:
+def _filter_directories_by_cluster_name(directories: Iterable[Path], name: str | None) -> list[Path]:
     return [directory for directory in directories if name is None or directory.name == name]
 
 
@@ -301,21 +306,22 @@ def find_unreachable_clusters(base: Path, name: str | None = None) -> list[Unrea
     If `name` is given, only that cluster is considered.
     """
     give_up_at = time.monotonic() + DIRECTORY_RESTORE_TIMEOUT_S
-    while (lost := _find_systems_without_record(base, name)) and time.monotonic() < give_up_at:
+    while (lost := _find_actor_systems_without_pid_file(base, name)) and time.monotonic() < give_up_at:
         time.sleep(POLL_INTERVAL_S)
     earlier = process_locks.find_launchers_without_lock(base)
     of_earlier = [
-        _explain_unreachable_old_cluster(directory, earlier[directory]) for directory in _filter_by_name(earlier, name)
+        _explain_unreachable_legacy_cluster(directory, earlier[directory])
+        for directory in _filter_directories_by_cluster_name(earlier, name)
     ]
     return [_explain_unreachable_cluster(directory, actors) for directory, actors in lost.items()] + of_earlier
 
 
-def _find_systems_without_record(base: Path, name: str | None) -> dict[Path, ProcessId]:
+def _find_actor_systems_without_pid_file(base: Path, name: str | None) -> dict[Path, ProcessId]:
     """Return the running actor systems whose process is not recorded in their runtime directory, by directory."""
     marked = process_locks.find_lock_holders(ProcessRole.ACTOR_SYSTEM)
     return {
         directory: marked[directory]
-        for directory in _filter_by_name(marked, name)
+        for directory in _filter_directories_by_cluster_name(marked, name)
         if directory.parent == base.absolute() and runtime_directory.read_actor_system_process(directory) is None
     }
 
@@ -335,7 +341,7 @@ def _explain_unreachable_cluster(directory: Path, actors: ProcessId) -> Unreacha
     return UnreachableCluster(directory=directory, problem=problem, remedy=remedy)
 
 
-def _explain_unreachable_old_cluster(directory: Path, launcher: int) -> UnreachableCluster:
+def _explain_unreachable_legacy_cluster(directory: Path, launcher: int) -> UnreachableCluster:
     end = shlex.join(("quaestor", "down", "--cluster", directory.name))
     problem = f"{directory.name} runs (launcher pid {launcher}, of an earlier version), but {directory} was removed"
     return UnreachableCluster(directory=directory, problem=problem, remedy=f"stop it, and start it again: {end}")

@@ -34,10 +34,10 @@ from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 
 FRAME_FORMAT_VERSION = b"\x02"
 NONCE_BYTES = 12
-TAG_BYTES = 16
+AUTHENTICATION_TAG_BYTES = 16
 SENDER_ID_BYTES = 16
 _FRAME_HEADER = struct.Struct(f">B{SENDER_ID_BYTES}sQd")
-OVERHEAD_BYTES = len(FRAME_FORMAT_VERSION) + NONCE_BYTES + _FRAME_HEADER.size + TAG_BYTES
+OVERHEAD_BYTES = len(FRAME_FORMAT_VERSION) + NONCE_BYTES + _FRAME_HEADER.size + AUTHENTICATION_TAG_BYTES
 
 MAX_FRAME_AGE_S = 330.0
 """The age in seconds above which a receiver refuses a frame, to limit replays.
@@ -51,7 +51,7 @@ CLOCK_SKEW_S = 1.0
 A frame's timestamp may be this far in the receiver's future, or this long before the receiver started.
 """
 
-REPLAY_WINDOW = 4096
+REPLAY_DETECTION_WINDOW_FRAMES = 4096
 """The number of a sender's latest frames that a receiver tracks to detect replays.
 
 An older frame counts as already received.
@@ -60,7 +60,7 @@ An older frame counts as already received.
 MAX_TRACKED_SENDERS = 4096
 """The number of senders that a receiver remembers. Beyond that, it forgets the one that was silent longest."""
 
-MAX_CLOCK_OFFSETS = 4096
+MAX_TRACKED_CLOCK_OFFSETS = 4096
 """The number of receivers' clock offsets that a sender remembers. Beyond that, it forgets the oldest."""
 
 
@@ -83,14 +83,14 @@ _FRAME_KINDS = frozenset(FrameKind)
 
 
 @dataclass(frozen=True, slots=True)
-class OpenedFrame:
+class DecryptedFrame:
     """The decrypted content of an authentic frame."""
 
     kind: FrameKind
     payload: bytes
-    tag: bytes
+    authentication_tag: bytes
     """The authentication tag, which identifies the frame in an answer."""
-    sealed_at: float
+    encrypted_at: float
     """The time at which the frame was sealed, by the sender's estimate of the receiver's clock."""
     is_duplicate: bool
     """Whether the frame was accepted before and was resent because the answer was lost.
@@ -106,7 +106,7 @@ class RejectedFrameError(Exception):
     """
 
 
-class LateFrameError(RejectedFrameError):
+class FrameTimestampError(RejectedFrameError):
     """A frame is authentic, but its timestamp is too old or too new by this receiver's clock."""
 
     def __init__(self, payload: bytes, tag: bytes) -> None:
@@ -116,10 +116,10 @@ class LateFrameError(RejectedFrameError):
         """
         super().__init__("it is too old, from before the start of this endpoint, or from the future")
         self.payload = payload
-        self.tag = tag
+        self.authentication_tag = tag
 
 
-class EpochClock:
+class NonDecreasingWallClock:
     """A clock of seconds since the epoch that follows the wall clock, but never goes backwards.
 
     A forked process inherits this clock from its parent. So the actors of a tree agree, even if the wall clock is set.
@@ -137,13 +137,13 @@ class EpochClock:
         return self._booted_at + self._boot_clock()
 
 
-_epoch_clock = EpochClock()
+_epoch_clock = NonDecreasingWallClock()
 
 
-class _ReplayWindow:
+class _ReplayDetectionWindow:
     """A sliding window of the frame counters accepted from one sender, for detecting replayed frames.
 
-    It holds the highest counter, and a bit for each of the last `REPLAY_WINDOW` counters.
+    It holds the highest counter, and a bit for each of the last `REPLAY_DETECTION_WINDOW_FRAMES` counters.
     """
 
     __slots__ = ("highest_counter", "last_received_at", "seen_bitmap")
@@ -157,18 +157,18 @@ class _ReplayWindow:
         """Record a frame's sequence number; return True if it is new, and False if it may be a replay."""
         if counter > self.highest_counter:
             # A sender counts its frames for all receivers, so a new receiver may get a counter in the millions.
-            ahead = min(counter - self.highest_counter, REPLAY_WINDOW)
-            self.seen_bitmap = ((self.seen_bitmap << ahead) | 1) & ((1 << REPLAY_WINDOW) - 1)
+            ahead = min(counter - self.highest_counter, REPLAY_DETECTION_WINDOW_FRAMES)
+            self.seen_bitmap = ((self.seen_bitmap << ahead) | 1) & ((1 << REPLAY_DETECTION_WINDOW_FRAMES) - 1)
             self.highest_counter = counter
             return True
         bit = 1 << (self.highest_counter - counter)
-        if bit >> REPLAY_WINDOW or self.seen_bitmap & bit:
+        if bit >> REPLAY_DETECTION_WINDOW_FRAMES or self.seen_bitmap & bit:
             return False
         self.seen_bitmap |= bit
         return True
 
 
-class Sealer:
+class FrameCipher:
     """Encrypts the frames that one endpoint sends, and decrypts and verifies those that it receives.
 
     Create it in the process that uses it: a forked copy would share its sender id and frame counter.
@@ -186,11 +186,11 @@ class Sealer:
         key = HKDF(algorithm=SHA256(), length=32, salt=None, info=b"quaestor-actors frame key 1").derive(cookie)
         self._cipher = AESGCM(key)
         self._clock = clock
-        self._skew_s = clock_skew_s
-        self._started_at = clock()
+        self._max_clock_skew_s = clock_skew_s
+        self._created_at = clock()
         self._sender_id = os.urandom(SENDER_ID_BYTES)
         self._frame_counter = 0
-        self._windows_by_sender: OrderedDict[bytes, _ReplayWindow] = OrderedDict()
+        self._windows_by_sender: OrderedDict[bytes, _ReplayDetectionWindow] = OrderedDict()
         self._clock_offsets: dict[bytes, float] = {}
         """The seconds by which each known destination's clock is ahead of this process's clock."""
 
@@ -210,23 +210,23 @@ class Sealer:
         nonce = os.urandom(NONCE_BYTES)
         return b"".join((FRAME_FORMAT_VERSION, nonce, self._cipher.encrypt(nonce, head + payload, destination)))
 
-    def seal_answer(self, kind: FrameKind, opened: OpenedFrame, destination: bytes) -> bytes:
+    def seal_answer(self, kind: FrameKind, opened: DecryptedFrame, destination: bytes) -> bytes:
         """Return a sealed ACK or NAK frame for the sender of a received frame."""
         # The answer has the time of the frame, so it is fresh for the sender, whatever its clock shows.
-        return self.seal(kind, opened.tag, destination, at=opened.sealed_at)
+        return self.seal(kind, opened.authentication_tag, destination, at=opened.encrypted_at)
 
-    def seal_late_answer(self, late: LateFrameError, destination: bytes) -> bytes:
+    def seal_timestamp_rejection(self, late: FrameTimestampError, destination: bytes) -> bytes:
         """Return a sealed `LATE` frame that tells the sender of a late frame this endpoint's time."""
-        return self.seal(FrameKind.LATE, late.tag, destination, at=self._clock())
+        return self.seal(FrameKind.LATE, late.authentication_tag, destination, at=self._clock())
 
-    def learn_clock_offset(self, refusal: OpenedFrame, destination: bytes) -> None:
+    def learn_clock_offset(self, refusal: DecryptedFrame, destination: bytes) -> None:
         """Store how far a receiver's clock is from ours, as its `LATE` answer shows, to adjust later timestamps."""
         self._clock_offsets.pop(destination, None)
-        if len(self._clock_offsets) >= MAX_CLOCK_OFFSETS:
+        if len(self._clock_offsets) >= MAX_TRACKED_CLOCK_OFFSETS:
             del self._clock_offsets[next(iter(self._clock_offsets))]
-        self._clock_offsets[destination] = refusal.sealed_at - self._clock()
+        self._clock_offsets[destination] = refusal.encrypted_at - self._clock()
 
-    def open(self, frame: bytes, own_name: bytes, *, awaited_tag: bytes | None = None) -> OpenedFrame:
+    def open(self, frame: bytes, own_name: bytes, *, awaited_tag: bytes | None = None) -> DecryptedFrame:
         """Decrypt and verify a frame that was sealed for `own_name`, and return its content.
 
         Args:
@@ -235,7 +235,7 @@ class Sealer:
             awaited_tag: the tag of the frame whose answer is awaited. An answer with this tag is always fresh.
 
         Raises:
-            LateFrameError: the frame is genuine, and not fresh.
+            FrameTimestampError: the frame is genuine, and not fresh.
             RejectedFrameError: the frame is not genuine, or not for `own_name`.
         """
         if len(frame) < OVERHEAD_BYTES or frame[:1] != FRAME_FORMAT_VERSION:
@@ -248,36 +248,36 @@ class Sealer:
         kind, sender, counter, sealed_at = _FRAME_HEADER.unpack_from(plain)
         if kind not in _FRAME_KINDS:
             raise RejectedFrameError("it has an unknown kind")
-        payload, tag = plain[_FRAME_HEADER.size :], frame[-TAG_BYTES:]
+        payload, tag = plain[_FRAME_HEADER.size :], frame[-AUTHENTICATION_TAG_BYTES:]
         now = self._clock()
-        oldest = max(now - MAX_FRAME_AGE_S, self._started_at - self._skew_s)
+        oldest = max(now - MAX_FRAME_AGE_S, self._created_at - self._max_clock_skew_s)
         is_answer = kind != FrameKind.DATA and payload == awaited_tag
-        if not is_answer and not oldest <= sealed_at <= now + self._skew_s:
-            raise LateFrameError(payload, tag)
-        return OpenedFrame(
+        if not is_answer and not oldest <= sealed_at <= now + self._max_clock_skew_s:
+            raise FrameTimestampError(payload, tag)
+        return DecryptedFrame(
             kind=FrameKind(kind),
             payload=payload,
-            tag=tag,
-            sealed_at=sealed_at,
-            is_duplicate=not self._record_frame(sender, counter, now),
+            authentication_tag=tag,
+            encrypted_at=sealed_at,
+            is_duplicate=not self._record_frame_counter_if_new(sender, counter, now),
         )
 
-    def _record_frame(self, sender: bytes, counter: int, now: float) -> bool:
+    def _record_frame_counter_if_new(self, sender: bytes, counter: int, now: float) -> bool:
         window = self._windows_by_sender.get(sender)
         if window is None:
-            self._evict_silent_senders(now)
-            window = self._windows_by_sender[sender] = _ReplayWindow(now)
+            self._forget_inactive_senders(now)
+            window = self._windows_by_sender[sender] = _ReplayDetectionWindow(now)
         window.last_received_at = now
         self._windows_by_sender.move_to_end(sender)
         return window.record_counter(counter)
 
-    def _evict_silent_senders(self, now: float) -> None:
+    def _forget_inactive_senders(self, now: float) -> None:
         """Forget the senders whose frames are all too old, and the least recent sender if there are too many."""
         while self._windows_by_sender:
             oldest = next(iter(self._windows_by_sender.values()))
             if (
                 len(self._windows_by_sender) < MAX_TRACKED_SENDERS
-                and oldest.last_received_at > now - MAX_FRAME_AGE_S - self._skew_s
+                and oldest.last_received_at > now - MAX_FRAME_AGE_S - self._max_clock_skew_s
             ):
                 return
             self._windows_by_sender.popitem(last=False)

@@ -21,7 +21,7 @@ class SendQueues:
         """Begin without messages."""
         self._queues: dict[Any, OrderedDict[Any, None]] = {}
         """The queue of each target. The inner dictionaries are ordered sets, oldest first."""
-        self._targets: dict[Any, Any] = {}
+        self._targets_by_message: dict[Any, Any] = {}
         """The address to which each queued message was first sent, by message.
 
         It is kept here because Thespian overwrites the address in a message to a dead actor.
@@ -29,7 +29,7 @@ class SendQueues:
 
     def add(self, intent: Any) -> bool:
         """Append a message to its target's queue, and return whether it is first and must be sent now."""
-        target = self._targets[intent] = _get_target_key(intent.targetAddr)
+        target = self._targets_by_message[intent] = _get_target_key(intent.targetAddr)
         queue = self._queues.setdefault(target, OrderedDict())
         queue[intent] = None
         return len(queue) == 1
@@ -39,7 +39,7 @@ class SendQueues:
 
         The result is None if the finished message was not the first of its queue.
         """
-        target = self._targets.pop(intent)
+        target = self._targets_by_message.pop(intent)
         queue = self._queues[target]
         was_first = next(iter(queue)) is intent
         del queue[intent]
@@ -52,7 +52,7 @@ class SendQueues:
         """Return whether a message to this address is queued or being sent."""
         return _get_target_key(address) in self._queues
 
-    def list_waiting_for_target(self, address: Any) -> list[Any]:
+    def list_messages_queued_for_target(self, address: Any) -> list[Any]:
         """Return the messages to one target that are queued behind the one being sent."""
         return list(self._queues.get(_get_target_key(address), ()))[1:]
 

@@ -31,8 +31,8 @@ class NetworkInterface:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NetworkSettings:
-    """The process-wide settings of the actor transport, as set by `configure`."""
+class TransportSettings:
+    """The process-wide settings of the actor transport, as set by `configure_transport`."""
 
     cookie: bytes
     process_title: str
@@ -40,14 +40,14 @@ class NetworkSettings:
     pid_path: Path | None
     launcher_pid: int | None
     """The pid of the launcher whose exit also ends the actor system, or None if that keeps running."""
-    on_admin_start: Callable[[], bool] | None
+    admin_startup_check: Callable[[], bool] | None
     interface: NetworkInterface
 
 
-_settings: NetworkSettings | None = None
+_settings: TransportSettings | None = None
 
 
-def configure(
+def configure_transport(
     *,
     cookie: bytes,
     title: str = "",
@@ -71,13 +71,13 @@ def configure(
         interface: Where endpoints listen; None: on the loopback interface alone.
     """
     global _settings  # noqa: PLW0603 - see the module's docstring
-    _settings = NetworkSettings(
+    _settings = TransportSettings(
         cookie=cookie,
         process_title=title,
         log_path=log_path,
         pid_path=pid_path,
         launcher_pid=None if outlives_launcher else os.getpid(),
-        on_admin_start=sign_in,
+        admin_startup_check=sign_in,
         interface=interface or NetworkInterface(),
     )
     # Thespian reads this variable before it inspects the routes to find "its" address.
@@ -89,11 +89,11 @@ def configure(
         os.environ["THESPLOG_FILE"] = str(log_path.with_name("thespian.log"))
 
 
-def get_settings() -> NetworkSettings:
+def get_settings() -> TransportSettings:
     """Return the process-wide transport settings.
 
     Raises:
-        RuntimeError: `configure` was not called.
+        RuntimeError: `configure_transport` was not called.
     """
     if _settings is None:
         raise RuntimeError("call configure() before the first endpoint opens")

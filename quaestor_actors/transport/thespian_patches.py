@@ -18,11 +18,11 @@ from thespian.system import logdirector, multiprocCommon, systemBase, systemComm
 from thespian.system.messages.multiproc import EndpointConnected
 from thespian.system.transport import IPBase, ReceiveEnvelope, TCPTransport, TransmitIntent, asyncTransportBase
 
-from quaestor_actors.adapters.machine.call_stack import with_large_stack_chunk
+from quaestor_actors.adapters.machine.call_stack import with_preallocated_call_stack
 from quaestor_actors.transport import poll_selector, settings
 from quaestor_actors.transport.frames import FrameBuffer
 
-OPERATION_TIMEOUT = timedelta(seconds=3)
+THESPIAN_OPERATION_TIMEOUT = timedelta(seconds=3)
 """The timeout for Thespian's basic operations, such as creating an actor or delivering a message.
 
 It also limits the start and the shutdown of an administrator.
@@ -42,21 +42,21 @@ Its parent kills it if that takes too long.
 MAX_CONCURRENT_SEND_TARGETS = 500
 """The maximum number of actors to which an endpoint sends at the same time."""
 
-_MIN_DELAY = timedelta(microseconds=1)
+_MIN_SEND_RETRY_DELAY = timedelta(microseconds=1)
 
 
 def apply_patches() -> None:
     """Patch Thespian. Call it once in a process, before the first endpoint opens."""
     _patch_connections()
     _patch_retries()
-    _patch_administrator()
+    _patch_thespian_admin_logging()
     _patch_timeouts()
     # Thespian formats every message for its log each time that it sends or receives one, although the log is off.
     ReceiveEnvelope.identify = TransmitIntent.identify = _identify_message
     # Users look in ps for the project's name, and for what a process does.
     multiprocCommon.setProcName = logdirector.setProcName = _set_process_title
     # Everything that an actor does happens below this call.
-    multiprocCommon.MultiProcManager.run = with_large_stack_chunk(multiprocCommon.MultiProcManager.run)
+    multiprocCommon.MultiProcManager.run = with_preallocated_call_stack(multiprocCommon.MultiProcManager.run)
 
 
 def _patch_connections() -> None:
@@ -83,7 +83,7 @@ def _patch_retries() -> None:
     def delay(self: Any, current_time: float | None = None) -> timedelta:
         # Stock takes "no time left" for "nothing to wait for", and sleeps until something else happens. If a process
         # stands still while an intent becomes due, the intent is left lying.
-        return max(_MIN_DELAY, stock_delay(self, current_time))
+        return max(_MIN_SEND_RETRY_DELAY, stock_delay(self, current_time))
 
     def time_to_retry(self: Any, socketAvail: bool = False) -> bool:  # noqa: ARG001, FBT001, FBT002, N803 - Thespian's signature
         # Stock takes an intent for due whenever there is an idle connection to its target. An intent that waits for its
@@ -94,19 +94,19 @@ def _patch_retries() -> None:
     TransmitIntent.timeToRetry = time_to_retry
 
 
-def _patch_administrator() -> None:
+def _patch_thespian_admin_logging() -> None:
     # Stock starts a process that writes the log of all others. Here each process writes its own, and the administrator
     # writes the few records that Thespian's code sends from a new actor.
-    multiprocCommon._startLogger = _continue_without_logger  # noqa: SLF001 - no public way
-    multiprocCommon.MultiProcAdmin.h_LogRecord = _handle_log_record
-    multiprocCommon.MultiProcAdmin._cleanupAdmin = _finish_admin_cleanup  # noqa: SLF001 - likewise
+    multiprocCommon._startLogger = _start_admin_without_log_process  # noqa: SLF001 - no public way
+    multiprocCommon.MultiProcAdmin.h_LogRecord = _write_forwarded_log_record
+    multiprocCommon.MultiProcAdmin._cleanupAdmin = _call_admin_shutdown_callback  # noqa: SLF001 - likewise
 
 
 def _patch_timeouts() -> None:
     # Stock waits up to a minute, in which the launcher would ignore signals.
-    systemBase.MAX_CHILD_ACTOR_CREATE_DELAY = OPERATION_TIMEOUT
-    systemBase.MAX_SYSTEM_SHUTDOWN_DELAY = OPERATION_TIMEOUT
-    systemBase.MAX_TELL_PERIOD = OPERATION_TIMEOUT
+    systemBase.MAX_CHILD_ACTOR_CREATE_DELAY = THESPIAN_OPERATION_TIMEOUT
+    systemBase.MAX_SYSTEM_SHUTDOWN_DELAY = THESPIAN_OPERATION_TIMEOUT
+    systemBase.MAX_TELL_PERIOD = THESPIAN_OPERATION_TIMEOUT
     # Stock ends an actor after seven seconds, whether its last messages are accepted or not.
     systemCommon.MAX_SHUTDOWN_DRAIN_PERIOD = SHUTDOWN_DRAIN_TIMEOUT
 
@@ -115,7 +115,7 @@ def _identify_message(self: Any) -> str:
     return f"{type(self).__name__}({type(self.message).__name__})"
 
 
-def _continue_without_logger(_transport_class: Any, transport: Any, admin: Any, *_others: Any) -> None:
+def _start_admin_without_log_process(_transport_class: Any, transport: Any, admin: Any, *_others: Any) -> None:
     """Finish the administrator's start without the logger process that stock Thespian waits for."""
     # Only the administrator needs this module here, and has it since its fork. A command would load it for nothing.
     from quaestor_actors.actors.environment import log_to_stderr  # noqa: PLC0415
@@ -128,13 +128,13 @@ def _continue_without_logger(_transport_class: Any, transport: Any, admin: Any, 
     admin._activate()  # noqa: SLF001 - no public way
 
 
-def _handle_log_record(_admin: Any, envelope: Any) -> bool:
+def _write_forwarded_log_record(_admin: Any, envelope: Any) -> bool:
     record = envelope.message
     logging.getLogger(record.name).handle(record)
     return True
 
 
-def _finish_admin_cleanup(_admin: Any, finish: Callable[[], None]) -> None:
+def _call_admin_shutdown_callback(_admin: Any, finish: Callable[[], None]) -> None:
     finish()
 
 

@@ -28,12 +28,12 @@ from thespian.system.transport import TCPTransport as stock  # noqa: N813 - a mo
 from quaestor_actors.transport import forked_process, settings, thespian_patches, wire
 from quaestor_actors.transport.frames import FrameBuffer, MalformedFrameError, to_wire
 from quaestor_actors.transport.sealing import (
-    TAG_BYTES,
+    AUTHENTICATION_TAG_BYTES,
+    DecryptedFrame,
+    FrameCipher,
     FrameKind,
-    LateFrameError,
-    OpenedFrame,
+    FrameTimestampError,
     RejectedFrameError,
-    Sealer,
 )
 from quaestor_actors.transport.send_queues import SendQueues
 
@@ -50,7 +50,7 @@ Messages within this host keep Thespian's timeout of five minutes.
 
 REJECTION_LOG_INTERVAL_S = 1.0
 
-MAX_PEER_VERSIONS = 1000
+MAX_REMEMBERED_PROTOCOL_VERSIONS = 1000
 """The maximum number of other endpoints whose protocol version this endpoint remembers.
 
 An endpoint whose version is forgotten gets its messages in protocol version 1.
@@ -64,7 +64,7 @@ It is short because later messages to the same target wait too, and because a se
 endpoints that connect to each other at the same moment may both close their connections.
 """
 
-RETRY_DELAY_STEP = timedelta(milliseconds=250)
+SEND_RETRY_DELAY_INCREMENT = timedelta(milliseconds=250)
 """The amount by which the delay grows from one retry of a failed send to the next.
 
 The delay is twice this before the second retry, three times before the third, and so on. Thespian gives up after
@@ -72,7 +72,7 @@ The delay is twice this before the second retry, three times before the third, a
 21 retries. So a receiver that closes every connection, as it does when it is flooded, is tried for a minute.
 """
 
-_NAME_SEPARATOR = b" "
+_SENDER_NAME_SEPARATOR = b" "
 
 _IP_BIND_ADDRESS_NO_PORT = 24
 """A socket option of ip(7) that makes the kernel choose the port at `connect`, as for an unbound socket.
@@ -99,23 +99,23 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         own = settings.get_settings()
         if isinstance(kind, stock.TCPEndpoint):
             forked_process.set_up_process(own, is_admin=kind.args[1] is not None)
-        self._sealer = Sealer(own.cookie, clock_skew_s=own.interface.clock_skew_s)
+        self._frame_cipher = FrameCipher(own.cookie, clock_skew_s=own.interface.clock_skew_s)
         self._allowed_networks = own.interface.allowed_networks
-        self._own_host = own.interface.address
+        self._own_ip_address = own.interface.address
         self._rejection_logged_at = 0.0
-        self._peer_versions: dict[bytes, int] = {}
+        self._protocol_versions_by_endpoint: dict[bytes, int] = {}
         """The newest protocol version that each other endpoint understands, by endpoint name.
 
         The most recent senders are last.
         """
         self._queues = SendQueues()
-        self._next_intents: deque[Any] = deque()
+        self._messages_to_send_next: deque[Any] = deque()
         """The messages that have just reached the front of their send queues, and are to be sent next."""
         self.is_turned_away = False
         """Whether a peer has closed a connection without answering, as it does when the cookies differ."""
         self.run_time = ExpirationTimer(None)
         super().__init__(kind, *args)
-        self._name = _format_endpoint_name(self.myAddress)
+        self._own_endpoint_name = _format_endpoint_name(self.myAddress)
 
     def external_transport_clone(self) -> SealedTCPTransport:
         """Return a new sealed endpoint for this process, where stock Thespian would return an unsealed one."""
@@ -142,15 +142,17 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
     def serializer(self, intent: Any) -> bytes:
         """Return the bytes to send for a message: pickled, sealed for its destination, and framed."""
         is_for_other_host = (
-            bool(self._allowed_networks) and intent.targetAddr.addressDetails.sockname[0] != self._own_host
+            bool(self._allowed_networks) and intent.targetAddr.addressDetails.sockname[0] != self._own_ip_address
         )
         if is_for_other_host and intent._quitTime.view().remaining() > REMOTE_SEND_TIMEOUT:  # noqa: SLF001 - no public way
             intent._quitTime = ExpirationTimer(REMOTE_SEND_TIMEOUT)  # noqa: SLF001 - likewise
         # The sender's name comes first: a receiver that cannot unpickle the rest can still answer.
         target = _format_endpoint_name(intent.targetAddr)
-        version = self._peer_versions.get(target, wire.UNKNOWN_VERSION)
-        payload = self._name + _NAME_SEPARATOR + wire.dumps((self.myAddress, intent.message), version)
-        return to_wire(self._sealer.seal(FrameKind.DATA, payload, target))
+        version = self._protocol_versions_by_endpoint.get(target, wire.UNKNOWN_VERSION)
+        payload = (
+            self._own_endpoint_name + _SENDER_NAME_SEPARATOR + wire.dumps((self.myAddress, intent.message), version)
+        )
+        return to_wire(self._frame_cipher.seal(FrameKind.DATA, payload, target))
 
     # Receiving
 
@@ -206,40 +208,40 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
     def _receive_frame(self, connection: Any, frame: bytes, *, has_exclusive_flag: bool) -> ActorAddress | None:
         """Decrypt, acknowledge and deliver one frame, and return its sender, or None if it was refused."""
         try:
-            opened = self._sealer.open(frame, self._name)
+            opened = self._frame_cipher.open(frame, self._own_endpoint_name)
             if opened.kind is not FrameKind.DATA:
                 raise RejectedFrameError("it is an acknowledgement, and not a message")  # noqa: TRY301 - one way out
             return self._deliver_message(connection, opened, has_exclusive_flag=has_exclusive_flag)
-        except LateFrameError as error:
-            self._refuse_late_frame(connection, error)
+        except FrameTimestampError as error:
+            self._reject_frame_with_bad_timestamp(connection, error)
         except RejectedFrameError as error:
             self._log_rejected_frame(connection, error)
         return None
 
-    def _deliver_message(self, connection: Any, opened: OpenedFrame, *, has_exclusive_flag: bool) -> ActorAddress:
-        name, _, pickled = opened.payload.partition(_NAME_SEPARATOR)
+    def _deliver_message(self, connection: Any, opened: DecryptedFrame, *, has_exclusive_flag: bool) -> ActorAddress:
+        name, _, pickled = opened.payload.partition(_SENDER_NAME_SEPARATOR)
         try:
             sender, message, version = _unpickle_message(pickled)
         except RejectedFrameError:
-            self._send_answer(connection, self._sealer.seal_answer(FrameKind.NAK, opened, name))
+            self._send_answer(connection, self._frame_cipher.seal_answer(FrameKind.NAK, opened, name))
             raise
         self._remember_peer_version(name, version)
-        self._send_answer(connection, self._sealer.seal_answer(FrameKind.ACK, opened, name))
+        self._send_answer(connection, self._frame_cipher.seal_answer(FrameKind.ACK, opened, name))
         if not opened.is_duplicate:
             self._processReceivedEnvelope(ReceiveEnvelope(sender, message), has_exclusive_flag=has_exclusive_flag)
         return sender
 
     def _remember_peer_version(self, name: bytes, version: int) -> None:
-        self._peer_versions.pop(name, None)
-        self._peer_versions[name] = version
-        if len(self._peer_versions) > MAX_PEER_VERSIONS:
-            del self._peer_versions[next(iter(self._peer_versions))]
+        self._protocol_versions_by_endpoint.pop(name, None)
+        self._protocol_versions_by_endpoint[name] = version
+        if len(self._protocol_versions_by_endpoint) > MAX_REMEMBERED_PROTOCOL_VERSIONS:
+            del self._protocol_versions_by_endpoint[next(iter(self._protocol_versions_by_endpoint))]
 
-    def _refuse_late_frame(self, connection: Any, late: LateFrameError) -> None:
+    def _reject_frame_with_bad_timestamp(self, connection: Any, late: FrameTimestampError) -> None:
         """Reject a frame whose timestamp is out of range, and send back our time so that it can be resent."""
-        name, _, _ = late.payload.partition(_NAME_SEPARATOR)
+        name, _, _ = late.payload.partition(_SENDER_NAME_SEPARATOR)
         log.info("a message from %s is not fresh by this clock: asked for it again", name.decode(errors="replace"))
-        self._send_answer(connection, self._sealer.seal_late_answer(late, name))
+        self._send_answer(connection, self._frame_cipher.seal_timestamp_rejection(late, name))
 
     def _send_answer(self, connection: Any, frame: bytes) -> None:
         """Send a sealed ACK, NAK or LATE frame to the sender of a message."""
@@ -275,7 +277,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             # If the machine has lost its address, the connection fails or is refused like any other.
             with suppress(OSError):
                 made.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
-                made.bind((self._own_host, 0))
+                made.bind((self._own_ip_address, 0))
         return made
 
     def _schedulePreparedIntent(self, intent: Any, has_exclusive_flag: Any = False) -> None:  # noqa: N802, FBT002 - Thespian's signature
@@ -299,13 +301,13 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         intent = self._queues.remove(finished)
         if intent is None:
             return
-        self._next_intents.append(intent)
-        if len(self._next_intents) > 1:
+        self._messages_to_send_next.append(intent)
+        if len(self._messages_to_send_next) > 1:
             # A message that fails at once calls this method from the loop below. There may be thousands in a row.
             return
-        while self._next_intents:
-            super()._schedulePreparedIntent(self._next_intents[0])
-            self._next_intents.popleft()
+        while self._messages_to_send_next:
+            super()._schedulePreparedIntent(self._messages_to_send_next[0])
+            self._messages_to_send_next.popleft()
 
     def _update_runtime(self, longest: Any) -> None:
         """Fail the queued messages that have expired, and make the run loop wake up at the next expiry."""
@@ -319,7 +321,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
     def deadAddress(self, addressManager: Any, childAddr: Any) -> None:  # noqa: N802, N803 - Thespian's names
         """Fail the pending messages to an actor that has ended, so that no new actor on its port gets them."""
         self._finished_intents += [
-            (intent, SendStatus.DeadTarget) for intent in self._queues.list_waiting_for_target(childAddr)
+            (intent, SendStatus.DeadTarget) for intent in self._queues.list_messages_queued_for_target(childAddr)
         ]
         super().deadAddress(addressManager, childAddr)
 
@@ -330,7 +332,7 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             if not intent.ackbuf.isDone():
                 return True
             frame, intent.extraRead = intent.ackbuf.completed()
-            opened = self._open_answer(intent, frame)
+            opened = self._decrypt_acknowledgement(intent, frame)
         except (MalformedFrameError, RejectedFrameError) as error:
             self._log_rejected_frame(intent.socket, error)
             intent.extraRead = b""
@@ -339,25 +341,27 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
             rest, intent.extraRead = intent.extraRead, b""
             intent.ackbuf = FrameBuffer()
             return self._check_XMIT_4_done(intent, rest)
-        if opened.kind is FrameKind.LATE and opened.payload == intent.serMsg[-TAG_BYTES:]:
-            self._sealer.learn_clock_offset(opened, _format_endpoint_name(intent.targetAddr))
+        if opened.kind is FrameKind.LATE and opened.payload == intent.serMsg[-AUTHENTICATION_TAG_BYTES:]:
+            self._frame_cipher.learn_clock_offset(opened, _format_endpoint_name(intent.targetAddr))
             intent.serMsg = self.serializer(intent)
             intent.stage = self._XMITStepRetry
             return bool(self._nextTransmitStep(intent))
-        genuine = opened.kind is FrameKind.ACK and opened.payload == intent.serMsg[-TAG_BYTES:]
+        genuine = opened.kind is FrameKind.ACK and opened.payload == intent.serMsg[-AUTHENTICATION_TAG_BYTES:]
         intent.result = SendStatus.Sent if genuine else SendStatus.BadPacket
         intent.stage = self._XMITStepFinishCleanup
         return bool(self._nextTransmitStep(intent))
 
-    def _open_answer(self, intent: Any, frame: bytes) -> OpenedFrame | None:
+    def _decrypt_acknowledgement(self, intent: Any, frame: bytes) -> DecryptedFrame | None:
         """Decrypt the frame that arrived after a send, and return it if it is the answer (ACK, NAK or LATE).
 
         If it is an ordinary message from the other endpoint instead, deliver it and return None.
         """
         try:
-            opened = self._sealer.open(frame, self._name, awaited_tag=intent.serMsg[-TAG_BYTES:])
-        except LateFrameError as error:
-            self._refuse_late_frame(intent.socket, error)
+            opened = self._frame_cipher.open(
+                frame, self._own_endpoint_name, awaited_tag=intent.serMsg[-AUTHENTICATION_TAG_BYTES:]
+            )
+        except FrameTimestampError as error:
+            self._reject_frame_with_bad_timestamp(intent.socket, error)
             return None
         if opened.kind is not FrameKind.DATA:
             return opened
@@ -409,7 +413,7 @@ def shorten_retry_delay(intent: Any) -> None:
 
     A quick retry spares the sender that wait: the new connection is refused if the receiver is dead, and works if not.
     """
-    intent.transmit_retry_period = RETRY_DELAY_STEP if intent._attempts else FIRST_RETRY_DELAY  # noqa: SLF001 - no public way
+    intent.transmit_retry_period = SEND_RETRY_DELAY_INCREMENT if intent._attempts else FIRST_RETRY_DELAY  # noqa: SLF001 - no public way
     if hasattr(intent, "_pauseUntil"):
         # With two times set, the run loop would clear one, and poll the other for ever.
         del intent._pauseUntil  # noqa: SLF001 - no public way

@@ -56,7 +56,7 @@ WIRE_CLASSES = {
     "MemberView": ("actors.messages.view:MemberView", "actors.view"),
     "ObservationReply": ("actors.messages.observer:ObservationReply", ""),
     "ObservationRequest": ("actors.messages.observer:ObservationRequest", ""),
-    "OfferQuestion": ("core.offer_question:SuccessorOfferQuery", ""),
+    "OfferQuestion": ("core.offer_question:IsSuccessorOfferedQuery", ""),
     "OffersReply": ("actors.messages.offers:OffersReply", ""),
     "OffersRequest": ("actors.messages.offers:OffersRequest", ""),
     "OutputPosition": ("adapters.output.member_output:OutputPosition", "adapters.member_output"),
@@ -83,7 +83,7 @@ WIRE_CLASSES = {
     "Step": ("actors.messages.launcher:ConfigurationAction", ""),
     "Surroundings": ("actors.messages.observer:HostFacts", ""),
     "TreeView": ("actors.messages.view:TreeView", "actors.view"),
-    "Trouble": ("core.hosts.finding:ActorProblem", "core.finding"),
+    "Trouble": ("core.hosts.finding:ActorUnavailableReason", "core.finding"),
     "Unscalable": ("core.changes.scaling:Unscalable", "core.scaling"),
     "UsageReply": ("actors.messages.observer:UsageReply", ""),
     "UsageRequest": ("actors.messages.observer:UsageRequest", ""),
@@ -104,7 +104,7 @@ _WIRE_NAMES_BY_V1_PATH = {
 _CLASSES_NOT_IN_V1: frozenset[str | None] = frozenset(name for name, (_, module) in WIRE_CLASSES.items() if not module)
 """The wire names of the classes that protocol version 1 does not have."""
 
-_V1_ENUMS_READ_AS_TEXT = frozenset({f"{PACKAGE_PREFIX}core.live_entry:Standing"})
+_V1_ENUMS_UNPICKLED_AS_STR = frozenset({f"{PACKAGE_PREFIX}core.live_entry:Standing"})
 """The import paths of enums that protocol version 1 sends, and whose values are now unpickled as strings."""
 
 UNKNOWN_VERSION = 0
@@ -113,7 +113,7 @@ UNKNOWN_VERSION = 0
 Messages to it name classes as version 1 does, but keep the objects that only later versions know.
 """
 
-_V1_LAST_BYTE = pickle.STOP[0]
+_LAST_BYTE_OF_V1_MESSAGES = pickle.STOP[0]
 """The last byte of every message of protocol version 1, by which such a message is recognised.
 
 In later versions, the last byte is the newest version that the sender understands.
@@ -139,7 +139,9 @@ def loads(payload: bytes) -> tuple[Any, int]:
 
     Call this only for an authenticated frame.
     """
-    return _Unpickler(BytesIO(payload)).load(), OLDEST_PROTOCOL_VERSION if payload[-1] == _V1_LAST_BYTE else payload[-1]
+    return _Unpickler(BytesIO(payload)).load(), OLDEST_PROTOCOL_VERSION if payload[
+        -1
+    ] == _LAST_BYTE_OF_V1_MESSAGES else payload[-1]
 
 
 class _Pickler(pickle.Pickler):
@@ -154,20 +156,20 @@ class _Pickler(pickle.Pickler):
 
     def __init__(self, file: BytesIO, version: int) -> None:
         super().__init__(file)
-        self._version = version
+        self._receiver_protocol_version = version
 
     def reducer_override(self, part: Any) -> Any:
         kind: type = type(part)
-        name = None if self._version > 1 else _find_wire_name(kind)
+        name = None if self._receiver_protocol_version > 1 else _find_wire_name(kind)
         if name in _CLASSES_NOT_IN_V1 and isinstance(part, Enum):
             return basename, (f"{name}/{part.value}",)
-        if name in _CLASSES_NOT_IN_V1 and self._version != UNKNOWN_VERSION:
+        if name in _CLASSES_NOT_IN_V1 and self._receiver_protocol_version != UNKNOWN_VERSION:
             # The part belongs to a field that version 1 ignores. For an unknown class it would refuse the message.
             return type(None), ()
         name = _find_wire_name(part) if isinstance(part, type | FunctionType) else None
         if name is None:
             return NotImplemented
-        return pkgutil.resolve_name, (name if self._version > 1 else _find_v1_path(name),)
+        return pkgutil.resolve_name, (name if self._receiver_protocol_version > 1 else _find_v1_path(name),)
 
 
 class _Unpickler(pickle.Unpickler):
@@ -177,7 +179,7 @@ class _Unpickler(pickle.Unpickler):
         if (module, name) == ("posixpath", "basename"):
             return _resolve_enum_member
         place = f"{module}:{name}"
-        if place in _V1_ENUMS_READ_AS_TEXT:
+        if place in _V1_ENUMS_UNPICKLED_AS_STR:
             return str
         return _resolve_class(place) if place in _WIRE_NAMES_BY_V1_PATH else super().find_class(module, name)
 

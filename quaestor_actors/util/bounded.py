@@ -28,25 +28,25 @@ from quaestor_actors.util.mounts import is_on_root_disk, is_remote, list_remote_
 CALL_TIMEOUT_S: Final = 1.0
 """The seconds for which a caller waits for a file system or a name service.
 
-Each timeout in the last `_TIMEOUT_WINDOW_S` halves the wait, down to a minimum.
+Each timeout in the last `_RECENT_TIMEOUTS_WINDOW_S` halves the wait, down to a minimum.
 """
-_TIMEOUT_WINDOW_S: Final = 10.0
-_MIN_TIMEOUT_FRACTION: Final = 0.02
-_SLOW_CALL_TIMEOUT_FRACTION: Final = 0.1
+_RECENT_TIMEOUTS_WINDOW_S: Final = 10.0
+_MIN_FRACTION_OF_FULL_TIMEOUT: Final = 0.02
+_SLOW_CALL_THRESHOLD_FRACTION: Final = 0.1
 """The fraction of the timeout after which a call to a file server counts as slow.
 
 A slow call shortens later timeouts, like one that has timed out.
 """
-_GIL_GRACE_S: Final = 0.005
+_EXTRA_WAIT_FOR_GIL_S: Final = 0.005
 """The extra seconds to wait for a worker thread that may only be waiting for the GIL."""
-LATE_RESULT_TTL_S: Final = 30.0
+TIMED_OUT_CALL_RESULT_TTL_S: Final = 30.0
 """The seconds for which the result of a timed-out call is kept for a repeat of the same call.
 
 This makes slow file systems usable.
 """
-_LATE_CALL_REVIEW_INTERVAL_S: Final = 1.0
+_TIMED_OUT_CALL_CLEANUP_INTERVAL_S: Final = 1.0
 NO_ANSWER_MESSAGE: Final = "it does not answer"
-_SERVER_GONE_ERRNOS: Final = frozenset(
+_FILE_SERVER_GONE_ERRNOS: Final = frozenset(
     {errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.EHOSTDOWN, errno.ETIMEDOUT, errno.EIO}
 )
 """The error numbers that mean that the server of a mounted file system is gone.
@@ -54,8 +54,8 @@ _SERVER_GONE_ERRNOS: Final = frozenset(
 They come from FUSE after its server has crashed, from SMB, and from soft or stale NFS mounts.
 """
 
-Result = TypeVar("Result")
-CallSubject = str | os.PathLike[str]
+ResultT = TypeVar("ResultT")
+AccessedPathOrService = str | os.PathLike[str]
 """The path that a call accesses, or a description such as `the name service for db1`."""
 
 
@@ -65,7 +65,7 @@ class UnresponsiveError(OperationError, OSError):
     It is an OSError, so callers that survive an OSError survive this, too.
     """
 
-    def __init__(self, subject: CallSubject) -> None:
+    def __init__(self, subject: AccessedPathOrService) -> None:
         """Store the path, or the description of the service, that does not answer."""
         OSError.__init__(self, errno.ETIMEDOUT, NO_ANSWER_MESSAGE, os.fspath(subject))
 
@@ -78,10 +78,10 @@ class UnresponsiveError(OperationError, OSError):
         return type(self), (self.filename,)
 
 
-class BackgroundCall(Generic[Result]):
+class BackgroundCall(Generic[ResultT]):
     """A function call that runs on a worker thread, and starts when this object is created."""
 
-    def __init__(self, function: Callable[..., Result], *arguments: Any) -> None:
+    def __init__(self, function: Callable[..., ResultT], *arguments: Any) -> None:
         """Start the function on a worker thread.
 
         If no thread can be started, the function runs on the caller's thread instead, before this returns.
@@ -90,22 +90,22 @@ class BackgroundCall(Generic[Result]):
         self.thread_id: int | None = None
         """The kernel's id of the thread that runs the call, or None if the call has not begun."""
         self.ended_at: float | None = None
-        self._value: Result | None = None
-        self._error: BaseException | None = None
+        self._value: ResultT | None = None
+        self._raised_exception: BaseException | None = None
         self._done_callbacks: list[Callable[[], object]] = []
-        self._running_lock = threading.Lock()
-        self._running_lock.acquire()
+        self._lock_held_until_done = threading.Lock()
+        self._lock_held_until_done.acquire()
         _worker_pool.submit(self)
 
     def wait(self, timeout_s: float) -> bool:
         """Wait for the call to end, and return whether it did within the timeout."""
-        return self.ended_at is not None or self._running_lock.acquire(timeout=timeout_s)
+        return self.ended_at is not None or self._lock_held_until_done.acquire(timeout=timeout_s)
 
-    def get_result(self) -> Result:
+    def get_result(self) -> ResultT:
         """Return the result of the finished call, or raise its exception."""
-        if self._error is not None:
-            raise self._error
-        return cast("Result", self._value)
+        if self._raised_exception is not None:
+            raise self._raised_exception
+        return cast("ResultT", self._value)
 
     def add_done_callback(self, callback: Callable[[], object]) -> None:
         """Run a callback on the call's thread when the call ends, or now if it has ended."""
@@ -115,7 +115,7 @@ class BackgroundCall(Generic[Result]):
                 return
         callback()
 
-    def abandon(self, release: Callable[[Result], object]) -> None:
+    def abandon_and_clean_up_result(self, release: Callable[[ResultT], object]) -> None:
         """Stop waiting for the call, and pass its eventual result to the cleanup function `release`."""
 
         def release_result() -> None:
@@ -142,13 +142,13 @@ class BackgroundCall(Generic[Result]):
         try:
             self._value = function(*arguments)
         except BaseException as error:  # noqa: BLE001 - `result` raises it
-            self._error = error
+            self._raised_exception = error
         with _worker_pool.lock:
             self.ended_at = time.monotonic()
         for callback in self._done_callbacks:
             callback()
         before_end()
-        self._running_lock.release()
+        self._lock_held_until_done.release()
 
 
 class _WorkerPool:
@@ -186,30 +186,32 @@ class _TimedOutCall:
     """A call for which its caller has stopped waiting."""
 
     def __init__(self, subject: str, call: BackgroundCall[Any], *, is_read: bool, blocks_others: bool = True) -> None:
-        self.subject = subject
+        self.path_or_service = subject
         self.call = call
-        self.is_read = is_read
-        self._blocks_others = blocks_others
+        self.is_read_only = is_read
+        self._blocks_other_calls_on_path = blocks_others
         self._timed_out_at = time.monotonic()
-        self._retry_at = self._timed_out_at + LATE_RESULT_TTL_S
+        self._retry_at = self._timed_out_at + TIMED_OUT_CALL_RESULT_TTL_S
         self._remote_mount_ids = list_remote_mount_ids()
 
-    def blocks_new_call(self, subject: str, request: object) -> bool:
-        is_below = subject == self.subject or subject.startswith(f"{self.subject.rstrip('/')}/")
+    def should_reject_new_call(self, subject: str, request: object) -> bool:
+        is_below = subject == self.path_or_service or subject.startswith(f"{self.path_or_service.rstrip('/')}/")
         return (
             self.call.ended_at is None
             and is_below
-            and (self._blocks_others or self.call.function_and_arguments == request)
+            and (self._blocks_other_calls_on_path or self.call.function_and_arguments == request)
         )
 
     def is_outdated(self, mounts: frozenset[str], now: float) -> bool:
         """Return whether this timed-out call no longer needs to be tracked.
 
-        That is so if it ended more than `LATE_RESULT_TTL_S` ago. It is also so if it still hangs but a remote file
-        system has since been unmounted, because the call may then never end.
+        That is so if it ended more than `TIMED_OUT_CALL_RESULT_TTL_S` ago. It is also so if it still hangs but a remote
+        file system has since been unmounted, because the call may then never end.
         """
         ended_at = self.call.ended_at
-        return not self._remote_mount_ids <= mounts if ended_at is None else now >= ended_at + LATE_RESULT_TTL_S
+        return (
+            not self._remote_mount_ids <= mounts if ended_at is None else now >= ended_at + TIMED_OUT_CALL_RESULT_TTL_S
+        )
 
     def retry(self, now: float) -> None:
         """Start a read again if it still hangs and its retry delay has passed. The delay doubles each time.
@@ -217,12 +219,12 @@ class _TimedOutCall:
         A retry may succeed because a symlink in the path may lead elsewhere by now. A write is never repeated, because
         writes must not overlap.
         """
-        if self.is_read and self.call.ended_at is None and now >= self._retry_at:
+        if self.is_read_only and self.call.ended_at is None and now >= self._retry_at:
             function, arguments = self.call.function_and_arguments
             self.call, self._retry_at = BackgroundCall(function, *arguments), 2 * now - self._timed_out_at
 
 
-class _TimedOutCallTracker:
+class _CallTimeoutManager:
     """Runs calls with a timeout, and tracks those of this process that have timed out.
 
     Any thread may use it.
@@ -232,11 +234,11 @@ class _TimedOutCallTracker:
         self.max_timeout_s = CALL_TIMEOUT_S
         self._lock = threading.Lock()
         self._timed_out_calls: list[_TimedOutCall] = []
-        self._timeout_times: deque[float] = deque(maxlen=8)
-        self._next_review_at = 0.0
+        self._recent_timeout_timestamps: deque[float] = deque(maxlen=8)
+        self._next_cleanup_at = 0.0
 
-    def read_with_timeout(self, subject: str, function: Callable[..., Result], arguments: tuple[Any, ...]) -> Result:
-        answered, is_blocked = self._find_late_result(subject, (function, arguments))
+    def read_with_timeout(self, subject: str, function: Callable[..., ResultT], arguments: tuple[Any, ...]) -> ResultT:
+        answered, is_blocked = self._find_result_of_timed_out_call(subject, (function, arguments))
         if not is_blocked:
             call = BackgroundCall(function, *arguments)
             if self._wait_for_call(subject, call, uses_full_timeout=answered is None):
@@ -245,34 +247,34 @@ class _TimedOutCallTracker:
             # A subject that is only slow must get to the other calls, too.
             self._add_timed_out_call(_TimedOutCall(subject, call, is_read=True, blocks_others=answered is None))
             if answered is None:
-                self._record_unresponsive_parent(subject)
+                self._record_hanging_parent_directory(subject)
         if answered is None:
             raise UnresponsiveError(subject)
-        return cast("Result", answered.get_result())
+        return cast("ResultT", answered.get_result())
 
     def write_with_timeout(
         self,
         subject: str,
-        function: Callable[..., Result],
+        function: Callable[..., ResultT],
         arguments: tuple[Any, ...],
-        release: Callable[[Result], object] | None,
-    ) -> Result:
-        answered, is_blocked = self._find_late_result(subject, (function, arguments))
+        release: Callable[[ResultT], object] | None,
+    ) -> ResultT:
+        answered, is_blocked = self._find_result_of_timed_out_call(subject, (function, arguments))
         if not is_blocked:
             # After another write, an earlier outcome says nothing about the subject.
             self._forget_timed_out_calls(subject)
             if answered is not None and release is None:
-                return cast("Result", answered.get_result())
+                return cast("ResultT", answered.get_result())
             call = BackgroundCall(function, *arguments)
             if self._wait_for_call(subject, call, uses_full_timeout=True):
                 return call.get_result()
             if release is not None:
-                call.abandon(release)
+                call.abandon_and_clean_up_result(release)
             self._add_timed_out_call(_TimedOutCall(subject, call, is_read=False))
-            self._record_unresponsive_parent(subject)
+            self._record_hanging_parent_directory(subject)
         raise UnresponsiveError(subject)
 
-    def _find_late_result(self, subject: str, request: object) -> tuple[BackgroundCall[Any] | None, bool]:
+    def _find_result_of_timed_out_call(self, subject: str, request: object) -> tuple[BackgroundCall[Any] | None, bool]:
         """Check the timed-out calls before a new call is made, and return two things.
 
         The first is the last identical call that has finished after its timeout, or None. The second is whether the new
@@ -281,17 +283,17 @@ class _TimedOutCallTracker:
         if not self._timed_out_calls:
             return None, False
         with self._lock:
-            self._review_timed_out_calls()
+            self._prune_and_retry_timed_out_calls()
             # In this order: a call that ends in between is found, and not made twice.
-            is_blocked = any(each.blocks_new_call(subject, request) for each in self._timed_out_calls)
-            equal = (each.call for each in reversed(self._timed_out_calls) if each.subject == subject)
+            is_blocked = any(each.should_reject_new_call(subject, request) for each in self._timed_out_calls)
+            equal = (each.call for each in reversed(self._timed_out_calls) if each.path_or_service == subject)
             return next(
                 (each for each in equal if each.ended_at and each.function_and_arguments == request), None
             ), is_blocked
 
-    def _review_timed_out_calls(self) -> None:
-        if (now := time.monotonic()) >= self._next_review_at:
-            self._next_review_at, mounts = now + _LATE_CALL_REVIEW_INTERVAL_S, list_remote_mount_ids()
+    def _prune_and_retry_timed_out_calls(self) -> None:
+        if (now := time.monotonic()) >= self._next_cleanup_at:
+            self._next_cleanup_at, mounts = now + _TIMED_OUT_CALL_CLEANUP_INTERVAL_S, list_remote_mount_ids()
             self._timed_out_calls = [each for each in self._timed_out_calls if not each.is_outdated(mounts, now)]
             for each in self._timed_out_calls:
                 each.retry(now)
@@ -299,13 +301,13 @@ class _TimedOutCallTracker:
     def has_hanging_calls(self) -> bool:
         return any(each.call.ended_at is None for each in self._timed_out_calls)
 
-    def get_timeout_s(self) -> float:
+    def get_current_timeout_s(self) -> float:
         recent = (
-            sum(at > time.monotonic() - _TIMEOUT_WINDOW_S for at in tuple(self._timeout_times))
-            if self._timeout_times
+            sum(at > time.monotonic() - _RECENT_TIMEOUTS_WINDOW_S for at in tuple(self._recent_timeout_timestamps))
+            if self._recent_timeout_timestamps
             else 0
         )
-        return self.max_timeout_s * max(_MIN_TIMEOUT_FRACTION, 0.5**recent)
+        return self.max_timeout_s * max(_MIN_FRACTION_OF_FULL_TIMEOUT, 0.5**recent)
 
     def _wait_for_call(self, subject: str, call: BackgroundCall[Any], *, uses_full_timeout: bool) -> bool:
         """Wait for a background call, and return whether it has ended in time.
@@ -313,9 +315,9 @@ class _TimedOutCallTracker:
         The wait continues beyond the timeout as long as the call's thread is running or waiting for a CPU, rather than
         blocked.
         """
-        least_s = self.max_timeout_s * _MIN_TIMEOUT_FRACTION
-        timeout_s = self.get_timeout_s() if uses_full_timeout else least_s
-        slow_s = min(timeout_s, self.max_timeout_s * _SLOW_CALL_TIMEOUT_FRACTION)
+        least_s = self.max_timeout_s * _MIN_FRACTION_OF_FULL_TIMEOUT
+        timeout_s = self.get_current_timeout_s() if uses_full_timeout else least_s
+        slow_s = min(timeout_s, self.max_timeout_s * _SLOW_CALL_THRESHOLD_FRACTION)
         if call.wait(slow_s):
             return True
         # A server that answers each call just in time would take all of the caller's time, too.
@@ -323,9 +325,9 @@ class _TimedOutCallTracker:
         has_ended = call.wait(timeout_s - slow_s)
         while not has_ended and not call.is_blocked():
             has_ended = call.wait(least_s)
-        has_ended = has_ended or call.wait(_GIL_GRACE_S)
+        has_ended = has_ended or call.wait(_EXTRA_WAIT_FOR_GIL_S)
         if is_slow or (uses_full_timeout and not has_ended):
-            self._timeout_times.append(time.monotonic())
+            self._recent_timeout_timestamps.append(time.monotonic())
         return has_ended
 
     def _add_timed_out_call(self, late: _TimedOutCall) -> None:
@@ -343,24 +345,24 @@ class _TimedOutCallTracker:
                 self._timed_out_calls = [
                     each
                     for each in self._timed_out_calls
-                    if each.subject != subject
-                    or (each.is_read if request is None else each.call.function_and_arguments != request)
+                    if each.path_or_service != subject
+                    or (each.is_read_only if request is None else each.call.function_and_arguments != request)
                 ]
 
-    def _record_unresponsive_parent(self, subject: str) -> None:
+    def _record_hanging_parent_directory(self, subject: str) -> None:
         """Find the highest directory above a path that does not answer, and record it as hanging.
 
         A thousand other paths may be below it.
         """
         for parent in map(str, reversed(Path(subject).parents) if subject.startswith("/") else ()):
             if not is_on_root_disk(parent) and not self._wait_for_call(
-                parent, call := BackgroundCall(probe_file_system, parent), uses_full_timeout=True
+                parent, call := BackgroundCall(wait_for_file_system_response, parent), uses_full_timeout=True
             ):
                 self._add_timed_out_call(_TimedOutCall(parent, call, is_read=True))
                 return
 
 
-def probe_file_system(path: str) -> None:
+def wait_for_file_system_response(path: str) -> None:
     """Query the file system of a path, and block until it answers.
 
     It uses statvfs, which unlike stat(2) is never answered from the kernel's cache.
@@ -371,33 +373,33 @@ def probe_file_system(path: str) -> None:
     try:
         os.statvfs(path)
     except OSError as error:
-        if error.errno in _SERVER_GONE_ERRNOS:
+        if error.errno in _FILE_SERVER_GONE_ERRNOS:
             raise UnresponsiveError(path) from error
     except ValueError:
         # A NUL, which no path has.
         return
 
 
-def read_with_timeout(subject: CallSubject, function: Callable[..., Result], *arguments: Any) -> Result:
+def read_with_timeout(subject: AccessedPathOrService, function: Callable[..., ResultT], *arguments: Any) -> ResultT:
     """Call a function that changes nothing, with a timeout, and return its result.
 
-    If the call times out, but an identical call has finished late within `LATE_RESULT_TTL_S`, that call's result is
-    returned instead.
+    If the call times out, but an identical call has finished late within `TIMED_OUT_CALL_RESULT_TTL_S`, that call's
+    result is returned instead.
 
     Raises:
         UnresponsiveError: there is no result yet.
     """
-    if _can_call_directly(os.fspath(subject)):
+    if _can_call_without_timeout(os.fspath(subject)):
         return function(*arguments)
     return _call_tracker.read_with_timeout(os.fspath(subject), function, arguments)
 
 
 def write_with_timeout(
-    subject: CallSubject,
-    function: Callable[..., Result],
+    subject: AccessedPathOrService,
+    function: Callable[..., ResultT],
     *arguments: Any,
-    release: Callable[[Result], object] | None = None,
-) -> Result:
+    release: Callable[[ResultT], object] | None = None,
+) -> ResultT:
     """Call a function that changes something, with a timeout, and return its result.
 
     If the function finishes only after the timeout, the next identical call returns that result instead of running it
@@ -412,18 +414,18 @@ def write_with_timeout(
     Raises:
         UnresponsiveError: the call is late, and may still take effect; or it was not made.
     """
-    if _can_call_directly(os.fspath(subject)):
+    if _can_call_without_timeout(os.fspath(subject)):
         return function(*arguments)
     return _call_tracker.write_with_timeout(os.fspath(subject), function, arguments, release)
 
 
-def _can_call_directly(subject: str) -> bool:
+def _can_call_without_timeout(subject: str) -> bool:
     return threading.get_ident() in _worker_pool.thread_ids or is_on_root_disk(subject)
 
 
-def get_timeout_s() -> float:
+def get_current_timeout_s() -> float:
     """Return the current timeout for a `BackgroundCall`, in seconds."""
-    return _call_tracker.get_timeout_s()
+    return _call_tracker.get_current_timeout_s()
 
 
 def has_hanging_calls() -> bool:
@@ -442,8 +444,8 @@ def set_max_timeout(seconds: float) -> None:
 def _reset_after_fork() -> None:
     """Reset the worker pool and the timed-out calls in a forked child, which inherits no threads."""
     global _worker_pool, _call_tracker
-    _worker_pool, _call_tracker = _WorkerPool(), _TimedOutCallTracker()
+    _worker_pool, _call_tracker = _WorkerPool(), _CallTimeoutManager()
 
 
-_worker_pool, _call_tracker = _WorkerPool(), _TimedOutCallTracker()
+_worker_pool, _call_tracker = _WorkerPool(), _CallTimeoutManager()
 os.register_at_fork(after_in_child=_reset_after_fork)

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.pem import parse_certificate_with_key
-from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
+from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
 _last_validity_by_file: dict[str, tuple[datetime, datetime]] = {}
 """The last validity period that was read from each certificate file.
@@ -27,7 +27,7 @@ def read_validity_period(chain: str, key: str) -> tuple[datetime, datetime] | No
     """
     try:
         own = parse_certificate_with_key(
-            load_secret(chain, UNCHECKED_FILE_RULES), load_secret(key, UNCHECKED_FILE_RULES)
+            load_secret(chain, ALLOW_ALL_FLAWS_RULES), load_secret(key, ALLOW_ALL_FLAWS_RULES)
         ).certificate
         _last_validity_by_file[chain] = own.not_valid_before_utc, own.not_valid_after_utc
     except UnresponsiveError:

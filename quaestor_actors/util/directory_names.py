@@ -16,7 +16,7 @@ from pathlib import Path
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
-_CWD_DESCRIPTION = "the current directory"
+_CWD_LABEL_FOR_TIMEOUTS = "the current directory"
 """The label that identifies the current directory in `util.bounded` calls, in place of its path.
 
 The path cannot be used: after `umount -l` the directory has none, and even asking for it may hang on the file system.
@@ -36,19 +36,21 @@ def find_current_directory() -> Path:
     if is_plain and _is_current_directory(named):
         return Path(named)
     try:
-        return bounded.read_with_timeout(_CWD_DESCRIPTION, Path.cwd)
+        return bounded.read_with_timeout(_CWD_LABEL_FOR_TIMEOUTS, Path.cwd)
     except (FileNotFoundError, UnresponsiveError):
         return Path(named if is_plain else os.sep)
 
 
 def _is_current_directory(named: str) -> bool:
     try:
-        return os.path.samestat(paths.stat(named), bounded.read_with_timeout(_CWD_DESCRIPTION, os.stat, os.curdir))
+        return os.path.samestat(
+            paths.stat(named), bounded.read_with_timeout(_CWD_LABEL_FOR_TIMEOUTS, os.stat, os.curdir)
+        )
     except OSError:
         return False
 
 
-def build_stable_path(directory: Path) -> Path:
+def make_absolute_keeping_symlinks(directory: Path) -> Path:
     """Return a directory's absolute path without `..`, keeping its symlinks where possible.
 
     Only a symlink that is followed by `..` is resolved, because to the kernel that means the parent of the link's
@@ -74,7 +76,7 @@ def _find_symlinks(directory: Path) -> dict[str, str]:
     return {str(each): os.path.realpath(each) for each in (directory, *directory.parents) if each.is_symlink()}
 
 
-def refresh_dead_links(links: Mapping[str, str]) -> dict[str, str]:
+def update_missing_symlink_targets(links: Mapping[str, str]) -> dict[str, str]:
     """Return the recorded symlink targets, replacing each one that is gone by the current target."""
     return {
         link: target if paths.is_directory(target) else paths.resolve_symlinks(link) for link, target in links.items()
@@ -88,7 +90,7 @@ def find_retargeted_links(links: Iterable[tuple[str, str]]) -> dict[str, str]:
     }
 
 
-def substitute_link_targets(text: str, links: Mapping[str, str]) -> str:
+def replace_symlinks_with_targets(text: str, links: Mapping[str, str]) -> str:
     """Replace each of the given symlinks by its target, in a path or in a text that contains paths.
 
     Args:
@@ -109,17 +111,17 @@ def find_release_directory(directory: Path, *named: str | None, links: Mapping[s
     The result is None if there is no such link.
 
     Args:
-        directory: the directory of the configuration, from `build_stable_path`.
+        directory: the directory of the configuration, from `make_absolute_keeping_symlinks`.
         named: absolute paths that the configuration names.
         links: those in `directory`.
     """
     shared = [os.path.commonpath((directory, path)) for path in named if path is not None]
     nearest = max(shared, key=len, default=os.sep)
-    real = paths.resolve_symlinks(substitute_link_targets(nearest, links))
+    real = paths.resolve_symlinks(replace_symlinks_with_targets(nearest, links))
     return None if real == nearest else real
 
 
-def resolve_release_directory(directory: str | None, release: str | None) -> str | None:
+def choose_release_or_symlinked_dir(directory: str | None, release: str | None) -> str | None:
     """Return `release`, the real directory of a deployed version, if it still exists; else `directory`.
 
     `directory` still contains its symlinks, so it leads to the version that is deployed now.
@@ -127,20 +129,20 @@ def resolve_release_directory(directory: str | None, release: str | None) -> str
     return release if release is not None and paths.is_directory(release) else directory
 
 
-def remember_current_directory(name: Path) -> None:
+def save_current_directory_identity(name: Path) -> None:
     """Remember the path and the identity of the current directory, to detect when it is replaced.
 
     This process and its forks can then find its replacement.
     """
     global _remembered_cwd  # noqa: PLW0603 - actors are forked without arguments of ours
     with contextlib.suppress(OSError):
-        _remembered_cwd = str(name), bounded.read_with_timeout(_CWD_DESCRIPTION, os.stat, os.curdir)
+        _remembered_cwd = str(name), bounded.read_with_timeout(_CWD_LABEL_FOR_TIMEOUTS, os.stat, os.curdir)
 
 
 def find_replaced_cwd() -> str | None:
     """Return the path of the working directory if another directory has replaced it, else None.
 
-    The path is the one that `remember_current_directory` has stored.
+    The path is the one that `save_current_directory_identity` has stored.
     """
     if _remembered_cwd is None:
         return None

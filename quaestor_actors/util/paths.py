@@ -39,7 +39,7 @@ def exists(path: os.PathLike[str] | str) -> bool:
     return bounded.read_with_timeout(path, os.path.lexists, path)
 
 
-def seems_to_exist(path: os.PathLike[str] | str) -> bool:
+def exists_or_is_unresponsive(path: os.PathLike[str] | str) -> bool:
     """Return whether a path exists, assuming that it does if its file system does not answer.
 
     The hanging file system is then reported by the code that later uses the file.
@@ -67,12 +67,12 @@ def open_regular_file(path: os.PathLike[str] | str) -> BinaryIO:
     return open(path, "rb")  # noqa: PTH123 - likewise
 
 
-def require_responsive(path: os.PathLike[str] | str) -> None:
+def require_responsive_file_system(path: os.PathLike[str] | str) -> None:
     """Check that the file system of a path answers now, whether the path exists or not."""
-    bounded.read_with_timeout(path, bounded.probe_file_system, os.fspath(path))
+    bounded.read_with_timeout(path, bounded.wait_for_file_system_response, os.fspath(path))
 
 
-def describe_glob_subject(pattern: str) -> str:
+def build_timeout_label_for_glob(pattern: str) -> str:
     """Return the label under which `util.bounded` tracks the search for a glob pattern's matches.
 
     The label also appears in the timeout error. It is the pattern itself if that is a plain path. With wildcards it is

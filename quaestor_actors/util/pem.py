@@ -38,8 +38,8 @@ With others gRPC cannot listen or connect, and does not say why.
 
 _SUPPORTED_CURVES = (ec.SECP256R1, ec.SECP384R1)
 
-_CERTIFICATE_LABELS: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
-_KEY_LABELS: Final = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY")
+_CERTIFICATE_BLOCK_LABELS: Final = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
+_PRIVATE_KEY_BLOCK_LABELS: Final = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY")
 
 _PEM_BEGIN_PREFIX: Final = "-----BEGIN "
 _BOUNDARY_LINE: Final = re.compile(rb"-----(BEGIN|END) [A-Z0-9 ]+-----[ \t\r]*")
@@ -106,13 +106,15 @@ def parse_certificate_with_key(chain: bytes, key: bytes) -> CertificateWithKey:
         UnusablePemError: one of them cannot be used, or they do not belong together.
     """
     try:
-        certificates = [x509.load_der_x509_certificate(der) for der in _iter_der_blocks(chain, _CERTIFICATE_LABELS)]
+        certificates = [
+            x509.load_der_x509_certificate(der) for der in _iter_der_blocks(chain, _CERTIFICATE_BLOCK_LABELS)
+        ]
     except (ValueError, x509.InvalidVersion) as error:
         raise UnusablePemError(PemProblem.NO_CERTIFICATE) from error
     if not certificates:
         raise UnusablePemError(PemProblem.NO_CERTIFICATE)
     try:
-        keys = [load_der_private_key(der, password=None) for der in _iter_der_blocks(key, _KEY_LABELS)]
+        keys = [load_der_private_key(der, password=None) for der in _iter_der_blocks(key, _PRIVATE_KEY_BLOCK_LABELS)]
     except (ValueError, TypeError, UnsupportedAlgorithm):
         # The cause is dropped, because it may show a part of the key.
         keys = []
@@ -146,7 +148,7 @@ def parse_ca_bundle(content: bytes) -> CaBundle:
         ValueError: there is no certificate, or a damaged one.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    found = tuple(dict.fromkeys(_iter_der_blocks(content, _CERTIFICATE_LABELS)))
+    found = tuple(dict.fromkeys(_iter_der_blocks(content, _CERTIFICATE_BLOCK_LABELS)))
     try:
         for der in found:
             # Python's own parser, because cryptography refuses some roots that systems have.

@@ -115,7 +115,7 @@ def free_port(host_name: str) -> int:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PortHolder:
+class ListeningProcess:
     """The process that listens on a port."""
 
     pid: int | None
@@ -128,7 +128,7 @@ class PortHolder:
         return self.text
 
 
-def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -> PortHolder:
+def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -> ListeningProcess:
     """Return the process that listens on a local port, if this user can see it.
 
     Args:
@@ -151,8 +151,8 @@ def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -
             name = psutil.Process(connection.pid).name()
         except psutil.NoSuchProcess:
             continue
-        return PortHolder(pid=connection.pid, text=f"pid {connection.pid} ({name})")
-    return PortHolder(pid=None, text="a process of another user")
+        return ListeningProcess(pid=connection.pid, text=f"pid {connection.pid} ({name})")
+    return ListeningProcess(pid=None, text="a process of another user")
 
 
 def describe_port_conflict(owner: str, key: str, host: str, port: int) -> str:

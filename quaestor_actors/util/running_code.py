@@ -31,11 +31,11 @@ _RUN_FROM_ARCHIVE_SCRIPT = (
     "runpy.run_module(sys.argv.pop(1), run_name='__main__', alter_sys=True)"
 )
 
-_FileStamp = tuple[int, int, int]
+_InodeSizeAndCtime = tuple[int, int, int]
 """A file's inode, size and ctime, which differ after any change of the file."""
 
 
-class Installation(NamedTuple):
+class QuaestorInstallation(NamedTuple):
     """An installation of quaestor: the package's directory, with checksums of its files at one moment."""
 
     directory: str
@@ -51,7 +51,7 @@ class Installation(NamedTuple):
         """Return whether the package's files have been changed or removed since the checksums were taken."""
         try:
             stamps = _list_files(self.directory)
-            if _compute_stamps_checksum(stamps) == self.metadata_checksum:
+            if _compute_metadata_checksum(stamps) == self.metadata_checksum:
                 return False
             return _compute_content_checksum(_read_files(self.directory, stamps)) != self.content_checksum
         except PermissionError:
@@ -65,8 +65,8 @@ class _PackageCopy:
     """A private copy of the package's files, which also serves imports as a `sys.meta_path` finder."""
 
     def __init__(self) -> None:
-        self.stamps_by_name = _list_files(PACKAGE_DIRECTORY)
-        self._slices_by_name: dict[str, slice] = {}
+        self.metadata_by_file_name = _list_files(PACKAGE_DIRECTORY)
+        self._byte_ranges_by_file_name: dict[str, slice] = {}
         try:
             # On a disk it takes no memory.
             content = self._copy_files_into(
@@ -74,7 +74,9 @@ class _PackageCopy:
             )
         except OSError:
             content = self._copy_files_into(system_calls.memfd_create("quaestor-code"))
-        self.installation = Installation(PACKAGE_DIRECTORY, _compute_stamps_checksum(self.stamps_by_name), content)
+        self.installation = QuaestorInstallation(
+            PACKAGE_DIRECTORY, _compute_metadata_checksum(self.metadata_by_file_name), content
+        )
 
     def _copy_files_into(self, descriptor: int) -> int:
         """Concatenate the package's files into one empty file, and return the checksum of their content."""
@@ -82,8 +84,8 @@ class _PackageCopy:
 
             def copy() -> Iterator[tuple[str, bytes]]:
                 end = 0
-                for name, content in _read_files(PACKAGE_DIRECTORY, self.stamps_by_name):
-                    self._slices_by_name[name] = slice(end, end := end + file.write(content))
+                for name, content in _read_files(PACKAGE_DIRECTORY, self.metadata_by_file_name):
+                    self._byte_ranges_by_file_name[name] = slice(end, end := end + file.write(content))
                     yield name, content
 
             checksum = _compute_content_checksum(copy())
@@ -93,11 +95,13 @@ class _PackageCopy:
         return checksum
 
     def read(self, name: str) -> bytes:
-        return self._mapped_content[self._slices_by_name[name]]
+        return self._mapped_content[self._byte_ranges_by_file_name[name]]
 
     def is_unchanged_on_disk(self, name: str) -> bool:
         try:
-            return _build_stamp(Path(PACKAGE_DIRECTORY, name).stat()) == self.stamps_by_name[name]
+            return (
+                _extract_inode_size_and_ctime(Path(PACKAGE_DIRECTORY, name).stat()) == self.metadata_by_file_name[name]
+            )
         except OSError:
             return False
 
@@ -107,7 +111,7 @@ class _PackageCopy:
         if module.startswith(f"{PACKAGE_NAME}."):
             stem = module.removeprefix(f"{PACKAGE_NAME}.").replace(".", "/")
             for name in (f"{stem}/__init__.py", f"{stem}.py"):
-                if name in self.stamps_by_name:
+                if name in self.metadata_by_file_name:
                     loader = _PackageCopyLoader(module, name, self)
                     return spec_from_file_location(module, loader.path, loader=loader)
         return None
@@ -121,21 +125,21 @@ class _PackageCopyLoader(SourceFileLoader):
 
     def __init__(self, module: str, name: str, copy: _PackageCopy) -> None:
         super().__init__(module, f"{PACKAGE_DIRECTORY}/{name}")
-        self._name, self._copy = name, copy
+        self._relative_file_name, self._copy = name, copy
 
     def get_code(self, fullname: str) -> CodeType | None:
-        if self._copy.is_unchanged_on_disk(self._name):
+        if self._copy.is_unchanged_on_disk(self._relative_file_name):
             # The file may be removed, or half written, a moment later.
             with contextlib.suppress(OSError, SyntaxError):
                 code = super().get_code(fullname)
-                if self._copy.is_unchanged_on_disk(self._name):
+                if self._copy.is_unchanged_on_disk(self._relative_file_name):
                     return code
-        return compile(self._copy.read(self._name), self.path, "exec", dont_inherit=True)
+        return compile(self._copy.read(self._relative_file_name), self.path, "exec", dont_inherit=True)
 
 
 def keep_package_copy() -> None:
     """Copy the package's files for later imports, unless this process has a copy already."""
-    if _find_package_copy() is None:
+    if _find_package_copy_in_meta_path() is None:
         try:
             sys.meta_path.insert(0, _PackageCopy())
         except OSError as error:
@@ -144,20 +148,20 @@ def keep_package_copy() -> None:
             )
 
 
-def release_package_copy() -> None:
+def stop_importing_from_package_copy() -> None:
     """Stop importing from the copy of the package, and use the installed files from now on."""
-    if (copy := _find_package_copy()) is not None:
+    if (copy := _find_package_copy_in_meta_path()) is not None:
         sys.meta_path.remove(copy)
         # Its descriptor may have been closed, and its number used again: the mapping must not close that.
-        _released_copies.append(copy)
+        _unused_copies_kept_alive.append(copy)
 
 
-_released_copies: list[_PackageCopy] = []
+_unused_copies_kept_alive: list[_PackageCopy] = []
 
 
-def get_running_installation() -> Installation | None:
+def get_running_installation() -> QuaestorInstallation | None:
     """Return the installation that this process runs, or None if it has made no copy of the package."""
-    copy = _find_package_copy()
+    copy = _find_package_copy_in_meta_path()
     return None if copy is None else copy.installation
 
 
@@ -169,10 +173,10 @@ def is_replaced() -> bool:
 
 def read_files(directory: str) -> dict[str, bytes]:
     """Return the files in a directory of the package, such as `web/page`, by their names."""
-    if (copy := _find_package_copy()) is None:
+    if (copy := _find_package_copy_in_meta_path()) is None:
         return dict(_read_files(f"{PACKAGE_DIRECTORY}/{directory}", _list_files(f"{PACKAGE_DIRECTORY}/{directory}")))
     start = f"{directory}/"
-    return {name.removeprefix(start): copy.read(name) for name in copy.stamps_by_name if name.startswith(start)}
+    return {name.removeprefix(start): copy.read(name) for name in copy.metadata_by_file_name if name.startswith(start)}
 
 
 def build_module_command(module: str) -> list[str]:
@@ -181,7 +185,7 @@ def build_module_command(module: str) -> list[str]:
     The program does not import from its current directory. After an upgrade it imports from an archive in this
     process's memory, so it must finish its imports before this process ends.
     """
-    if (copy := _find_package_copy()) is not None and copy.installation.is_replaced():
+    if (copy := _find_package_copy_in_meta_path()) is not None and copy.installation.is_replaced():
         # Without memory or descriptors for the archive, the installed version is the best that there is.
         with contextlib.suppress(OSError):
             return [sys.executable, "-P", "-c", _RUN_FROM_ARCHIVE_SCRIPT, _write_archive(copy, os.getpid()), module]
@@ -195,16 +199,16 @@ def _write_archive(copy: _PackageCopy, pid: int) -> str:
 
     descriptor = system_calls.memfd_create("quaestor-code.zip")
     with os.fdopen(descriptor, "w+b", closefd=False) as file, zipfile.ZipFile(file, "w") as archive:
-        for name in copy.stamps_by_name:
+        for name in copy.metadata_by_file_name:
             archive.writestr(zipfile.ZipInfo(f"{PACKAGE_NAME}/{name}"), copy.read(name))
     return f"/proc/{pid}/fd/{descriptor}"
 
 
-def _find_package_copy() -> _PackageCopy | None:
+def _find_package_copy_in_meta_path() -> _PackageCopy | None:
     return next((each for each in sys.meta_path if isinstance(each, _PackageCopy)), None)
 
 
-def _list_files(directory: str) -> dict[str, _FileStamp]:
+def _list_files(directory: str) -> dict[str, _InodeSizeAndCtime]:
     """Return the inode, size and change time of each source file below a directory, sorted by name.
 
     The names are relative. Bytecode and editors' files are left out.
@@ -215,23 +219,23 @@ def _list_files(directory: str) -> dict[str, _FileStamp]:
         with os.scandir(f"{directory}/{start}") as entries:
             for entry in entries:
                 if entry.name.endswith((".py", ".json", ".html", ".css", ".js", ".svg")) and entry.name[0] != ".":
-                    found[start + entry.name] = _build_stamp(entry.stat())
+                    found[start + entry.name] = _extract_inode_size_and_ctime(entry.stat())
                 elif entry.name != "__pycache__" and entry.is_dir():
                     waiting.append(f"{start}{entry.name}/")
     return dict(sorted(found.items()))
 
 
-def _read_files(directory: str, names: dict[str, _FileStamp]) -> Iterator[tuple[str, bytes]]:
+def _read_files(directory: str, names: dict[str, _InodeSizeAndCtime]) -> Iterator[tuple[str, bytes]]:
     for name in names:
         with open(f"{directory}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 - there are hundreds
             yield name, file.read()
 
 
-def _build_stamp(status: os.stat_result) -> _FileStamp:
+def _extract_inode_size_and_ctime(status: os.stat_result) -> _InodeSizeAndCtime:
     return status.st_ino, status.st_size, status.st_ctime_ns
 
 
-def _compute_stamps_checksum(stamps: dict[str, _FileStamp]) -> int:
+def _compute_metadata_checksum(stamps: dict[str, _InodeSizeAndCtime]) -> int:
     return zlib.crc32(ascii(stamps).encode())
 
 

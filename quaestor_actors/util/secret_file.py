@@ -56,7 +56,7 @@ class SecretFileRules:
 
 
 _ALL_FLAWS: Final = ~SecretFileFlaw.NONE
-_LINK_FLAWS: Final = SecretFileFlaw.LINK | SecretFileFlaw.FOREIGN_LINK
+_SYMLINK_FLAWS: Final = SecretFileFlaw.LINK | SecretFileFlaw.FOREIGN_LINK
 _SHARED_ACCESS_FLAWS: Final = (
     SecretFileFlaw.GROUP_ACCESS
     | SecretFileFlaw.PUBLIC_READ
@@ -73,14 +73,14 @@ COOKIE_FILE_RULES: Final = SecretFileRules(
     refused_flaws=~SecretFileFlaw.NO_OWNER_READ, allowed_flaws=SecretFileFlaw.NO_OWNER_READ
 )
 """The permission rules for a cookie file, which apply whenever the cookie is used."""
-RELOADED_SECRET_FILE_RULES: Final = SecretFileRules(
+SECRET_FILE_RULES_ON_RELOAD: Final = SecretFileRules(
     refused_flaws=SecretFileFlaw.FOREIGN_LINK | SecretFileFlaw.FOREIGN_OWNER | SecretFileFlaw.PUBLIC_WRITE
 )
 """The permission rules for `tokensFile` and `secretsFile` when a running cluster reads them again.
 
 These files keep working unless another user controls their content.
 """
-ENV_FILE_RULES: Final = SecretFileRules(refused_flaws=~_LINK_FLAWS, allowed_flaws=SecretFileFlaw.LINK)
+ENV_FILE_RULES: Final = SecretFileRules(refused_flaws=~_SYMLINK_FLAWS, allowed_flaws=SecretFileFlaw.LINK)
 """The permission rules for an `envFile`.
 
 The file may be a symlink, because deployments usually link each version's directory to one shared file.
@@ -107,7 +107,7 @@ PRIVATE_KEY_FILE_RULES: Final = SecretFileRules(
 Symlinks are allowed because certbot and Kubernetes renew keys behind them. Root as the owner and group access are
 allowed because systemd and Debian share root's keys through an ACL or a group.
 """
-UNCHECKED_FILE_RULES: Final = SecretFileRules(allowed_flaws=_ALL_FLAWS)
+ALLOW_ALL_FLAWS_RULES: Final = SecretFileRules(allowed_flaws=_ALL_FLAWS)
 """The permission rules that allow every flaw, for files that need no protection by quaestor.
 
 These are public certificates, and files that are only compared or are another program's.
@@ -163,7 +163,7 @@ def _check_and_read_file(name: str, rules: SecretFileRules, max_bytes: int) -> S
             raise IrregularFileError(f"{name} is not a regular file; name the file itself")
         flaws |= _find_file_flaws(name, status, rules)
         _raise_on_refused_flaw(flaws, rules)
-        content = _read_through_handle(handle, name, max_bytes)
+        content = _read_file_by_o_path_descriptor(handle, name, max_bytes)
     finally:
         os.close(handle)
     warnings = dict.fromkeys(message for flaw, message in flaws.items() if flaw not in rules.allowed_flaws)
@@ -231,7 +231,7 @@ def _raise_on_refused_flaw(flaws: dict[SecretFileFlaw, str], rules: SecretFileRu
             raise RefusedFileError(message)
 
 
-def _read_through_handle(handle: int, name: str, max_bytes: int) -> bytes:
+def _read_file_by_o_path_descriptor(handle: int, name: str, max_bytes: int) -> bytes:
     try:
         # Without O_NONBLOCK, the holder of a lease on the file could delay this.
         descriptor = os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
-Metadata = Iterable[tuple[str, str | bytes]]
+GrpcMetadata = Iterable[tuple[str, str | bytes]]
 
 _INSTRUMENTATION_MODULE = "opentelemetry.instrumentation.grpc"
 
@@ -42,7 +42,7 @@ def continue_trace(context: Mapping[str, str]) -> Iterator[None]:
         detach(token)
 
 
-def add_trace_metadata(metadata: Metadata | None) -> Metadata | None:
+def add_trace_metadata(metadata: GrpcMetadata | None) -> GrpcMetadata | None:
     """Return gRPC metadata with the trace headers added.
 
     This is for a call that begins under `bypass_interceptors`.

@@ -14,31 +14,33 @@ from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.port_listener import PortListener
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.machine.mailbox import Mailbox
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.web.observer import HostObserver
 
 if TYPE_CHECKING:
     from quaestor_actors.web.api.server import ApiServer
 
-SERVER_START_TIMEOUT_S = 10.0
-SERVER_STOP_TIMEOUT_S = 3.0
+HTTP_SERVER_START_TIMEOUT_S = 10.0
+HTTP_SERVER_STOP_TIMEOUT_S = 3.0
 
 
 class ApiActor(ProcessActor):
     """The actor that runs the HTTP API server and the `HostObserver` that monitors this host."""
 
     _server: ApiServer
-    _port_listener: PortListener
+    _retrying_port_listener: PortListener
     _observer: HostObserver
 
     def __init__(self) -> None:
         """Create the actor. The server is created when the `StartApi` message arrives."""
         super().__init__()
-        self._mailbox: Mailbox[Any] = self.env.create_adapter(Mailbox)
-        self._loop = self.env.create_adapter(LoopThread, name="api", on_crash=self._mailbox.post)
+        self._mailbox_from_server_threads: PollableQueue[Any] = self.env.create_adapter(PollableQueue)
+        self._server_loop_thread = self.env.create_adapter(
+            LoopThread, name="api", on_crash=self._mailbox_from_server_threads.post
+        )
         self._pending_replies: dict[str, Future[Any]] = {}
         """The futures on which server threads wait for the root actor's replies, by request id."""
-        self._is_collecting_facts = False
+        self._is_collecting_host_facts = False
         """Whether the server's thread is collecting the facts about this host."""
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -47,52 +49,52 @@ class ApiActor(ProcessActor):
             case StartApi():
                 self._handle_start_message(message, sender)
             case StopActor():
-                self._loop.call(self._server.stop()).result(SERVER_STOP_TIMEOUT_S)
-                self._loop.stop()
+                self._server_loop_thread.call(self._server.stop()).result(HTTP_SERVER_STOP_TIMEOUT_S)
+                self._server_loop_thread.stop()
                 self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
             case _ if (
                 pending_reply := self._pending_replies.pop(getattr(message, "request_id", ""), None)
             ) is not None:
                 pending_reply.set_result(message)
-            case _ if not self._observer.handle(message):
+            case _ if not self._observer.handle_message(message):
                 # The thread that waited for this reply has timed out.
                 self.log.debug("a late %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
         """Handle a timer by retrying to listen on the port, or by passing it to the `HostObserver`."""
-        if key == port_listener.WAKE_KEY:
-            self._port_listener.listen()
+        if key == port_listener.LISTEN_RETRY_WAKE_KEY:
+            self._retrying_port_listener.listen()
         else:
-            self._observer.wake(key)
+            self._observer.handle_timer(key)
 
     def _start_server(self) -> None:
-        self._loop.call(self._server.start()).result(SERVER_START_TIMEOUT_S)
+        self._server_loop_thread.call(self._server.start()).result(HTTP_SERVER_START_TIMEOUT_S)
 
     def _handle_start_message(self, message: StartApi, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self.watch(self._mailbox.fd, self._drain_mailbox)
-        self._loop.start()
+        self.watch(self._mailbox_from_server_threads.fd, self._drain_mailbox)
+        self._server_loop_thread.start()
         # Only this process needs the server. The root imports this module, and all actors are forked from the root.
         from quaestor_actors.web.api.server import ApiServer
 
         self._server = ApiServer(message, ask=self._ask_root)
-        self._port_listener = PortListener(self, self._start_server, self._server.url)
-        self._port_listener.listen()
+        self._retrying_port_listener = PortListener(self, self._start_server, self._server.url)
+        self._retrying_port_listener.listen()
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
         self._observer = HostObserver(self, message.log_directory, self._collect_host_facts)
 
     def _collect_host_facts(self) -> None:
         # The peers daemon may take seconds to answer.
-        if not self._is_collecting_facts:
-            self._is_collecting_facts = True
-            facts_future = self._loop.call(self._server.collect_host_facts())
-            facts_future.add_done_callback(self._mailbox.post)
+        if not self._is_collecting_host_facts:
+            self._is_collecting_host_facts = True
+            facts_future = self._server_loop_thread.call(self._server.collect_host_facts())
+            facts_future.add_done_callback(self._mailbox_from_server_threads.post)
 
     def _ask_root(self, request: Any, timeout_s: float) -> Any:
         """Send a server thread's request to the root actor, and return the reply or None on timeout."""
         pending_reply = self._pending_replies[request.request_id] = Future[Any]()
-        self._mailbox.post(request)
+        self._mailbox_from_server_threads.post(request)
         try:
             return pending_reply.result(timeout_s)
         except TimeoutError:
@@ -101,11 +103,11 @@ class ApiActor(ProcessActor):
             self._pending_replies.pop(request.request_id, None)
 
     def _drain_mailbox(self) -> None:
-        for item in self._mailbox.drain():
+        for item in self._mailbox_from_server_threads.drain():
             if isinstance(item, BaseException):
                 raise item
             if isinstance(item, Future):
-                self._is_collecting_facts = False
-                self._observer.handle(item.result())
+                self._is_collecting_host_facts = False
+                self._observer.handle_message(item.result())
             else:
                 self.send(self.parent, item)

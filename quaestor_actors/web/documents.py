@@ -8,12 +8,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
-from quaestor_actors.operations.views.documents.listings import ErrorRateFields, LogLineFields, PlanActionDocument
+from quaestor_actors.operations.views.documents.listings import (
+    ErrorRateAndEjectionFields,
+    LogLineMetadataFields,
+    PlanActionDocument,
+)
 from quaestor_actors.operations.views.documents.status import (
-    ClusterDocumentHeader,
-    ClusterHostField,
     ConfigurationDocument,
+    OptionalHostNameField,
     ResourceUsageFields,
+    SchemaVersionAndClusterFields,
     SchemaVersionField,
 )
 
@@ -25,14 +29,14 @@ class ErrorDocument(TypedDict):
     is_outdated: NotRequired[bool]
 
 
-class LogRemarkDocument(LogLineFields):
+class LogStreamRemarkDocument(LogLineMetadataFields):
     """A JSON line of `/v1/logs` that holds a remark instead of a member's output."""
 
     text: str
     remarks: Sequence[str]
 
 
-class MemberGoalDocument(ClusterHostField):
+class MemberGoalProgressDocument(OptionalHostNameField):
     """The JSON form of one member's progress towards the state that a request asked for."""
 
     member: str
@@ -42,15 +46,15 @@ class MemberGoalDocument(ClusterHostField):
     reason: str
 
 
-class HostConfigurationDocument(ConfigurationDocument, ClusterHostField):
+class HostConfigurationDocument(ConfigurationDocument, OptionalHostNameField):
     """The JSON form of the configuration that a request has applied to one host."""
 
 
-class ChangeResultDocument(ClusterDocumentHeader):
+class ClusterChangeResponseDocument(SchemaVersionAndClusterFields):
     """The JSON response to a request that changes the cluster."""
 
     progress: str
-    members: Sequence[MemberGoalDocument]
+    members: Sequence[MemberGoalProgressDocument]
     configurations: Sequence[HostConfigurationDocument]
     actions: NotRequired[Sequence[PlanActionDocument]]
     error: NotRequired[str]
@@ -62,7 +66,7 @@ class UsageSampleDocument(ResourceUsageFields):
     at: str
 
 
-class UsageHistoryDocument(ClusterDocumentHeader):
+class UsageHistoryDocument(SchemaVersionAndClusterFields):
     """The JSON response of `/v1/usage`, with a member's resource usage over time."""
 
     span_s: float
@@ -70,7 +74,7 @@ class UsageHistoryDocument(ClusterDocumentHeader):
     samples: Sequence[UsageSampleDocument]
 
 
-class OverviewChangeEntry(ConfigurationDocument):
+class OverviewConfigChangeEntry(ConfigurationDocument):
     """A host's last configuration change and the progress of its trial, as JSON in `/v1/overview`."""
 
     agents: Sequence[str]
@@ -88,7 +92,7 @@ class OverviewHostEntry(TypedDict):
     is_measured: bool
     cpu_percent: float | None
     memory_percent: float | None
-    change: OverviewChangeEntry | None
+    change: OverviewConfigChangeEntry | None
 
 
 class OverviewProblemEntry(TypedDict):
@@ -132,11 +136,11 @@ class OverviewMemberEntry(TypedDict):
     is_changed: bool
 
 
-class OverviewUsageEntry(ResourceUsageFields, ErrorRateFields):
+class OverviewUsageEntry(ResourceUsageFields, ErrorRateAndEjectionFields):
     """The JSON form of one member's resource usage and error rate in `/v1/overview`."""
 
 
-class OverviewLocationEntry(ErrorRateFields):
+class OverviewLocationEntry(ErrorRateAndEjectionFields):
     """The JSON form of one service location in `/v1/overview`."""
 
     service: str
@@ -151,7 +155,7 @@ class OverviewLocationEntry(ErrorRateFields):
     weight: float | None
 
 
-class OverviewSections(TypedDict):
+class OverviewDataSections(TypedDict):
     """The sections of the `/v1/overview` document that are the same for all clients."""
 
     hosts: Sequence[OverviewHostEntry]
@@ -162,7 +166,7 @@ class OverviewSections(TypedDict):
     locations: Mapping[str, OverviewLocationEntry]
 
 
-class OverviewDifference(TypedDict, total=False):
+class OverviewChangedSections(TypedDict, total=False):
     """The sections of the cluster overview that have changed since the previous message.
 
     A table has only its changed entries, and None for each removed one.
@@ -192,7 +196,7 @@ class TokenDocument(TypedDict):
     agents: Sequence[str]
 
 
-class OverviewDocument(OverviewHeaderFields, OverviewSections):
+class OverviewDocument(OverviewHeaderFields, OverviewDataSections):
     """The complete JSON response of `/v1/overview`, which is also the first line of its stream."""
 
     cluster: str

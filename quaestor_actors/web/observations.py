@@ -20,15 +20,15 @@ from quaestor_actors.adapters.records import refused_configuration, runtime_dire
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
-from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, send_requests_to_hosts
 from quaestor_actors.operations.queries.peers import fetch_groups
 from quaestor_actors.operations.views.changes import format_config_error_lines
 from quaestor_actors.operations.views.peers import GroupView, explain_missing_leader, has_elections, sort_peers
-from quaestor_actors.operations.views.status import describe_killed_launcher
+from quaestor_actors.operations.views.status import format_launcher_killed_warning
 from quaestor_actors.transport.running_clusters import format_launch_command
-from quaestor_actors.web.observed_host import apply_reply_to_tree
+from quaestor_actors.web.observed_host import apply_host_update_to_tree
 from quaestor_actors.web.observer import BALANCER_LOADS_TIMEOUT_S, MEASURE_INTERVAL_S
-from quaestor_actors.web.overview import HostObservation
+from quaestor_actors.web.overview import HostStatusSnapshot
 
 HOST_UPDATE_TIMEOUT_S = MEASURE_INTERVAL_S + BALANCER_LOADS_TIMEOUT_S + 1.0
 """The seconds to wait for a host's observer to answer a long poll.
@@ -44,68 +44,77 @@ class HostUpdatePoller:
 
     def __init__(self, directory: Path, name: str, *, is_own: bool) -> None:
         """Create a poller for the named host of a cluster. The name is empty in a single-host cluster."""
-        self._directory = directory
-        self._target_host = THIS_HOST if is_own else name
-        self._next_request = ObservationRequest(request_id="")
-        self._uses_fallback_polling = False
+        self._runtime_directory = directory
+        self._polled_host_name = LOCAL_HOST_PLACEHOLDER if is_own else name
+        self._next_long_poll_request = ObservationRequest(request_id="")
+        self._uses_periodic_status_polls = False
         presence = HostConnectionState.HERE if is_own else HostConnectionState.AWAITED
         awaited = HostView(name=name, address="", state=presence.value, since=time.time(), reason="")
-        self._host_state = HostObservation(view=awaited)
+        self._latest_host_snapshot = HostStatusSnapshot(view=awaited)
 
-    def wait_for_update(self) -> HostObservation:
+    def wait_for_update(self) -> HostStatusSnapshot:
         """Wait up to a few seconds for an update from the host, and return the host's latest state."""
-        if self._uses_fallback_polling:
+        if self._uses_periodic_status_polls:
             time.sleep(POLL_INTERVAL_S)
         try:
-            self._host_state = self._fetch_update()
+            self._latest_host_snapshot = self._fetch_update()
         except NotRunningError as error:
-            self._host_state = self._fall_back_to_polling(
-                replace(self._host_state.view, is_current=False, reason=str(error))
+            self._latest_host_snapshot = self._switch_to_periodic_status_polls(
+                replace(self._latest_host_snapshot.view, is_current=False, reason=str(error))
             )
-        return self._host_state
+        return self._latest_host_snapshot
 
-    def _fetch_update(self) -> HostObservation:
-        hosts, answers = ask_hosts(
-            self._directory,
-            {self._target_host: self._next_request},
+    def _fetch_update(self) -> HostStatusSnapshot:
+        hosts, answers = send_requests_to_hosts(
+            self._runtime_directory,
+            {self._polled_host_name: self._next_long_poll_request},
             timeout_s=HOST_UPDATE_TIMEOUT_S,
             others_timeout_s=HOST_UPDATE_TIMEOUT_S,
         )
-        view, reply = hosts[self._target_host], answers.get(self._target_host)
+        view, reply = hosts[self._polled_host_name], answers.get(self._polled_host_name)
         if isinstance(reply, ObservationReply) and reply.observer:
             return self._apply_update(view, reply)
-        if view.state in {HostConnectionState.HERE, HostConnectionState.JOINED} or self._host_state.view.tree is None:
+        if (
+            view.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
+            or self._latest_host_snapshot.view.tree is None
+        ):
             # Every version answers this, and the last tree of a lost host comes with it.
-            view = ask_hosts(self._directory, {self._target_host: StatusRequest(request_id="")})[0][self._target_host]
-        return self._fall_back_to_polling(view)
+            view = send_requests_to_hosts(
+                self._runtime_directory, {self._polled_host_name: StatusRequest(request_id="")}
+            )[0][self._polled_host_name]
+        return self._switch_to_periodic_status_polls(view)
 
-    def _apply_update(self, view: HostView, reply: ObservationReply) -> HostObservation:
-        previous, self._uses_fallback_polling = self._host_state, False
-        self._next_request = replace(self._next_request, observer=reply.observer, number=reply.number)
-        tree = apply_reply_to_tree(previous.view.tree, reply)
-        return HostObservation(
+    def _apply_update(self, view: HostView, reply: ObservationReply) -> HostStatusSnapshot:
+        previous, self._uses_periodic_status_polls = self._latest_host_snapshot, False
+        self._next_long_poll_request = replace(
+            self._next_long_poll_request, observer=reply.observer, number=reply.number
+        )
+        tree = apply_host_update_to_tree(previous.view.tree, reply)
+        return HostStatusSnapshot(
             view=replace(view, name=previous.view.name, tree=tree, tree_at=time.time()),
-            measurement=reply.measurement or previous.measurement,
-            previous_measurement=previous.measurement if reply.measurement else previous.previous_measurement,
+            usage_measurement=reply.measurement or previous.usage_measurement,
+            previous_usage_measurement=previous.usage_measurement
+            if reply.measurement
+            else previous.previous_usage_measurement,
             host_facts=reply.surroundings or previous.host_facts,
         )
 
-    def _fall_back_to_polling(self, view: HostView) -> HostObservation:
-        before, self._uses_fallback_polling = self._host_state.view, True
-        self._next_request = ObservationRequest(request_id="")
+    def _switch_to_periodic_status_polls(self, view: HostView) -> HostStatusSnapshot:
+        before, self._uses_periodic_status_polls = self._latest_host_snapshot.view, True
+        self._next_long_poll_request = ObservationRequest(request_id="")
         if not view.is_current and before.tree is not None:
             view = replace(view, tree=before.tree, tree_at=before.tree_at)
-        return HostObservation(view=replace(view, name=before.name))
+        return HostStatusSnapshot(view=replace(view, name=before.name))
 
 
 def fetch_member_usage(directory: Path, member: str, host: str) -> UsageReply:
-    """Fetch a member's resource usage over the last hour from the named host or from `THIS_HOST`.
+    """Fetch a member's resource usage over the last hour from the named host or from `LOCAL_HOST_PLACEHOLDER`.
 
     Raises:
         ConflictError: there is no such member, or its host does not answer or keeps no such records.
         NotRunningError: this host's root has ended, or does not answer.
     """
-    hosts, answers = ask_hosts(directory, {host: UsageRequest(request_id="", member=member)})
+    hosts, answers = send_requests_to_hosts(directory, {host: UsageRequest(request_id="", member=member)})
     reply = answers.get(host)
     if not isinstance(reply, UsageReply):
         raise ConflictError(f"host {host} sends no last hour: {hosts[host].reason}")
@@ -118,7 +127,7 @@ def collect_host_facts(directory: Path) -> HostFacts:
     """Collect this host's warnings and peer groups, which the supervision tree does not report."""
     is_killed = runtime_directory.find_launcher_pid(directory) is None
     warnings = [
-        *([describe_killed_launcher(format_launch_command(directory))] if is_killed else []),
+        *([format_launcher_killed_warning(format_launch_command(directory))] if is_killed else []),
         *format_config_error_lines(refused_configuration.read_configuration_refusal(directory)),
         *describe_disk_errors(directory),
     ]

@@ -9,7 +9,7 @@ from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement,
 from quaestor_actors.actors.messages.view import MemberView, TreeView
 
 
-class ObservedHost:
+class VersionedHostState:
     """The latest status and resource usage of a host, stored so that subscribers can fetch only what is new.
 
     Each change gets the next version number. A subscriber sends the last version that it has seen, and gets the parts
@@ -22,15 +22,15 @@ class ObservedHost:
 
         `observer` is an id that is unique to this process. A subscriber that sends another id gets the whole state.
         """
-        self._observer_id = observer
-        self._latest_change_number = 0
+        self._observer_instance_id = observer
+        self._latest_state_version = 0
         self._tree_without_members: TreeView | None = None
         """The host's supervision tree without its members."""
-        self.members: dict[str, MemberView] = {}
-        self._measurement: HostMeasurement | None = None
+        self.members_by_name: dict[str, MemberView] = {}
+        self._usage_measurement: HostMeasurement | None = None
         self._host_facts = HostFacts()
-        self._change_number_by_member: dict[str, int] = {}
-        self._tree_change_number = self._measurement_change_number = self._host_facts_change_number = 0
+        self._version_by_member: dict[str, int] = {}
+        self._supervision_tree_version = self._usage_measurement_version = self._host_facts_version = 0
 
     def update_tree(self, tree: TreeView) -> None:
         """Store a new supervision tree of the host, including its members."""
@@ -38,54 +38,58 @@ class ObservedHost:
         actors = tuple(replace(each, since=0.0) for each in tree.actors if each.name.startswith("actor/"))
         rest = replace(tree, members=(), actors=actors)
         if rest != self._tree_without_members:
-            self._tree_without_members, self._tree_change_number = rest, self._increment_change_number()
-        self.update_members(tree.members, removed_names=self.members.keys() - {each.member for each in tree.members})
+            self._tree_without_members, self._supervision_tree_version = rest, self._increment_state_version()
+        self.update_members(
+            tree.members, removed_names=self.members_by_name.keys() - {each.member for each in tree.members}
+        )
 
     def update_members(self, members: Iterable[MemberView], *, removed_names: Iterable[str] = ()) -> None:
         """Store the members that have changed, and then delete the removed ones."""
         for each in members:
-            if each != self.members.get(each.member):
-                self.members[each.member], self._change_number_by_member[each.member] = (
+            if each != self.members_by_name.get(each.member):
+                self.members_by_name[each.member], self._version_by_member[each.member] = (
                     each,
-                    self._increment_change_number(),
+                    self._increment_state_version(),
                 )
         for name in removed_names:
-            if self.members.pop(name, None) is not None:
-                del self._change_number_by_member[name]
-                self._tree_change_number = self._increment_change_number()
+            if self.members_by_name.pop(name, None) is not None:
+                del self._version_by_member[name]
+                self._supervision_tree_version = self._increment_state_version()
 
     def update_measurement(self, measurement: HostMeasurement) -> None:
         """Store the latest measurement of the host's and the members' resource usage."""
-        self._measurement, self._measurement_change_number = measurement, self._increment_change_number()
+        self._usage_measurement, self._usage_measurement_version = measurement, self._increment_state_version()
 
     def update_host_facts(self, host_facts: HostFacts) -> None:
         """Store the host's warnings and peer groups, which the supervision tree does not contain."""
         if host_facts != self._host_facts:
-            self._host_facts, self._host_facts_change_number = host_facts, self._increment_change_number()
+            self._host_facts, self._host_facts_version = host_facts, self._increment_state_version()
 
-    def build_incremental_reply(self, request: ObservationRequest) -> ObservationReply | None:
+    def build_update_for_subscriber(self, request: ObservationRequest) -> ObservationReply | None:
         """Return a reply with all that changed after the version in a subscriber's request, or None if nothing did."""
-        known = request.number if request.observer == self._observer_id else -1
-        if self._tree_without_members is None or known == self._latest_change_number:
+        known = request.number if request.observer == self._observer_instance_id else -1
+        if self._tree_without_members is None or known == self._latest_state_version:
             return None
-        is_whole = self._tree_change_number > known
-        changed = (self.members[name] for name, number in self._change_number_by_member.items() if number > known)
+        is_whole = self._supervision_tree_version > known
+        changed = (self.members_by_name[name] for name, number in self._version_by_member.items() if number > known)
         return ObservationReply(
             request_id=request.request_id,
-            observer=self._observer_id,
-            number=self._latest_change_number,
-            tree=replace(self._tree_without_members, members=tuple(self.members.values())) if is_whole else None,
+            observer=self._observer_instance_id,
+            number=self._latest_state_version,
+            tree=replace(self._tree_without_members, members=tuple(self.members_by_name.values()))
+            if is_whole
+            else None,
             members=() if is_whole else tuple(changed),
-            measurement=self._measurement if self._measurement_change_number > known else None,
-            surroundings=self._host_facts if self._host_facts_change_number > known else None,
+            measurement=self._usage_measurement if self._usage_measurement_version > known else None,
+            surroundings=self._host_facts if self._host_facts_version > known else None,
         )
 
-    def _increment_change_number(self) -> int:
-        self._latest_change_number += 1
-        return self._latest_change_number
+    def _increment_state_version(self) -> int:
+        self._latest_state_version += 1
+        return self._latest_state_version
 
 
-def apply_reply_to_tree(before: TreeView | None, reply: ObservationReply) -> TreeView | None:
+def apply_host_update_to_tree(before: TreeView | None, reply: ObservationReply) -> TreeView | None:
     """Return a subscriber's copy of the supervision tree with the changes in a reply applied."""
     if reply.tree is not None:
         return reply.tree

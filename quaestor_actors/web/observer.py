@@ -35,80 +35,80 @@ from quaestor_actors.adapters.members.session_usage import SessionUsageMeter
 from quaestor_actors.adapters.records.usage_ring import SAMPLE_INTERVAL_S, UsageSample, read_samples, write_samples
 from quaestor_actors.core.hosts.selector import match_name_ignoring_case
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.web.observed_host import ObservedHost
+from quaestor_actors.web.observed_host import VersionedHostState
 
 MEASURE_INTERVAL_S = 3.0
 """The seconds between two measurements of resource usage while there are subscribers."""
 BALANCER_LOADS_TIMEOUT_S = 0.5
 """The seconds that a measurement waits for the balancer's loads before it continues without them."""
-SUBSCRIBER_TIMEOUT_S = 10.0
+SUBSCRIBER_IDLE_TIMEOUT_S = 10.0
 """The seconds after the last update request for which the observer assumes it still has subscribers."""
-TREE_REFRESH_INTERVAL_S = 10.0
+TREE_REQUEST_INTERVAL_S = 10.0
 """The seconds between two requests for the whole supervision tree.
 
 The root does not report all changes, such as a new coordinator.
 """
-MIN_TREE_REFRESH_INTERVAL_S = 0.25
+MIN_TREE_REQUEST_INTERVAL_S = 0.25
 """The minimum seconds between two requests for the whole supervision tree.
 
 It matters when hundreds of agents change.
 """
 
-_OBSERVER_REQUEST_ID = "observer"
+_REQUEST_ID_FOR_ROOT_QUERIES = "observer"
 
 
 class HostObserver:
-    """The monitor that keeps this host's `ObservedHost` up to date and answers requests for updates."""
+    """The monitor that keeps this host's `VersionedHostState` up to date and answers requests for updates."""
 
     def __init__(self, owner: TreeActor, logs: Path, collect_host_facts: Callable[[], None]) -> None:
         """Subscribe to changes of the supervision tree, and schedule the first measurement.
 
         Args:
-            owner: the actor, which has reported that it is ready. It calls `handle` and `wake`.
+            owner: the actor, which has reported that it is ready. It calls `handle_message` and `handle_timer`.
             logs: the cluster's log directory.
             collect_host_facts: makes another thread collect the `HostFacts`, which then come as a message.
         """
-        self._api_actor, self._log_directory, self._collect_host_facts = owner, logs, collect_host_facts
-        self._host_state = ObservedHost(os.urandom(8).hex())
-        self._waiting_requests: list[tuple[ObservationRequest, ActorAddress]] = []
-        self._subscribers_expire_at = self._tree_refreshed_at = -math.inf
+        self._api_actor, self._log_directory, self._start_collecting_host_facts = owner, logs, collect_host_facts
+        self._versioned_host_state = VersionedHostState(os.urandom(8).hex())
+        self._pending_long_poll_requests: list[tuple[ObservationRequest, ActorAddress]] = []
+        self._subscribers_count_as_gone_at = self._tree_last_requested_at = -math.inf
         self._is_tree_outdated = True
         """Whether the stored supervision tree may be stale because there were no subscribers for a while."""
-        self._is_waiting_for_loads = False
+        self._is_waiting_for_balancer_loads = False
         self._usage_meter = SessionUsageMeter()
-        self._last_host_usage: tuple[float, HostUsage] | None = None
+        self._last_timed_host_usage: tuple[float, HostUsage] | None = None
         """The time and result of the last measurement of the machine's CPU and memory usage."""
-        self._last_sample_interval_number: float | None = None
+        self._last_written_usage_interval: float | None = None
         """The number of the last sampling interval for which usage samples were written to disk."""
-        self._last_write_error = ""
+        self._last_usage_file_write_error = ""
         owner.send(owner.parent, SubscribeToTree(name=owner.identity.name))
         owner.wake_at("measure", self._now + MEASURE_INTERVAL_S)
 
-    def handle(self, message: Any) -> bool:
+    def handle_message(self, message: Any) -> bool:
         """Handle a message if it is meant for the observer, and return whether it was."""
         match message:
             case ForwardedRequest(request=ObservationRequest() as request):
                 self._add_subscriber_request(request, message.reply_to)
             case ForwardedRequest(request=UsageRequest() as request):
                 self._api_actor.send(message.reply_to, self._read_usage_history(request))
-            case StatusReply() if message.request_id in {"", _OBSERVER_REQUEST_ID}:
-                self._host_state.update_tree(message.tree)
+            case StatusReply() if message.request_id in {"", _REQUEST_ID_FOR_ROOT_QUERIES}:
+                self._versioned_host_state.update_tree(message.tree)
                 self._is_tree_outdated = False
             case TreeChanged():
-                self._host_state.update_members(message.members, removed_names=message.gone)
+                self._versioned_host_state.update_members(message.members, removed_names=message.gone)
                 is_more = message.agents or message.actors or message.registry or message.configuration
-                if is_more and self._has_subscribers:
-                    self._api_actor.wake_at("refresh", self._tree_refreshed_at + MIN_TREE_REFRESH_INTERVAL_S)
-            case LoadsReply() if message.request_id == _OBSERVER_REQUEST_ID:
-                self._finish_measurement(message.loads)
+                if is_more and self._has_recent_subscribers:
+                    self._api_actor.wake_at("refresh", self._tree_last_requested_at + MIN_TREE_REQUEST_INTERVAL_S)
+            case LoadsReply() if message.request_id == _REQUEST_ID_FOR_ROOT_QUERIES:
+                self._finish_usage_measurement(message.loads)
             case HostFacts():
-                self._host_state.update_host_facts(message)
+                self._versioned_host_state.update_host_facts(message)
             case _:
                 return isinstance(message, ClusterEnding)
         self._answer_subscribers()
         return True
 
-    def wake(self, key: str) -> None:
+    def handle_timer(self, key: str) -> None:
         """Handle one of the observer's two timers.
 
         The timer `refresh` requests the supervision tree again. The other timer starts a usage measurement, or finishes
@@ -118,67 +118,69 @@ class HostObserver:
         """
         if key == "refresh":
             self._refresh_tree()
-        elif self._is_waiting_for_loads:
-            self._finish_measurement(())
+        elif self._is_waiting_for_balancer_loads:
+            self._finish_usage_measurement(())
             self._answer_subscribers()
         else:
-            self._begin_measurement()
+            self._begin_usage_measurement()
 
     @property
     def _now(self) -> float:
         return self._api_actor.env.clock()
 
     @property
-    def _has_subscribers(self) -> bool:
-        return self._now < self._subscribers_expire_at
+    def _has_recent_subscribers(self) -> bool:
+        return self._now < self._subscribers_count_as_gone_at
 
     # Subscribers
 
     def _add_subscriber_request(self, request: ObservationRequest, reply_to: ActorAddress) -> None:
-        is_first = not self._has_subscribers
-        self._subscribers_expire_at = self._now + SUBSCRIBER_TIMEOUT_S
-        self._waiting_requests.append((request, reply_to))
+        is_first = not self._has_recent_subscribers
+        self._subscribers_count_as_gone_at = self._now + SUBSCRIBER_IDLE_TIMEOUT_S
+        self._pending_long_poll_requests.append((request, reply_to))
         if is_first:
             self._is_tree_outdated = True
-            self._begin_measurement()
+            self._begin_usage_measurement()
             self._refresh_tree()
 
     def _refresh_tree(self) -> None:
-        if self._has_subscribers:
-            self._tree_refreshed_at = self._now
-            self._api_actor.send(self._api_actor.parent, StatusRequest(request_id=_OBSERVER_REQUEST_ID))
-            self._api_actor.wake_at("refresh", self._now + TREE_REFRESH_INTERVAL_S)
+        if self._has_recent_subscribers:
+            self._tree_last_requested_at = self._now
+            self._api_actor.send(self._api_actor.parent, StatusRequest(request_id=_REQUEST_ID_FOR_ROOT_QUERIES))
+            self._api_actor.wake_at("refresh", self._now + TREE_REQUEST_INTERVAL_S)
 
     def _answer_subscribers(self) -> None:
         if self._is_tree_outdated:
             return
-        waiting, self._waiting_requests = self._waiting_requests, []
+        waiting, self._pending_long_poll_requests = self._pending_long_poll_requests, []
         for request, reply_to in waiting:
-            if (reply := self._host_state.build_incremental_reply(request)) is None:
-                self._waiting_requests.append((request, reply_to))
+            if (reply := self._versioned_host_state.build_update_for_subscriber(request)) is None:
+                self._pending_long_poll_requests.append((request, reply_to))
             else:
                 self._api_actor.send(reply_to, reply)
 
     # Measurements
 
-    def _begin_measurement(self) -> None:
-        self._is_waiting_for_loads = True
-        self._api_actor.send(self._api_actor.parent, LoadsRequest(request_id=_OBSERVER_REQUEST_ID))
+    def _begin_usage_measurement(self) -> None:
+        self._is_waiting_for_balancer_loads = True
+        self._api_actor.send(self._api_actor.parent, LoadsRequest(request_id=_REQUEST_ID_FOR_ROOT_QUERIES))
         self._api_actor.wake_at("measure", self._now + BALANCER_LOADS_TIMEOUT_S)
-        if self._has_subscribers:
-            self._collect_host_facts()
+        if self._has_recent_subscribers:
+            self._start_collecting_host_facts()
 
-    def _finish_measurement(self, loads: tuple[LoadView, ...]) -> None:
-        if not self._is_waiting_for_loads:
+    def _finish_usage_measurement(self, loads: tuple[LoadView, ...]) -> None:
+        if not self._is_waiting_for_balancer_loads:
             return
-        self._is_waiting_for_loads = False
-        names = {each.pid: name for name, each in self._host_state.members.items() if each.pid is not None}
+        self._is_waiting_for_balancer_loads = False
+        names = {
+            each.pid: name for name, each in self._versioned_host_state.members_by_name.items() if each.pid is not None
+        }
         members = tuple(
             (names[pid], None if each.cpu_percent is None else round(each.cpu_percent, 1), each.memory_bytes)
             for pid, each in self._usage_meter.measure(names).items()
         )
         now, machine = self._now, measure_host_usage()
-        before, self._last_host_usage = self._last_host_usage, (now, machine)
+        before, self._last_timed_host_usage = self._last_timed_host_usage, (now, machine)
         busy = None if before is None else (machine.cpu_s - before[1].cpu_s) / (now - before[0]) / machine.cpu_count
         measurement = HostMeasurement(
             at=now,
@@ -187,41 +189,41 @@ class HostObserver:
             cpu_percent=None if busy is None else round(100 * min(busy, 1.0), 1),
             memory_percent=round(100 * (1 - machine.available_bytes / machine.memory_bytes), 1),
         )
-        self._host_state.update_measurement(measurement)
+        self._versioned_host_state.update_measurement(measurement)
         at = self._api_actor.env.wall_clock()
-        if at // SAMPLE_INTERVAL_S != self._last_sample_interval_number:
-            self._last_sample_interval_number = at // SAMPLE_INTERVAL_S
+        if at // SAMPLE_INTERVAL_S != self._last_written_usage_interval:
+            self._last_written_usage_interval = at // SAMPLE_INTERVAL_S
             self._write_usage_samples(at, measurement)
         self._api_actor.wake_at(
             "measure",
-            now + (MEASURE_INTERVAL_S if self._has_subscribers else SAMPLE_INTERVAL_S - at % SAMPLE_INTERVAL_S),
+            now + (MEASURE_INTERVAL_S if self._has_recent_subscribers else SAMPLE_INTERVAL_S - at % SAMPLE_INTERVAL_S),
         )
 
     # Usage history of the last hour
 
     def _write_usage_samples(self, at: float, measurement: HostMeasurement) -> None:
-        loads = map_loads_to_members(self._host_state.members.values(), measurement.loads)
+        loads = map_loads_to_members(self._versioned_host_state.members_by_name.values(), measurement.loads)
         samples: dict[str, UsageSample] = {
             name: (cpu, size, loads.get(name)) for name, cpu, size in measurement.members
         }
         try:
             write_samples(self._log_directory, at, samples)
         except OSError as error:
-            if str(error.strerror) != self._last_write_error:
-                self._last_write_error = str(error.strerror)
+            if str(error.strerror) != self._last_usage_file_write_error:
+                self._last_usage_file_write_error = str(error.strerror)
                 self._api_actor.log.warning(
                     "the last hour of members is not written to %s: %s", self._log_directory, error.strerror
                 )
         else:
-            self._last_write_error = ""
+            self._last_usage_file_write_error = ""
 
     def _read_usage_history(self, request: UsageRequest) -> UsageReply:
-        member = match_name_ignoring_case(request.member, self._host_state.members)
+        member = match_name_ignoring_case(request.member, self._versioned_host_state.members_by_name)
         now = self._api_actor.env.wall_clock()
         try:
             samples = tuple((now - at, *sample) for at, sample in read_samples(self._log_directory, member, now))
         except UnresponsiveError as error:
             return UsageReply(request_id=request.request_id, refusal=str(error))
-        is_known = samples or member in self._host_state.members
+        is_known = samples or member in self._versioned_host_state.members_by_name
         refusal = "" if is_known else f"there is no member {request.member!r}; name one, such as Worker/2"
         return UsageReply(request_id=request.request_id, samples=samples, refusal=refusal)

@@ -23,7 +23,7 @@ from quaestor_actors.actors.messages.view import (
     add_error_rates,
     map_loads_to_members,
 )
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import (
     AgentPhase,
@@ -33,8 +33,8 @@ from quaestor_actors.core.states import (
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.operations.views.changes import (
     build_config_change_document,
-    count_trial_members,
-    find_first_settle_time,
+    count_affected_and_changed_members,
+    find_earliest_settle_time_end,
 )
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.problems import find_member_problems
@@ -43,7 +43,7 @@ from quaestor_actors.operations.views.status import (
     choose_summary_state,
     describe_host_differences,
     list_agent_warnings,
-    list_placement_warnings,
+    list_floating_placement_warnings,
     list_tree_warnings,
     sort_members,
 )
@@ -55,16 +55,16 @@ from quaestor_actors.operations.views.text import (
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import ErrorRateFields
+    from quaestor_actors.operations.views.documents.listings import ErrorRateAndEjectionFields
     from quaestor_actors.web.documents import (
-        OverviewChangeEntry,
-        OverviewDifference,
+        OverviewChangedSections,
+        OverviewConfigChangeEntry,
+        OverviewDataSections,
         OverviewGroupEntry,
         OverviewHostEntry,
         OverviewLocationEntry,
         OverviewMemberEntry,
         OverviewProblemEntry,
-        OverviewSections,
         OverviewUsageEntry,
     )
 
@@ -80,19 +80,19 @@ class ProblemSeverity(StrEnum):
 
 
 _SEVERITY_RANKS: Mapping[str, int] = {severity: rank for rank, severity in enumerate(ProblemSeverity)}
-_FAILED_CONFIG_OUTCOMES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
+_CONFIG_OUTCOMES_TO_WARN_ABOUT = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostObservation:
+class HostStatusSnapshot:
     """The latest status and resource usage received from one host.
 
     Only the status is set for a host that runs no `HostObserver` or does not answer.
     """
 
     view: HostView
-    measurement: HostMeasurement | None = None
-    previous_measurement: HostMeasurement | None = None
+    usage_measurement: HostMeasurement | None = None
+    previous_usage_measurement: HostMeasurement | None = None
     host_facts: HostFacts | None = None
 
 
@@ -100,7 +100,7 @@ class HostObservation:
 class HostOverview:
     """The entries that one host contributes to the cluster overview."""
 
-    seen: HostObservation
+    seen: HostStatusSnapshot
     host_entry: OverviewHostEntry
     problems: Sequence[OverviewProblemEntry]
     members: Mapping[str, OverviewMemberEntry]
@@ -108,14 +108,16 @@ class HostOverview:
     locations: Mapping[str, OverviewLocationEntry]
 
 
-def has_same_host_status(before: HostObservation, after: HostObservation) -> bool:
+def has_same_host_status(before: HostStatusSnapshot, after: HostStatusSnapshot) -> bool:
     """Return whether two snapshots of a host have the same status, ignoring their resource usage."""
     old, new = before.view, after.view
     is_same = old.tree is new.tree and before.host_facts is after.host_facts
     return is_same and (old.is_current, old.state) == (new.is_current, new.state)
 
 
-def build_host_overview(observation: HostObservation, now: float, before: HostOverview | None = None) -> HostOverview:
+def build_host_overview(
+    observation: HostStatusSnapshot, now: float, before: HostOverview | None = None
+) -> HostOverview:
     """Build the entries that one host contributes to the cluster overview.
 
     Args:
@@ -123,7 +125,7 @@ def build_host_overview(observation: HostObservation, now: float, before: HostOv
         now: seconds since the epoch.
         before: its last part. The entries of members that have not changed are taken from there.
     """
-    is_measured_alike = before is not None and before.seen.measurement is observation.measurement
+    is_measured_alike = before is not None and before.seen.usage_measurement is observation.usage_measurement
     return HostOverview(
         seen=observation,
         host_entry=_build_host_entry(observation),
@@ -132,23 +134,23 @@ def build_host_overview(observation: HostObservation, now: float, before: HostOv
         usage=before.usage if before is not None and is_measured_alike else _build_usage_entries(observation),
         locations=before.locations
         if before is not None and is_measured_alike
-        else _build_location_entries(observation),
+        else _build_service_location_entries(observation),
     )
 
 
-def build_overview(parts: Sequence[HostOverview]) -> OverviewSections:
+def build_overview(parts: Sequence[HostOverview]) -> OverviewDataSections:
     """Combine the entries of all hosts, given in configuration order, into the cluster overview."""
     views = [part.seen.view for part in parts]
     trees = [view.tree for view in views if view.is_current and view.tree is not None]
     problems = [
         *(problem for part in parts for problem in part.problems),
         *(
-            _build_problem(ProblemSeverity.WARNING, line)
+            _build_problem_entry(ProblemSeverity.WARNING, line)
             for tree in trees[:1]
-            for line in list_placement_warnings(tree.coordination)
+            for line in list_floating_placement_warnings(tree.coordination)
         ),
         *(
-            _build_problem(ProblemSeverity.NOTE, line)
+            _build_problem_entry(ProblemSeverity.NOTE, line)
             for line in (describe_host_differences(views) if len(views) > 1 else ())
         ),
     ]
@@ -162,9 +164,9 @@ def build_overview(parts: Sequence[HostOverview]) -> OverviewSections:
     }
 
 
-def diff_overviews(before: OverviewSections, after: OverviewSections) -> OverviewDifference:
+def diff_overviews(before: OverviewDataSections, after: OverviewDataSections) -> OverviewChangedSections:
     """Return the sections that differ between two cluster overviews."""
-    found: OverviewDifference = {}
+    found: OverviewChangedSections = {}
     if after["hosts"] != before["hosts"]:
         found["hosts"] = after["hosts"]
     if after["problems"] != before["problems"]:
@@ -189,8 +191,8 @@ def _diff_tables(old: Mapping[str, TableEntryT], new: Mapping[str, TableEntryT])
 # Hosts
 
 
-def _build_host_entry(observation: HostObservation) -> OverviewHostEntry:
-    view, measurement = observation.view, observation.measurement
+def _build_host_entry(observation: HostStatusSnapshot) -> OverviewHostEntry:
+    view, measurement = observation.view, observation.usage_measurement
     return {
         "name": view.name,
         "state": view.state,
@@ -202,16 +204,16 @@ def _build_host_entry(observation: HostObservation) -> OverviewHostEntry:
     }
 
 
-def _build_config_change_entry(tree: TreeView) -> OverviewChangeEntry | None:
+def _build_config_change_entry(tree: TreeView) -> OverviewConfigChangeEntry | None:
     if (change := build_config_change_document(tree.change)) is None:
         return None
-    affected, changed = count_trial_members(tree.agents)
+    affected, changed = count_affected_and_changed_members(tree.agents)
     return {
         **change,
         "agents": [each.agent for each in tree.agents if each.affected],
         "affected": affected,
         "changed": changed,
-        "settles_at": format_optional_timestamp(find_first_settle_time(tree.agents)),
+        "settles_at": format_optional_timestamp(find_earliest_settle_time_end(tree.agents)),
     }
 
 
@@ -224,7 +226,7 @@ def _build_member_entries(view: HostView, now: float, before: HostOverview | Non
     agents = {each.agent: each for each in view.tree.agents}
     unchanged = {} if before is None else _find_unchanged_member_entries(view, before)
     return {
-        (key := qualify_with_host(each.member, view.name)): unchanged.get(key)
+        (key := append_host_to_member_name(each.member, view.name)): unchanged.get(key)
         or _build_member_entry(each, view, agents, now)
         for each in view.tree.members
     }
@@ -240,7 +242,7 @@ def _find_unchanged_member_entries(view: HostView, before: HostOverview) -> Mapp
     if old is None or new is None or not are_current or old.agents is not new.agents:
         return {}
     same = (one for one, other in zip(old.members, new.members, strict=False) if one is other)
-    return {(key := qualify_with_host(each.member, view.name)): before.members[key] for each in same}
+    return {(key := append_host_to_member_name(each.member, view.name)): before.members[key] for each in same}
 
 
 def _build_member_entry(
@@ -275,25 +277,26 @@ def _format_member_address(member: MemberView) -> str | None:
     return None if member.port is None else join_address(member.host, member.port)
 
 
-def _build_usage_entries(observation: HostObservation) -> Mapping[str, OverviewUsageEntry]:
-    if observation.measurement is None or observation.view.tree is None:
+def _build_usage_entries(observation: HostStatusSnapshot) -> Mapping[str, OverviewUsageEntry]:
+    if observation.usage_measurement is None or observation.view.tree is None:
         return {}
-    loads = map_loads_to_members(observation.view.tree.members, observation.measurement.loads)
+    loads = map_loads_to_members(observation.view.tree.members, observation.usage_measurement.loads)
     members = {
-        each.member: each for each in add_error_rates(observation.view.tree.members, observation.measurement.loads)
+        each.member: each
+        for each in add_error_rates(observation.view.tree.members, observation.usage_measurement.loads)
     }
     return {
-        qualify_with_host(name, observation.view.name): {
+        append_host_to_member_name(name, observation.view.name): {
             "cpu_percent": cpu,
             "memory_bytes": size,
             "load": loads.get(name),
             **_build_error_rate_fields(members.get(name)),
         }
-        for name, cpu, size in observation.measurement.members
+        for name, cpu, size in observation.usage_measurement.members
     }
 
 
-def _build_error_rate_fields(view: MemberView | LoadView | None) -> ErrorRateFields:
+def _build_error_rate_fields(view: MemberView | LoadView | None) -> ErrorRateAndEjectionFields:
     if view is None:
         return {"error_rate": None, "ejected_at": None, "ejection": ""}
     return {
@@ -307,15 +310,17 @@ def _build_error_rate_fields(view: MemberView | LoadView | None) -> ErrorRateFie
 # Services
 
 
-def _build_location_entries(observation: HostObservation) -> Mapping[str, OverviewLocationEntry]:
-    view, measurement, before = observation.view, observation.measurement, observation.previous_measurement
+def _build_service_location_entries(observation: HostStatusSnapshot) -> Mapping[str, OverviewLocationEntry]:
+    view, measurement, before = observation.view, observation.usage_measurement, observation.previous_usage_measurement
     if measurement is None or view.tree is None:
         return {}
-    members = {_format_member_address(each): qualify_with_host(each.member, view.name) for each in view.tree.members}
+    members = {
+        _format_member_address(each): append_host_to_member_name(each.member, view.name) for each in view.tree.members
+    }
     started = {} if before is None else {_build_location_key(each): each.started_requests for each in before.loads}
     period_s = 0.0 if before is None else measurement.at - before.at
     return {
-        qualify_with_host(_build_location_key(each), view.name): {
+        append_host_to_member_name(_build_location_key(each), view.name): {
             "service": build_resource_name(each.scope, each.service),
             "address": each.address,
             "member": members[each.address],
@@ -384,7 +389,7 @@ def _build_group_entry(group: LeaderView, part: HostOverview) -> OverviewGroupEn
 # Problems
 
 
-def _build_problem(
+def _build_problem_entry(
     severity: ProblemSeverity,
     title: str,
     *,
@@ -409,16 +414,16 @@ def _build_problem_sort_key(problem: OverviewProblemEntry) -> tuple[int, bool, i
     return _SEVERITY_RANKS[problem["severity"]], not problem["is_host"], -len(problem["members"])
 
 
-def _iter_problems(observation: HostObservation, now: float) -> Iterator[OverviewProblemEntry]:
+def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[OverviewProblemEntry]:
     view, tree = observation.view, observation.view.tree
     if not view.is_current or tree is None:
         yield _build_unresponsive_host_problem(view)
         return
     members = add_error_rates(
-        sort_members(tree), () if observation.measurement is None else observation.measurement.loads
+        sort_members(tree), () if observation.usage_measurement is None else observation.usage_measurement.loads
     )
     for problem in find_member_problems(members, tree.agents, host=view.name):
-        yield _build_problem(
+        yield _build_problem_entry(
             ProblemSeverity.WARNING if problem.has_recovered else ProblemSeverity.ERROR,
             f"{problem.member_names_text} {problem.symptom}",
             why=problem.reason,
@@ -426,7 +431,9 @@ def _iter_problems(observation: HostObservation, now: float) -> Iterator[Overvie
             members=problem.members,
             is_given_up=problem.is_given_up,
         )
-    failure = tree.change.differs if tree.change is not None and tree.change.result in _FAILED_CONFIG_OUTCOMES else ""
+    failure = (
+        tree.change.differs if tree.change is not None and tree.change.result in _CONFIG_OUTCOMES_TO_WARN_ABOUT else ""
+    )
     warnings = [
         *([failure] if failure else []),
         *list_tree_warnings(replace(tree, agents=()), now),
@@ -438,8 +445,8 @@ def _iter_problems(observation: HostObservation, now: float) -> Iterator[Overvie
         each for each in tree.agents if each.phase not in {AgentPhase.DONE, AgentPhase.GAVE_UP}
     )
     prefix = f"{view.name}: " if view.name else ""
-    yield from (_build_problem(ProblemSeverity.WARNING, prefix + line) for line in warnings)
-    yield from (_build_problem(ProblemSeverity.NOTE, prefix + line) for line in remarks)
+    yield from (_build_problem_entry(ProblemSeverity.WARNING, prefix + line) for line in warnings)
+    yield from (_build_problem_entry(ProblemSeverity.NOTE, prefix + line) for line in remarks)
 
 
 def _build_unresponsive_host_problem(view: HostView) -> OverviewProblemEntry:
@@ -452,4 +459,4 @@ def _build_unresponsive_host_problem(view: HostView) -> OverviewProblemEntry:
     last = "" if view.tree_at is None else f"its last answer came at {format_clock_time(view.tree_at)}"
     remedy = "look at the machine and its network; `quaestor doctor` there checks the cluster"
     why = "; ".join(filter(None, (view.reason, last)))
-    return _build_problem(ProblemSeverity.ERROR, f"{subject} {state}", why=why, remedy=remedy, is_host=True)
+    return _build_problem_entry(ProblemSeverity.ERROR, f"{subject} {state}", why=why, remedy=remedy, is_host=True)

@@ -50,7 +50,7 @@ class _RunningRequest:
         self._user_and_environment = (user_name, environment)
         self._service_name = service_name
 
-    def matches(self, request: process_admin_pb2.CancelRequest) -> bool:
+    def matches_cancel_request(self, request: process_admin_pb2.CancelRequest) -> bool:
         is_of_service = not (self._service_name and request.service_name) or (
             self._service_name == request.service_name
         )
@@ -96,13 +96,15 @@ class CancellableRequests:
         User name and environment must be equal, and also the service name if both sides have one.
         """
         with self._lock:
-            cancellations = [running.cancellation for running in self._running_requests if running.matches(request)]
+            cancellations = [
+                running.cancellation for running in self._running_requests if running.matches_cancel_request(request)
+            ]
         for cancellation in cancellations:
             cancellation.request()
         return bool(cancellations)
 
 
-class ProcessAdministration(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):
+class CancelRequestsServicer(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):
     """The gRPC service that cancels running requests, for a synchronous server.
 
     It ignores the protocol's password and writes it nowhere: every client that can reach the port can cancel requests.
@@ -110,11 +112,11 @@ class ProcessAdministration(process_admin_pb2_grpc.ProcessAdministrationGrpcServ
 
     def __init__(self, requests: CancellableRequests) -> None:
         """Store the registry of the requests that this service can cancel."""
-        self._requests = requests
+        self._cancellable_requests = requests
 
     def Cancel(  # noqa: N802 - the protocol's name
         self, request: process_admin_pb2.CancelRequest, context: grpc.ServicerContext
     ) -> process_admin_pb2.CancelResponse:
         """Cancel the requests of a user in an environment."""
         del context
-        return process_admin_pb2.CancelResponse(success=self._requests.cancel(request))
+        return process_admin_pb2.CancelResponse(success=self._cancellable_requests.cancel(request))

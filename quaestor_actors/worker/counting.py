@@ -39,13 +39,13 @@ class CountedMethodFilter:
         """
         if isinstance(methods, str):
             raise TypeError(f"methods must be a collection of names, got the string {methods!r}")
-        self._methods = None if methods is None else frozenset(methods)
+        self._counted_method_names = None if methods is None else frozenset(methods)
 
     def includes(self, method: str) -> bool:
         """Return whether calls of a method (`/package.Service/Method`) count towards the load."""
         service = method.removeprefix("/").rpartition("/")[0]
-        if self._methods is not None:
-            return method in self._methods or service in self._methods
+        if self._counted_method_names is not None:
+            return method in self._counted_method_names or service in self._counted_method_names
         return service not in UNCOUNTED_SERVICE_NAMES and not service.startswith(GRPC_BUILTIN_PACKAGE_PREFIXES)
 
 
@@ -67,9 +67,9 @@ class CountRequests(grpc.ServerInterceptor):
 
         See `CountedMethodFilter` for `methods` and its default.
         """
-        self._load = load
-        self._trailer = OrcaTrailer(load)
-        self._methods = CountedMethodFilter(methods)
+        self._service_load = load
+        self._orca_trailer_provider = OrcaTrailer(load)
+        self._counted_method_filter = CountedMethodFilter(methods)
 
     def intercept_service(
         self,
@@ -78,13 +78,13 @@ class CountRequests(grpc.ServerInterceptor):
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Count a request until its method returns."""
         handler = continuation(handler_call_details)
-        if not self._methods.includes(handler_call_details.method):
+        if not self._counted_method_filter.includes(handler_call_details.method):
             return handler
         if handler is None:
             # gRPC answers with UNIMPLEMENTED.
-            self._load.add_failure()
+            self._service_load.add_failure()
             return None
-        return wrap_with_counting(handler, _LoadReportingRequest(self._load, self._trailer))
+        return wrap_with_counting(handler, _LoadReportingRequest(self._service_load, self._orca_trailer_provider))
 
 
 class RequestCounter(Protocol):
@@ -117,7 +117,7 @@ class CountedRequest:
         self._has_ended = True
         self._counter.end_request()
 
-    def begin_call(self, _context: grpc.ServicerContext) -> None:
+    def on_handler_start(self, _context: grpc.ServicerContext) -> None:
         """A hook that is called when the request's method begins. It does nothing unless overridden."""
 
     def end_call(self, _context: grpc.ServicerContext, *, has_raised: bool) -> None:  # noqa: ARG002 - for subclasses
@@ -133,12 +133,12 @@ class _LoadReportingRequest(CountedRequest):
 
     def __init__(self, load: ServiceLoad, trailer: OrcaTrailer) -> None:
         super().__init__(load)
-        self._load = load
-        self._trailer = trailer
-        self._result: CallOutcomeRecorder | None = None
+        self._service_load = load
+        self._orca_trailer_provider = trailer
+        self._outcome_recorder: CallOutcomeRecorder | None = None
 
-    def begin_call(self, context: grpc.ServicerContext) -> None:
-        result = self._result = CallOutcomeRecorder(self._load, context.time_remaining())
+    def on_handler_start(self, context: grpc.ServicerContext) -> None:
+        result = self._outcome_recorder = CallOutcomeRecorder(self._service_load, context.time_remaining())
         # A method that hangs never ends its call.
         if result.has_deadline and not context.add_callback(result.count_client_disconnect):
             result.count_client_disconnect()
@@ -151,10 +151,10 @@ class _LoadReportingRequest(CountedRequest):
             # An interceptor of the service has brought a context of its own, and these two methods are experimental.
             self.end()
             return
-        if self._result is not None and context.is_active():
-            self._result.count_status(grpc.StatusCode.UNKNOWN if has_raised and code is None else code)
+        if self._outcome_recorder is not None and context.is_active():
+            self._outcome_recorder.count_status(grpc.StatusCode.UNKNOWN if has_raised and code is None else code)
         self.end()
-        if report := self._trailer():
+        if report := self._orca_trailer_provider():
             context.set_trailing_metadata((*(metadata or ()), *report))
 
 
@@ -170,7 +170,7 @@ def _wrap_unary_response(behaviour: Callable[..., Any], count: CountedRequest) -
     def answer(request: Any, context: grpc.ServicerContext) -> Any:
         has_raised = False
         try:
-            count.begin_call(context)
+            count.on_handler_start(context)
             return behaviour(request, context)
         except Exception:
             has_raised = True
@@ -186,7 +186,7 @@ def _wrap_stream_response(behaviour: Callable[..., Any], count: CountedRequest) 
         # gRPC drops the generator of a cancelled stream, which closes it and runs `finally`.
         has_raised = False
         try:
-            count.begin_call(context)
+            count.on_handler_start(context)
             yield from behaviour(request, context)
         except Exception:
             has_raised = True

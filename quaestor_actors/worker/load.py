@@ -68,11 +68,11 @@ class ServiceLoad:
         _check_request_count("current_requests", current_requests)
         _check_server_stats(server_utilization, server_memory_usage_percent)
         self._lock = threading.Lock()
-        self._clock = clock
+        self._read_wall_clock = clock
         self._machine = machine
         self._listeners: tuple[Callable[[], None], ...] = ()
         self._last_change_dotnet_ticks = 0
-        self._known_load_rate = UNKNOWN_LOAD_RATE
+        self._self_reported_load = UNKNOWN_LOAD_RATE
         self._capacity = request_capacity
         self._current_requests = current_requests
         self._started_requests = 0
@@ -104,17 +104,17 @@ class ServiceLoad:
         that it is not set.
         """
         with self._lock:
-            return self._known_load_rate
+            return self._self_reported_load
 
     @known_load_rate.setter
     def known_load_rate(self, rate: float) -> None:
         if not math.isfinite(rate):
             raise ValueError(f"known_load_rate must be a finite number, got {rate}")
         with self._lock:
-            if rate == self._known_load_rate:
+            if rate == self._self_reported_load:
                 return
             self._advance_throughput_meter()
-            self._known_load_rate = rate
+            self._self_reported_load = rate
             listeners = self._record_change()
         _notify_listeners(listeners)
 
@@ -239,7 +239,7 @@ class ServiceLoad:
 
         Call this with the lock held, before the load or the capacity changes.
         """
-        known = self._known_load_rate
+        known = self._self_reported_load
         running = self._current_requests if known < 0 else known * self._capacity
         self._throughput_meter.advance_to(monotonic(), running=running, capacity=self._capacity)
 
@@ -248,7 +248,9 @@ class ServiceLoad:
 
         Call this with the lock held, and notify the listeners after releasing it.
         """
-        self._last_change_dotnet_ticks = UNIX_EPOCH_DOTNET_TICKS + int(self._clock() * DOTNET_TICKS_PER_SECOND)
+        self._last_change_dotnet_ticks = UNIX_EPOCH_DOTNET_TICKS + int(
+            self._read_wall_clock() * DOTNET_TICKS_PER_SECOND
+        )
         return self._listeners
 
     def _measure_machine(self) -> None:
@@ -272,7 +274,7 @@ class ServiceLoad:
         with self._lock:
             return load_reporting_pb2.LoadReportResponse(
                 timestamp_ticks=self._last_change_dotnet_ticks,
-                known_load_rate=self._known_load_rate,
+                known_load_rate=self._self_reported_load,
                 server_stats=load_reporting_pb2.ServerStats(
                     request_capacity=self._capacity,
                     current_requests=self._current_requests,

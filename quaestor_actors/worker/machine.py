@@ -50,22 +50,22 @@ class Machine:
         except ModuleNotFoundError as error:
             raise OperationError("measuring the machine needs psutil: pip install psutil") from error
         self._psutil = psutil
-        self._clock = clock
+        self._read_monotonic_clock = clock
         self._lock = threading.Lock()
-        self._measured_at = clock()
+        self._last_measurement_at = clock()
         self._cpu_busy_s, self._cpu_total_s = self._read_cpu_times()
         self._usage = MachineUsage(utilization=0.0, memory_percent=psutil.virtual_memory().percent)
 
     def __call__(self) -> MachineUsage:
         """Return the last measurement, or a new one if the last one is a second old."""
         with self._lock:
-            now = self._clock()
-            if now - self._measured_at >= MIN_MEASUREMENT_INTERVAL_S:
-                self._measured_at = now
-                self._usage = self._measure()
+            now = self._read_monotonic_clock()
+            if now - self._last_measurement_at >= MIN_MEASUREMENT_INTERVAL_S:
+                self._last_measurement_at = now
+                self._usage = self._measure_cpu_and_memory()
             return self._usage
 
-    def _measure(self) -> MachineUsage:
+    def _measure_cpu_and_memory(self) -> MachineUsage:
         busy_s, total_s = self._read_cpu_times()
         period_s = total_s - self._cpu_total_s
         # The kernel's idle times can decrease a little.

@@ -58,7 +58,7 @@ class OrcaTrailer:
     def __init__(self, load: ServiceLoad) -> None:
         """Store the load to report, and mark it as reported through ORCA."""
         load.reports_orca = True
-        self._load = load
+        self._service_load = load
         self._report_built_at = 0.0
         self._metadata: tuple[tuple[str, bytes], ...] = ()
 
@@ -67,7 +67,7 @@ class OrcaTrailer:
         now = monotonic()
         if now - self._report_built_at >= ORCA_REFRESH_INTERVAL_S:
             self._report_built_at = now
-            report = build_orca_report((self._load,))
+            report = build_orca_report((self._service_load,))
             self._metadata = ((ORCA_TRAILER_KEY, report),) if report else ()
         return self._metadata
 
@@ -88,7 +88,7 @@ def build_orca_service(behaviour: Callable[..., Any]) -> grpc.GenericRpcHandler:
     return grpc.method_handlers_generic_handler(ORCA_SERVICE_NAME, {"StreamCoreMetrics": handler})
 
 
-class _OrcaSubscriber:
+class _OrcaStreamSubscriber:
     """A client that has subscribed to a stream of ORCA load reports."""
 
     def __init__(self, send: Callable[[bytes], None], interval_s: float) -> None:
@@ -108,9 +108,9 @@ class OrcaStreamHandler:
 
     def __init__(self, loads: Collection[ServiceLoad]) -> None:
         """Store the loads to report, and create the pool of sender threads."""
-        self._loads = loads
-        self._watchers: set[_OrcaSubscriber] = set()
-        self._watchers_condition = threading.Condition()
+        self._service_loads = loads
+        self._subscribers: set[_OrcaStreamSubscriber] = set()
+        self._subscribers_condition = threading.Condition()
         self._timer_thread: threading.Thread | None = None
         self.experimental_thread_pool = ThreadPoolExecutor(MAX_ORCA_SENDER_THREADS, thread_name_prefix="orca")
 
@@ -118,34 +118,34 @@ class OrcaStreamHandler:
         self, request: orca_pb2.OrcaLoadReportRequest, context: grpc.ServicerContext, send: Callable[[bytes], None]
     ) -> None:
         """Subscribe a client and send its first report. The timer thread schedules the later ones."""
-        watcher = _OrcaSubscriber(send, parse_report_interval(request))
-        with self._watchers_condition:
-            self._watchers.add(watcher)
-            self._watchers_condition.notify()
+        watcher = _OrcaStreamSubscriber(send, parse_report_interval(request))
+        with self._subscribers_condition:
+            self._subscribers.add(watcher)
+            self._subscribers_condition.notify()
             if self._timer_thread is None:
                 self._timer_thread = threading.Thread(target=self._schedule_reports, name="orca-clock", daemon=True)
                 self._timer_thread.start()
-        if context.add_callback(partial(self._remove_watcher, watcher)):
+        if context.add_callback(partial(self._remove_subscriber, watcher)):
             self._send_report(watcher)
         else:
-            self._remove_watcher(watcher)
+            self._remove_subscriber(watcher)
 
-    def _remove_watcher(self, watcher: _OrcaSubscriber) -> None:
-        with self._watchers_condition:
-            self._watchers.discard(watcher)
+    def _remove_subscriber(self, watcher: _OrcaStreamSubscriber) -> None:
+        with self._subscribers_condition:
+            self._subscribers.discard(watcher)
 
     def _schedule_reports(self) -> None:
         while True:
-            with self._watchers_condition:
-                self._watchers_condition.wait_for(lambda: self._watchers)
+            with self._subscribers_condition:
+                self._subscribers_condition.wait_for(lambda: self._subscribers)
                 now = monotonic()
-                due = [watcher for watcher in self._watchers if watcher.due_at <= now]
+                due = [watcher for watcher in self._subscribers if watcher.due_at <= now]
             for watcher in due:
                 watcher.due_at = math.inf
                 self.experimental_thread_pool.submit(self._send_report, watcher)
             time.sleep(ORCA_REFRESH_INTERVAL_S)
 
-    def _send_report(self, watcher: _OrcaSubscriber) -> None:
+    def _send_report(self, watcher: _OrcaStreamSubscriber) -> None:
         # A client that does not read delays this. Its next report is due only afterwards.
-        watcher.send(build_orca_report(self._loads))
+        watcher.send(build_orca_report(self._service_loads))
         watcher.due_at = monotonic() + watcher.interval_s

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from typing import Any, TypeVar
 
-Servicer = TypeVar("Servicer")
-T = TypeVar("T")
+ServicerT = TypeVar("ServicerT")
+ResultT = TypeVar("ResultT")
 
 
-def assign_thread_pools(servicer: Servicer, **threads: ThreadPoolExecutor) -> Servicer:
+def assign_thread_pools(servicer: ServicerT, **threads: ThreadPoolExecutor) -> ServicerT:
     """Make gRPC run the named methods of a servicer on these threads instead of the server's.
 
     Call this before the servicer is added to a server.
@@ -50,17 +50,17 @@ class RequestExecutor(Executor):
     method's function, such as OpenTelemetry's, hides the attribute. Health checks would then wait behind requests, and
     watchers could occupy all threads.
 
-    So an interceptor of the server sets `next_call_pool` before each call is submitted. That is safe because gRPC runs
-    the interceptors and submits the calls on a single thread, one call at a time.
+    So an interceptor of the server sets `pool_for_next_call` before each call is submitted. That is safe because gRPC
+    runs the interceptors and submits the calls on a single thread, one call at a time.
     """
 
     def __init__(self, default_pool: Executor) -> None:
         """Store the default pool, which runs all calls that have no dedicated pool."""
         self._default_pool = default_pool
-        self.next_call_pool: ThreadPoolExecutor | None = None
+        self.pool_for_next_call: ThreadPoolExecutor | None = None
         """The dedicated thread pool for the next submitted call, or None for the default pool."""
 
-    def submit(self, function: Callable[..., T], /, *arguments: Any, **named: Any) -> Future[T]:
+    def submit(self, function: Callable[..., ResultT], /, *arguments: Any, **named: Any) -> Future[ResultT]:
         """Submit a call to its dedicated thread pool, or else to the default pool."""
-        dedicated_pool, self.next_call_pool = self.next_call_pool, None
+        dedicated_pool, self.pool_for_next_call = self.pool_for_next_call, None
         return (self._default_pool if dedicated_pool is None else dedicated_pool).submit(function, *arguments, **named)

@@ -117,7 +117,7 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
             scope: Partition of the registry in which the services are registered.
             keep_alive_s: How often an unchanged report is repeated for watchers.
         """
-        self._loads = LoadsByService(loads, scope=scope)
+        self._loads_by_service = LoadsByService(loads, scope=scope)
         self._keep_alive_s = keep_alive_s
         self._watcher_slots = threading.BoundedSemaphore(MAX_LOAD_WATCHERS)
         threads = ThreadPoolExecutor(
@@ -129,13 +129,13 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
         self, request: load_reporting_pb2.LoadReportRequest, context: grpc.ServicerContext
     ) -> load_reporting_pb2.LoadReportResponse:
         """Return the load of one service."""
-        return self._find_load_or_abort(request, context).report()
+        return self._find_service_load_or_abort_call(request, context).report()
 
     def WatchLoad(  # noqa: N802 - the protocol's name
         self, request: load_reporting_pb2.LoadReportRequest, context: grpc.ServicerContext
     ) -> Iterator[load_reporting_pb2.LoadReportResponse]:
         """Send the load of one service now and at each change, until the watcher leaves."""
-        load = self._find_load_or_abort(request, context)
+        load = self._find_service_load_or_abort_call(request, context)
         if not self._watcher_slots.acquire(blocking=False):
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS_MESSAGE)
         try:
@@ -171,11 +171,11 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
         finally:
             unsubscribe()
 
-    def _find_load_or_abort(
+    def _find_service_load_or_abort_call(
         self, request: load_reporting_pb2.LoadReportRequest, context: grpc.ServicerContext
     ) -> ServiceLoad:
         try:
-            return self._loads.find(request)
+            return self._loads_by_service.find(request)
         except UnknownServiceError as error:
             context.abort(grpc.StatusCode.OUT_OF_RANGE, str(error))
             raise AssertionError("abort() raises") from error

@@ -9,12 +9,12 @@ import grpc
 from quaestor_actors.util.server_errors import SERVER_ERROR_CODES
 from quaestor_actors.worker.load import ServiceLoad
 
-DEADLINE_SLACK_S = 0.02
-DEADLINE_SLACK_FRACTION = 0.05
+MIN_DEADLINE_TOLERANCE_S = 0.02
+DEADLINE_TOLERANCE_FRACTION = 0.05
 """How long before a call's deadline a disconnect still counts as a timeout, as a fraction of the timeout.
 
-This tolerance is at least `DEADLINE_SLACK_S`. It is needed because the client's deadline passes before the server's:
-gRPC rounds a timeout up, and the request takes time to arrive.
+This tolerance is at least `MIN_DEADLINE_TOLERANCE_S`. It is needed because the client's deadline passes before the
+server's: gRPC rounds a timeout up, and the request takes time to arrive.
 """
 
 NO_DEADLINE_THRESHOLD_S = 1e9
@@ -26,22 +26,22 @@ class CallOutcomeRecorder:
 
     def __init__(self, load: ServiceLoad, remaining_s: float | None) -> None:
         """Start timing a call that has `remaining_s` seconds until its deadline."""
-        self._load_until_counted = [load]
-        self._remaining_s = None if remaining_s is None or remaining_s > NO_DEADLINE_THRESHOLD_S else remaining_s
+        self._service_load_until_counted = [load]
+        self._call_timeout_s = None if remaining_s is None or remaining_s > NO_DEADLINE_THRESHOLD_S else remaining_s
         self._began_at = monotonic()
 
     @property
     def has_deadline(self) -> bool:
         """Whether the call can time out."""
-        return self._remaining_s is not None
+        return self._call_timeout_s is not None
 
     def count_status(self, code: grpc.StatusCode | None) -> None:
         """Count the call as answered or failed according to its final status, where None means OK.
 
         After the deadline, any status counts as a failure.
         """
-        is_late = self._remaining_s is not None and monotonic() >= self._began_at + self._remaining_s
-        if (load := self._take_load_once()) is None:
+        is_late = self._call_timeout_s is not None and monotonic() >= self._began_at + self._call_timeout_s
+        if (load := self._take_load_unless_already_counted()) is None:
             return
         if is_late or code in SERVER_ERROR_CODES:
             load.add_failure()
@@ -53,14 +53,16 @@ class CallOutcomeRecorder:
 
         If the client has left earlier, the call is not counted at all.
         """
-        load, remaining_s = self._take_load_once(), self._remaining_s
+        load, remaining_s = self._take_load_unless_already_counted(), self._call_timeout_s
         if load is None or remaining_s is None:
             return
-        if monotonic() >= self._began_at + remaining_s - max(DEADLINE_SLACK_S, DEADLINE_SLACK_FRACTION * remaining_s):
+        if monotonic() >= self._began_at + remaining_s - max(
+            MIN_DEADLINE_TOLERANCE_S, DEADLINE_TOLERANCE_FRACTION * remaining_s
+        ):
             load.add_failure()
 
-    def _take_load_once(self) -> ServiceLoad | None:
+    def _take_load_unless_already_counted(self) -> ServiceLoad | None:
         try:
-            return self._load_until_counted.pop()
+            return self._service_load_until_counted.pop()
         except IndexError:
             return None

@@ -27,7 +27,7 @@ from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
 from quaestor_actors.util.ports import resolve_addresses, try_to_bind
 from quaestor_actors.worker import shared_port
-from quaestor_actors.worker.cancellation import CancellableRequests, ProcessAdministration
+from quaestor_actors.worker.cancellation import CancellableRequests, CancelRequestsServicer
 from quaestor_actors.worker.counting import (
     CountedMethodFilter,
     CountedRequest,
@@ -130,7 +130,7 @@ class WorkerServer:
                 that ignores this keeps the process alive until it returns, or until the cluster kills the process.
             reflected: Full names of your services, for grpcurl and similar tools.
             interceptors: gRPC's, the first outermost; `CountRequests` is one.
-            cancellable: The running requests that `ProcessAdministration` can cancel; None: the server does not offer
+            cancellable: The running requests that `CancelRequestsServicer` can cancel; None: the server does not offer
                 it.
             thread_pool: Runs the requests, in place of `threads`. The server does not shut it down.
             handlers: As for `grpc.server`.
@@ -142,7 +142,7 @@ class WorkerServer:
         """
         self.port = port
         self._host_name = host_name
-        self._loads = tuple(loads.values())
+        self._service_loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
         self._health_service_names = (WHOLE_SERVER_HEALTH_NAME, *loads)
         self._grace_s = grace_s
@@ -197,10 +197,10 @@ class WorkerServer:
         health_pb2_grpc.add_HealthServicer_to_server(health_servicer, self.grpc_server)
         reporter = assign_thread_pools(self._reporter, ReportLoad=self._control_pool)
         load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(reporter, self.grpc_server)
-        self.grpc_server.add_generic_rpc_handlers((build_orca_service(OrcaStreamHandler(self._loads)),))
+        self.grpc_server.add_generic_rpc_handlers((build_orca_service(OrcaStreamHandler(self._service_loads)),))
         if self._cancellable_requests is not None:
             administration = assign_thread_pools(
-                ProcessAdministration(self._cancellable_requests), Cancel=self._control_pool
+                CancelRequestsServicer(self._cancellable_requests), Cancel=self._control_pool
             )
             process_admin_pb2_grpc.add_ProcessAdministrationGrpcServicer_to_server(administration, self.grpc_server)
         names = list_builtin_services(has_administration=self._cancellable_requests is not None)
@@ -280,8 +280,8 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
             limit: The most requests at the same time; None: any number.
             counters: They count a refusal by the limit as a failed request.
         """
-        self._limit = math.inf if limit is None else limit
-        self._counters = counters
+        self._max_concurrent_requests = math.inf if limit is None else limit
+        self._counting_interceptors = counters
         self._refusal_pool = refusal_pool
         self._request_executor = threads
         self._is_accepting = True
@@ -289,7 +289,7 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
         """The count of requests from their arrival until their methods return."""
         self._responding_requests = _RunningRequestCounter()
         """The count of requests from the start of their methods until their responses are sent."""
-        self._methods = CountedMethodFilter(None)
+        self._counted_method_filter = CountedMethodFilter(None)
 
     def refuse_new_requests(self) -> None:
         """Refuse new requests with UNAVAILABLE from now on."""
@@ -309,18 +309,18 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Refuse a request, or count it until its response is sent."""
-        self._request_executor.next_call_pool = None
-        if not self._methods.includes(handler_call_details.method):
+        self._request_executor.pool_for_next_call = None
+        if not self._counted_method_filter.includes(handler_call_details.method):
             return continuation(handler_call_details)
         # Counted before the check, so that the server waits for every request that it has accepted.
         count = CountedRequest(self._running_requests)
         if not self._is_accepting:
-            self._request_executor.next_call_pool = self._refusal_pool
+            self._request_executor.pool_for_next_call = self._refusal_pool
             return _build_refusal_handler(*SHUTDOWN_REFUSAL)
-        if self._running_requests.count > self._limit:
+        if self._running_requests.count > self._max_concurrent_requests:
             count.end()
-            self._request_executor.next_call_pool = self._refusal_pool
-            return self._build_counted_overload_refusal(handler_call_details)
+            self._request_executor.pool_for_next_call = self._refusal_pool
+            return self._refuse_overload_and_count_failure(handler_call_details)
         handler = continuation(handler_call_details)
         if handler is None:
             return None
@@ -331,14 +331,14 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
             count,
         )
 
-    def _build_counted_overload_refusal(
+    def _refuse_overload_and_count_failure(
         self, details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        def build_refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+        def build_overload_handler(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
             return _build_refusal_handler(*OVERLOAD_REFUSAL)
 
-        chain: Callable[[grpc.HandlerCallDetails], grpc.RpcMethodHandler[Any, Any] | None] = build_refusal
-        for counter in self._counters:
+        chain: Callable[[grpc.HandlerCallDetails], grpc.RpcMethodHandler[Any, Any] | None] = build_overload_handler
+        for counter in self._counting_interceptors:
             chain = partial(counter.intercept_service, chain)
         return chain(details)
 
@@ -358,7 +358,7 @@ class _PoolSelectingInterceptor(grpc.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         handler = continuation(handler_call_details)
-        self._request_executor.next_call_pool = (
+        self._request_executor.pool_for_next_call = (
             None if handler is None else get_dedicated_pool(get_handler_function(handler))
         )
         return handler

@@ -6,12 +6,12 @@ from dataclasses import replace
 from typing import Self
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import DeadlinesDue, Event, MemberFactReported, StartAll
+from quaestor_actors.core.agent.state import AgentStartRequested, DeadlineCheckDue, Event, MemberEventReported
 from quaestor_actors.core.member.state import (
     Effect,
-    Fact,
     Health,
     HealthReported,
+    MemberEvent,
     MemberRules,
     MemoryMeasured,
     ProcessBecameIdle,
@@ -42,15 +42,15 @@ class AgentStory:
         self.group = group.create_agent_state(by_name("f1", members))
         self.now = 100.0
         self.effects: tuple[Effect, ...] = ()
-        self.feed(start or StartAll())
+        self.feed(start or AgentStartRequested())
 
     def feed(self, *events: Event, after_s: float = 0.0) -> Self:
         self.now += after_s
         self.group, self.effects = group.apply_agent_events(self.group, events, self.now, self.rules, self.draw)
         return self
 
-    def fact(self, number: int, fact: Fact, *, after_s: float = 0.0) -> Self:
-        return self.feed(MemberFactReported(member_id=f"W/{number}", fact=fact), after_s=after_s)
+    def fact(self, number: int, fact: MemberEvent, *, after_s: float = 0.0) -> Self:
+        return self.feed(MemberEventReported(member_id=f"W/{number}", fact=fact), after_s=after_s)
 
     def member(self, number: int = 1) -> SupervisedMember:
         return self.group.members[f"W/{number}"]
@@ -72,7 +72,7 @@ class AgentStory:
         return self.fact(number, fact, after_s=after_s)
 
     def time(self, after_s: float) -> Self:
-        return self.feed(DeadlinesDue(), after_s=after_s)
+        return self.feed(DeadlineCheckDue(), after_s=after_s)
 
     @property
     def states(self) -> list[MemberState]:

@@ -35,7 +35,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.actions import trial
 from quaestor_actors.operations.queries import hosts
-from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster_config
+from quaestor_actors.operations.queries.configuration import ConfigurationReadResult, read_cluster_config
 from quaestor_actors.operations.queries.history import load_cluster_history, require_history_entry
 from quaestor_actors.util.atomic_file import write_atomically
 
@@ -45,10 +45,10 @@ LAUNCHER_PID = 4711
 class ReadHere:
     """A `ConfigurationReader` without a child process: pytest's own has threads, and must not be forked."""
 
-    def __init__(self, read: Callable[[Path | None], ConfigurationReading], directory: Path | None) -> None:
+    def __init__(self, read: Callable[[Path | None], ConfigurationReadResult], directory: Path | None) -> None:
         self._reading = read(directory)
 
-    def wait_for_result(self, *, allow_missing: bool = False) -> ConfigurationReading:  # noqa: ARG002 - nothing is missing
+    def wait_for_result(self, *, allow_missing: bool = False) -> ConfigurationReadResult:  # noqa: ARG002 - nothing is missing
         """Return what was read."""
         return self._reading
 
@@ -159,7 +159,7 @@ def commanded_tree(directory: Path, spec: ClusterSpec, monkeypatch: pytest.Monke
         commanded = CommandedTree(tree)
         _publish(directory / "run", spec.name, configuration=directory / "quaestor.cluster.config.yml")
         monkeypatch.setenv("QUAESTOR_RUNTIME_DIR", str(directory / "run"))
-        monkeypatch.setattr(hosts, "attach", lambda _port: None)
+        monkeypatch.setattr(hosts, "attach_to_actor_system", lambda _port: None)
         monkeypatch.setattr(hosts, "ActorSystemConnection", lambda _system: commanded)
         # This process holds the lock, and a process cannot see its own locks.
         monkeypatch.setattr(runtime_directory, "find_launcher_pid", lambda _directory: LAUNCHER_PID)

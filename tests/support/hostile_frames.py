@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from quaestor_actors.transport.frames import to_wire
-from quaestor_actors.transport.sealing import FrameKind, Sealer
+from quaestor_actors.transport.sealing import FrameCipher, FrameKind
 
 
 class PickleBomb:
@@ -29,7 +29,7 @@ def hostile_streams(seed: int, port: int, canary: Path) -> Iterator[bytes]:
     """Yield byte strings for ever: garbage, stock Thespian's framing, forged seals, broken and endless frames."""
     chance = random.Random(seed)
     bomb = pickle.dumps(PickleBomb(canary))
-    forger = Sealer(bytes(32))
+    forger = FrameCipher(bytes(32))
     destination = f"127.0.0.1:{port}".encode()
     while True:
         forged = forger.seal(FrameKind.DATA, bomb, destination)

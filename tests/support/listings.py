@@ -46,8 +46,8 @@ from quaestor_actors.operations.views.registry import (
     RemainingLease,
     build_registry_listing,
 )
-from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, with_loads
-from quaestor_actors.operations.views.top import MachineLoad, TopMeasurements, build_top_listing
+from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, with_member_loads
+from quaestor_actors.operations.views.top import MachineLoadAndMemory, TopMeasurements, build_top_listing
 from quaestor_actors.operations.views.tree import build_tree_listing
 from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_clients_listing
 
@@ -186,7 +186,7 @@ CONTENTS = RegistryContents(
         ),
         entry("::1", scope="blue", use_tls=True, owner="Worker of demo"),
     ),
-    foreign_keys=("services/garbage",),
+    unparsable_etcd_keys=("services/garbage",),
     has_leases=True,
 )
 
@@ -228,17 +228,17 @@ PLAN = ChangePlan(
 
 FINDINGS = [
     Finding(
-        check="orphans",
+        check_name="orphans",
         severity=Severity.WARNING,
-        what="members of demo are running without a supervisor: pid 4121, 4122",
-        where="/run/quaestor/demo",
+        problem_description="members of demo are running without a supervisor: pid 4121, 4122",
+        problem_place="/run/quaestor/demo",
         remedy="quaestor cluster adopts them; or stop them: quaestor down --members --cluster demo",
     ),
     Finding(
-        check="ports",
+        check_name="ports",
         severity=Severity.ERROR,
-        what="port 5161 of Worker/1 is taken by pid 77 (an\x1b[2Jother)",
-        where="localhost:5161",
+        problem_description="port 5161 of Worker/1 is taken by pid 77 (an\x1b[2Jother)",
+        problem_place="localhost:5161",
         remedy="end that process, or give another port in the configuration",
     ),
 ]
@@ -371,7 +371,7 @@ MEASURED = TopMeasurements(
         4121: SessionUsage(cpu_percent=12.34, memory_bytes=40_960_000),
         4123: SessionUsage(cpu_percent=None, memory_bytes=3_000_000_000),
     },
-    machine=MachineLoad(load_average=5.694, cpu_count=2, memory_percent=61.5),
+    machine_usage=MachineLoadAndMemory(load_average=5.694, cpu_count=2, memory_percent=61.5),
 )
 """The usage of the members of `TROUBLED`."""
 LOADS = (load_view(5161, 0.25), load_view(5161, 0.75, service="Report"), load_view(5163, None))
@@ -413,7 +413,7 @@ SERVICE = ServiceExplanation(
     service="Worker",
     entries=CONTENTS.entries[:2],
     loads={"10.0.0.7:5161": LoadView(service="Worker", address="10.0.0.7:5161", standing="offered", load=0.25)},
-    xds_clients=XDS_CLIENTS,
+    subscribed_xds_clients=XDS_CLIENTS,
     events=tuple(event for event in reversed(EVENTS) if event.subject.startswith("Worker at ")),
     now=NOW,
 )
@@ -479,8 +479,8 @@ def listings() -> dict[str, OutputListing[Any]]:
         "explain-service": build_service_explain_listing(SERVICE, zone=UTC),
         "xds": build_xds_clients_listing(XDS_CLIENTS, cluster="demo", addresses=["localhost:18000"], now=NOW),
         "status-of-hosts": build_status_listing(ON_HOSTS),
-        "top": build_top_listing(with_loads(TROUBLED, {"": LOADS}, is_complete=False), MEASURED),
-        "top-of-hosts": build_top_listing(with_loads(ON_HOSTS, {"a2": LOADS}, is_complete=False), MEASURED),
+        "top": build_top_listing(with_member_loads(TROUBLED, {"": LOADS}, is_complete=False), MEASURED),
+        "top-of-hosts": build_top_listing(with_member_loads(ON_HOSTS, {"a2": LOADS}, is_complete=False), MEASURED),
         "tree-of-hosts": build_tree_listing(ON_HOSTS),
         "events-of-hosts": build_host_events_listing(
             [HostEvent(host=f"a{number}", event=event) for number, event in enumerate(EVENTS, start=1)],

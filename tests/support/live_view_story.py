@@ -9,9 +9,9 @@ from quaestor_actors.core.balancing.live_view import (
     LiveView,
     LoadReported,
     LoadRequested,
-    LocationsChanged,
+    LocationListReplaced,
     decide,
-    discover,
+    discover_shuffled_locations,
     discover_top,
 )
 from quaestor_actors.core.balancing.load import LoadReport
@@ -35,7 +35,7 @@ class Story:
         self.view = LiveView(hand_out_lifetime_s=5.0, load_report_max_age_s=10.0)
         self.now = 0.0
         self.effects: list[Effect] = []
-        self.on(LocationsChanged(registrations=registrations))
+        self.on(LocationListReplaced(registrations=registrations))
 
     def on(self, *events: Event) -> tuple[Effect, ...]:
         self.effects = []
@@ -56,10 +56,12 @@ class Story:
         return [location.port for location in found]
 
     def all(self, *, service: str = "Worker", scope: str = "", count: int = 0) -> list[int]:
-        found = discover(self.view, scope=scope, service_name=service, max_count=count, shuffle=lambda _locations: None)
+        found = discover_shuffled_locations(
+            self.view, scope=scope, service_name=service, max_count=count, shuffle=lambda _locations: None
+        )
         return [location.port for location in found]
 
     def reason(self, one: Registration) -> str:
-        entry = self.view.find_entry(one)
+        entry = self.view.find_live_location(one)
         assert entry is not None
-        return entry.reason
+        return entry.offer_status_reason

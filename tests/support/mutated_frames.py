@@ -13,7 +13,7 @@ from random import Random
 from support.hostile_frames import PickleBomb
 
 from quaestor_actors.transport.frames import to_wire
-from quaestor_actors.transport.sealing import MAX_FRAME_AGE_S, FrameKind, Sealer
+from quaestor_actors.transport.sealing import MAX_FRAME_AGE_S, FrameCipher, FrameKind
 
 MOST_OPEN = 100
 """The limit of connections that are open at the same time."""
@@ -29,7 +29,7 @@ class Forger:
         self._bomb = ANOTHER_PORT + b" " + pickle.dumps(PickleBomb(canary))
 
     def _sealed(self, destination: bytes, *, kind: FrameKind = FrameKind.DATA, age_s: float = 0.0) -> bytes:
-        return Sealer(self._cookie, lambda: time.time() - age_s).seal(kind, self._bomb, destination)
+        return FrameCipher(self._cookie, lambda: time.time() - age_s).seal(kind, self._bomb, destination)
 
     def _wire(self, destination: bytes) -> bytearray:
         return bytearray(to_wire(self._sealed(destination)))
@@ -71,7 +71,7 @@ class Forger:
 
     def other_cookie(self, destination: bytes, chance: Random) -> bytes:
         """The frame is sealed with the cookie of another cluster."""
-        return to_wire(Sealer(chance.randbytes(32)).seal(FrameKind.DATA, self._bomb, destination))
+        return to_wire(FrameCipher(chance.randbytes(32)).seal(FrameKind.DATA, self._bomb, destination))
 
     def unsealed(self, destination: bytes, chance: Random) -> bytes:
         """Only the content, in our framing or in that of stock Thespian."""

@@ -15,8 +15,8 @@ from typing import Any
 from support.simple_traffic import SimpleTraffic
 
 from quaestor_actors.actors.environment import ActorEnvironment
-from quaestor_actors.adapters.balancing.balancer import BalancerNotice, BalancerServer, BalancerStatus, LocationStatus
-from quaestor_actors.adapters.balancing.frontend import FrontendState
+from quaestor_actors.adapters.balancing.balancer import BalancerEvent, BalancerServer, BalancerStatus, LocationStatus
+from quaestor_actors.adapters.balancing.frontend import FrontendLifecycleState
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.etcd.inline_store import InlineStoreRunner
 from quaestor_actors.adapters.etcd.memory import MemoryStore
@@ -25,7 +25,7 @@ from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, Sto
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
 from quaestor_actors.adapters.machine.descriptors import DescriptorSet
-from quaestor_actors.adapters.machine.mailbox import Mailbox
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog, start_prerequisites
 from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
@@ -42,12 +42,12 @@ from quaestor_actors.core.balancing.live_view import (
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.objections import (
     PublishedLocations,
-    count_calls_by_address,
+    collect_call_counts_per_location,
     explain_unsafe_replacement,
 )
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.offer_question import LocationCallCounts, ServiceAddress, SuccessorOfferQuery
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.registry.registrar_state import Event
@@ -286,7 +286,7 @@ class RecordingBalancer:
         world: World,
         spec: BalancerSpec,
         *,
-        on_notice: Callable[[BalancerNotice], None],
+        on_notice: Callable[[BalancerEvent], None],
         number: int,
         **_: Any,
     ) -> None:
@@ -326,7 +326,7 @@ class RecordingBalancer:
         return BalancerStatus(
             host_name=self._spec.host_name,
             port=self._spec.port,
-            state=FrontendState.SERVING,
+            state=FrontendLifecycleState.SERVING,
             requests_answered=0,
             locations=tuple(locations),
         )
@@ -353,10 +353,10 @@ class RecordingBalancer:
         return (
             ()
             if self.traffic is None
-            else count_calls_by_address(self._view(lambda _: False), places, self.traffic.counts)
+            else collect_call_counts_per_location(self._view(lambda _: False), places, self.traffic.counts)
         )
 
-    def find_objections(self, questions: Iterable[SuccessorOfferQuery]) -> tuple[str, ...]:
+    def find_objections(self, questions: Iterable[IsSuccessorOfferedQuery]) -> tuple[str, ...]:
         """Every location is offered, unless `World.withholds` says otherwise."""
         return tuple(
             explain_unsafe_replacement(self._view(self._withholds), question, PublishedLocations())
@@ -486,7 +486,7 @@ class World:
             EtcdStore: lambda *_, **__: self.store,
             FloatingMemberKiller: partial(Marked, self),
             fencing_watchdog.ensure_watchdog: lambda _: self._start_warden(),
-            Mailbox: self._new_mailbox,
+            PollableQueue: self._new_mailbox,
             LoopThread: FakeLoop,
             HealthWatch: lambda timing, on_report, **_: WorldProbe(self, timing, on_report),
             IdlenessPoller: lambda loop, on_idle: WorldIdleness(self, on_idle),  # noqa: ARG005 - by name

@@ -25,7 +25,7 @@ from quaestor_actors.actors.agent.supervisor import AgentSupervisor
 from quaestor_actors.actors.base import ProcessActor, TreeActor
 from quaestor_actors.actors.carrier import Carrier
 from quaestor_actors.actors.hosts.coordinator_actor import CoordinatorActor
-from quaestor_actors.actors.messages.supervision import CarriedActorMessage, CarriedAddress, MessageBatch
+from quaestor_actors.actors.messages.supervision import CarriedActorAddress, CarriedActorMessage, MessageBatch
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.testing.clock import FakeTimer
@@ -111,7 +111,7 @@ class SimpleSystem:
         for address in self._actors:
             match self._instance(address):
                 case Carrier() as carrier if name in carrier.carried_actors:
-                    return CarriedAddress(carrier_address=carrier.myAddress, name=name)
+                    return CarriedActorAddress(carrier_address=carrier.myAddress, name=name)
                 case ProcessActor() as actor if hasattr(actor, "identity") and actor.identity.name == name:
                     return actor.myAddress
         raise KeyError(name)
@@ -119,7 +119,7 @@ class SimpleSystem:
     def process_of_actor(self, name: str) -> FakeProcess:
         """Return the process in which an actor runs."""
         address = self.address_of(name)
-        address = address.carrier_address if isinstance(address, CarriedAddress) else address
+        address = address.carrier_address if isinstance(address, CarriedActorAddress) else address
         return self._actors[address.actorAddressString]
 
     def create_actor(self, actor_class: type[ProcessActor]) -> Any:
@@ -133,7 +133,7 @@ class SimpleSystem:
 
     def send(self, address: Any, message: Any) -> None:
         """Send a message from outside, without delivering it yet."""
-        if isinstance(address, CarriedAddress):
+        if isinstance(address, CarriedActorAddress):
             message, address = CarriedActorMessage(name=address.name, message=message), address.carrier_address
         self._base._pendingSends.append(PendingSend(self._base.actorRegistry[EXTERNAL].address, message, address))
 

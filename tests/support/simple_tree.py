@@ -12,7 +12,7 @@ from support.bystander import member_of
 from support.simple_system import SimpleSystem
 
 from quaestor_actors.actors.messages.agent import MemberCommand
-from quaestor_actors.actors.messages.launcher import ReloadSpec, StartRoot
+from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, StartRoot
 from quaestor_actors.actors.messages.operator import CommandRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorIdentity, ActorStopped, StopActor
@@ -60,7 +60,7 @@ class SimpleTree(SimpleSystem):
                 environment=(),
                 state_directory=self.directory / "agents",
                 log_directory=self.directory / "logs",
-                removed_agents=self._removed_agents,
+                removed_agents_to_stop=self._removed_agents,
             ),
         )
         if self._stop is not None:
@@ -130,7 +130,7 @@ class SimpleTree(SimpleSystem):
         self.spec = spec
         self.bystander.knows_gates(())
         self.bystander.has_changed = True
-        self.send(self.root, ReloadSpec(spec=spec))
+        self.send(self.root, ApplyClusterSpec(spec=spec))
         self.settle()
 
     def stop(self, *, force: bool = False) -> None:

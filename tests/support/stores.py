@@ -23,7 +23,7 @@ from quaestor_actors.core.store import Store
 from quaestor_actors.testing.store_contract import (
     EVENT_TIMEOUT_S,
     StoreHarness,
-    collect_events,
+    collect_watch_events,
     open_watch,
     read_next_batch,
     retry_until_available,
@@ -35,7 +35,7 @@ __all__ = [
     "MakeWorld",
     "OurStore",
     "World",
-    "collect_events",
+    "collect_watch_events",
     "on_loop",
     "open_etcd",
     "open_watch",

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from support.simple_tree import SimpleTree
 
-from quaestor_actors.actors.messages.launcher import ReloadSpec, TrialVerdictReached
+from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, ConfigurationTrialEnded
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
 from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange
@@ -28,14 +28,14 @@ class TreeChanges:
         tree.bystander.knows_gates(())
         tree.bystander.has_changed = True
         change = ConfigurationChange(number=self._number, previous_spec=tree.spec, steps=planned.steps)
-        tree.send(tree.root, ReloadSpec(spec=self._new, change=change, plan=planned.plan))
+        tree.send(tree.root, ApplyClusterSpec(spec=self._new, change=change, plan=planned.plan))
         tree.pass_time(1.0)
         return planned.plan
 
     @property
     def verdict(self) -> ChangeVerdict | None:
         """The root's verdict on the last change; None: there is none yet."""
-        verdicts = (each.verdict for each in self._tree.heard if isinstance(each, TrialVerdictReached))
+        verdicts = (each.verdict for each in self._tree.heard if isinstance(each, ConfigurationTrialEnded))
         return next((each for each in verdicts if each.number == self._number), None)
 
     def commit(self) -> None:

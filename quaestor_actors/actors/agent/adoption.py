@@ -7,7 +7,7 @@ from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.agent.adoption import plan_adoption
 from quaestor_actors.core.agent.group import AgentStateAndEffects, resume_agent_state
-from quaestor_actors.core.agent.state import AgentState, MembersReconfigured
+from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
 
 
 def adopt_members(
@@ -15,7 +15,7 @@ def adopt_members(
     specs: AgentSpecifications,
     processes: MemberProcesses,
     recorded_group: AgentState,
-    reconfiguration: MembersReconfigured,
+    reconfiguration: AgentSpecChanged,
 ) -> AgentStateAndEffects:
     """Adopt the members that the agent's previous supervisor left running, and kill their duplicates.
 
@@ -34,7 +34,7 @@ def adopt_members(
         processes.kill_duplicate_process(duplicate)
     alive = [member.member_id for member in plan.agent_state.all_processes if processes.adopt(member)]
     if specs.plan.previous_spec is not None:
-        specs.remember_members_spec(plan.agent_state.members, specs.plan.previous_spec)
+        specs.remember_spec_of_running_members(plan.agent_state.members, specs.plan.previous_spec)
     owner.log.info("adopted %d members", len(alive))
     return resume_agent_state(
         plan.agent_state, alive, owner.env.clock(), specs.plan.member_rules, owner.env.random_fraction()

@@ -23,7 +23,7 @@ from quaestor_actors.core.agent.state import AgentState, Event
 if TYPE_CHECKING:
     from quaestor_actors.actors.agent.job_runs import JobRunManager
 
-WAKE_KEY = "deadlines"
+NEXT_DECISION_WAKE_KEY = "deadlines"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,20 +51,21 @@ class AgentDecider:
     ) -> None:
         """Create the decider, and load the job's run history if the agent is a job.
 
-        `owner` is the agent's supervisor. Its timer `WAKE_KEY` fires when the state machine must run again.
+        `owner` is the agent's supervisor. Its timer `NEXT_DECISION_WAKE_KEY` fires when the state machine must run
+        again.
         """
-        self._owner = owner
-        self._specs = specs
-        self._starts = starts
+        self._supervisor = owner
+        self._agent_specs = specs
+        self._member_starter = starts
         self._log_directory = log_directory
-        self._ring = ring
+        self._event_recorder = ring
         self.job: JobRunManager | None = None
         """The manager of the job's runs, or None if the agent is a service."""
         self.sync_job_with_plan()
 
     def sync_job_with_plan(self) -> None:
         """Create, update or drop the manager of job runs, depending on whether the agent is now a job."""
-        plan = self._specs.plan
+        plan = self._agent_specs.plan
         if plan.spec.job is None:
             self.job = None
             return
@@ -72,34 +73,41 @@ class AgentDecider:
             # Few clusters have jobs, and the libraries for them take memory.
             from quaestor_actors.actors.agent.job_runs import JobRunManager  # noqa: PLC0415
 
-            file = JobHistoryFile(self._log_directory, plan.spec.agent_type, runtime=self._specs.runtime_directory)
-            self.job = JobRunManager(self._owner, file=file, ring=self._ring)
+            file = JobHistoryFile(
+                self._log_directory, plan.spec.agent_type, runtime=self._agent_specs.runtime_directory
+            )
+            self.job = JobRunManager(self._supervisor, file=file, ring=self._event_recorder)
         self.job.apply_plan(plan, plan.spec.job)
 
     def sample_decision_inputs(self) -> DecisionInputs:
         """Return the current time, and a new random number."""
-        return DecisionInputs(now=self._owner.env.clock(), random_fraction=self._owner.env.random_fraction())
+        return DecisionInputs(now=self._supervisor.env.clock(), random_fraction=self._supervisor.env.random_fraction())
 
-    def decide(self, group: AgentState, events: Sequence[Event], at: DecisionInputs) -> AgentStateAndEffects:
+    def run_state_machine(self, group: AgentState, events: Sequence[Event], at: DecisionInputs) -> AgentStateAndEffects:
         """Apply events to the agent's state, and return the new state and the effects to perform.
 
         Other agents get the start slots that this frees.
         """
         limiter = (
-            self._owner.get_shared_part(HostStartLimiter) if self._specs.plan.member_rules.needs_start_slot else None
+            self._supervisor.get_shared_part(HostStartLimiter)
+            if self._agent_specs.plan.member_rules.needs_start_slot
+            else None
         )
         if self.job is not None:
-            group, effects = self.job.decide(group, events, at.now, at.random_fraction)
+            group, effects = self.job.run_job_state_machine(group, events, at.now, at.random_fraction)
         else:
-            self._starts.update_floating_step(group, events, at.now)
-            rules, free = self._specs.choose_member_rules(group), None if limiter is None else limiter.free_slots
+            self._member_starter.update_floating_one_off_state(group, events, at.now)
+            rules, free = (
+                self._agent_specs.choose_member_rules(group),
+                None if limiter is None else limiter.free_start_slot_count,
+            )
             group, effects = apply_agent_events(group, events, at.now, rules, at.random_fraction, free_starts=free)
         if limiter is not None:
             start_times = start_slots.list_start_times(group)
-            limiter.record_agent_starts(self._owner, start_times, waits=start_slots.is_waiting_for_slot(group))
+            limiter.record_agent_starts(self._supervisor, start_times, waits=start_slots.is_waiting_for_slot(group))
         return group, effects
 
     def schedule_next_decision(self, group: AgentState) -> None:
         """Schedule a wakeup of the supervisor for the next deadline of the agent or its job."""
         times = (find_next_agent_deadline(group), None if self.job is None else self.job.next_check_at)
-        self._owner.wake_at(WAKE_KEY, min((at for at in times if at is not None), default=None))
+        self._supervisor.wake_at(NEXT_DECISION_WAKE_KEY, min((at for at in times if at is not None), default=None))

@@ -6,18 +6,18 @@ import signal
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from quaestor_actors.actors.agent.member_orphans import KILL_TIMEOUT_S, OrphanCleaner
+from quaestor_actors.actors.agent.member_orphans import ORPHAN_SIGKILL_DELAY_S, OrphanCleaner
 from quaestor_actors.actors.agent.member_processes import MemberExit, MemberProcesses
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.agent.launch import build_launch_spec, compute_launch_fingerprints
 from quaestor_actors.core.agent.replacement import predict_immediate_restarts
-from quaestor_actors.core.agent.state import AgentState, Event, MemberFactReported
+from quaestor_actors.core.agent.state import AgentState, Event, MemberEventReported
 from quaestor_actors.core.hosts import floating_step
-from quaestor_actors.core.hosts.floating_step import FloatingStep
+from quaestor_actors.core.hosts.floating_step import FloatingOneOffStepState
 from quaestor_actors.core.member.state import (
     EndOrphans,
-    Fact,
+    MemberEvent,
     PortHeldByMember,
     SpawnFailed,
     SpawnProcess,
@@ -27,7 +27,7 @@ from quaestor_actors.core.member.state import (
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec
 
-WAKE_KEY = "ports"
+PORT_POLL_WAKE_KEY = "ports"
 PORT_POLL_INTERVAL_S = 0.05
 """The seconds between two checks of whether the port that a waiting member needs has become free.
 
@@ -35,7 +35,7 @@ Polling is needed because nothing reports a freed port, and the child processes 
 moment longer than the member did.
 """
 
-SpawnResults = Mapping[SpawnProcess, MemberFactReported]
+ResultsBySpawnEffect = Mapping[SpawnProcess, MemberEventReported]
 """The results of the starts that were done early to save time, by the `SpawnProcess` effect of each."""
 
 
@@ -50,42 +50,43 @@ class MemberStarter:
     ) -> None:
         """Create the starter with no deferred starts.
 
-        `owner` is the agent's supervisor. Its timer `WAKE_KEY` fires regularly while a start waits for a port.
+        `owner` is the agent's supervisor. Its timer `PORT_POLL_WAKE_KEY` fires regularly while a start waits for a
+        port.
         """
-        self._owner = owner
-        self._specs = specs
+        self._supervisor = owner
+        self._agent_specs = specs
         self._processes = processes
-        self._orphans = orphans
+        self._orphan_cleaner = orphans
         self._deferred_spawns: dict[SpawnProcess, StartDeferred | PortHeldByMember] = {}
-        self.floating_step_state = FloatingStep()
+        self.floating_one_off_state = FloatingOneOffStepState()
 
     @property
-    def _floating_step_member_id(self) -> str:
-        return str(MemberName.build(self._specs.plan.spec.agent_type, 1))
+    def _floating_one_off_member_id(self) -> str:
+        return str(MemberName.build(self._agent_specs.plan.spec.agent_type, 1))
 
-    def start(self, effect: SpawnProcess, group: AgentState) -> MemberFactReported:
+    def start(self, effect: SpawnProcess, group: AgentState) -> MemberEventReported:
         """Start a member's process, unless it has to wait or is not needed."""
-        spec = self._specs.select_start_spec(effect.member_id, group)
-        fact: Fact | None = self._defer_start_for_orphans(effect, spec)
-        if fact is None and self._specs.plan.spec.step_digest:
-            fact = self._begin_floating_step(effect, spec)
+        spec = self._agent_specs.select_start_spec(effect.member_id, group)
+        fact: MemberEvent | None = self._defer_start_for_orphans(effect, spec)
+        if fact is None and self._agent_specs.plan.spec.step_digest:
+            fact = self._decide_floating_one_off_start(effect, spec)
             spec = (
                 spec
-                if self.floating_step_state.token is None
-                else replace(spec, numbers=(1,), tokens=(self.floating_step_state.token,))
+                if self.floating_one_off_state.token is None
+                else replace(spec, numbers=(1,), tokens=(self.floating_one_off_state.token,))
             )
         fact = fact or self._processes.spawn(effect, spec, group.all_processes if spec.ports else ())
         if isinstance(fact, StartDeferred | PortHeldByMember):
             self._deferred_spawns[effect] = fact
-        return MemberFactReported(member_id=effect.member_id, fact=fact)
+        return MemberEventReported(member_id=effect.member_id, fact=fact)
 
-    def start_replacements(self, exits: Iterable[MemberExit], group: AgentState, now: float) -> SpawnResults:
+    def start_replacements(self, exits: Iterable[MemberExit], group: AgentState, now: float) -> ResultsBySpawnEffect:
         """Restart members that have just exited, without waiting for the state machine, and return the results.
 
         This predicts which immediate restarts the state machine will ask for, and performs only those.
         """
         facts = {each.member_id: each.fact for each in exits}
-        starts = predict_immediate_restarts(group, facts, now, self._specs.plan.member_rules)
+        starts = predict_immediate_restarts(group, facts, now, self._agent_specs.plan.member_rules)
         return {effect: self.start(effect, group) for effect in starts}
 
     def end_orphans(self, effect: EndOrphans) -> None:
@@ -93,31 +94,33 @@ class MemberStarter:
 
         With `neverRunTwice`, they are searched for at once.
         """
-        if self._specs.plan.spec.never_run_twice and effect.incarnation is None:
-            self._signal_orphans(effect.member_id, signal.SIGKILL if effect.force else self._specs.stop_signal)
+        if self._agent_specs.plan.spec.never_run_twice and effect.incarnation is None:
+            self._signal_orphans(effect.member_id, signal.SIGKILL if effect.force else self._agent_specs.stop_signal)
         else:
-            self._orphans.request_cleanup(effect)
+            self._orphan_cleaner.request_cleanup(effect)
 
     def _signal_orphans(self, member_id: str, number: signal.Signals) -> None:
         for process in self._processes.find_orphans(member_id):
-            if process.pid not in self._orphans.signalled_pids:
-                self._orphans.end_orphan(member_id, process, number)
+            if process.pid not in self._orphan_cleaner.signalled_pids:
+                self._orphan_cleaner.end_orphan(member_id, process, number)
 
     def _defer_start_for_orphans(self, effect: SpawnProcess, spec: AgentSpec) -> StartDeferred | None:
         """If a member has `neverRunTwice`, stop its orphans, and defer its start until they have ended."""
         if not spec.never_run_twice or effect.member_id != strip_successor_suffix(effect.member_id):
             return None
-        if not self._orphans.signalled_pids:
+        if not self._orphan_cleaner.signalled_pids:
             self._signal_orphans(effect.member_id, signal.Signals[spec.stop.signal])
-        if not self._orphans.signalled_pids:
+        if not self._orphan_cleaner.signalled_pids:
             return None
-        waits = f"waits for the end of pid {self._orphans.signalled_pids[0]}, which its previous process has left"
-        return StartDeferred(incarnation=effect.incarnation, reason=waits, extra_time_s=KILL_TIMEOUT_S)
+        waits = (
+            f"waits for the end of pid {self._orphan_cleaner.signalled_pids[0]}, which its previous process has left"
+        )
+        return StartDeferred(incarnation=effect.incarnation, reason=waits, extra_time_s=ORPHAN_SIGKILL_DELAY_S)
 
-    def _begin_floating_step(self, effect: SpawnProcess, spec: AgentSpec) -> Fact | None:
-        plan = self._specs.plan
-        self.floating_step_state, fact = floating_step.decide_step_start(
-            self.floating_step_state,
+    def _decide_floating_one_off_start(self, effect: SpawnProcess, spec: AgentSpec) -> MemberEvent | None:
+        plan = self._agent_specs.plan
+        self.floating_one_off_state, fact = floating_step.decide_one_off_step_start(
+            self.floating_one_off_state,
             plan.one_off_step_permission,
             incarnation=effect.incarnation,
             # The last good specification may be one in which the step did not float.
@@ -126,18 +129,18 @@ class MemberStarter:
         )
         return fact
 
-    def update_floating_step(self, group: AgentState, events: Iterable[Event], now: float) -> None:
+    def update_floating_one_off_state(self, group: AgentState, events: Iterable[Event], now: float) -> None:
         """If the agent is a floating one-off step, update the state of that step with new events.
 
         Call this before the same events are passed to the agent's state machine.
         """
-        is_step = self._specs.plan.spec.step_digest or self.floating_step_state.token is not None
-        if is_step and (member := group.members.get(self._floating_step_member_id)) is not None:
-            self.floating_step_state = floating_step.apply_events_to_step(
-                self.floating_step_state, member, events, now, self._specs.plan.member_rules
+        is_step = self._agent_specs.plan.spec.step_digest or self.floating_one_off_state.token is not None
+        if is_step and (member := group.members.get(self._floating_one_off_member_id)) is not None:
+            self.floating_one_off_state = floating_step.apply_agent_events_to_one_off_step(
+                self.floating_one_off_state, member, events, now, self._agent_specs.plan.member_rules
             )
 
-    def retry_deferred_starts(self, group: AgentState) -> list[MemberFactReported]:
+    def retry_deferred_starts(self, group: AgentState) -> list[MemberEventReported]:
         """Retry the member starts that had to wait, and return the results that differ from the last attempt.
 
         Call this after the agent's state machine has run.
@@ -146,23 +149,25 @@ class MemberStarter:
         for effect, before in waiting.items():
             if not self._is_start_still_wanted(effect, group):
                 failed = SpawnFailed(incarnation=effect.incarnation, reason=f"not started while it {before.reason}")
-                facts.append(MemberFactReported(member_id=effect.member_id, fact=failed))
+                facts.append(MemberEventReported(member_id=effect.member_id, fact=failed))
             elif isinstance(before, PortHeldByMember) and self._is_port_taken(effect, group, before.port):
                 self._deferred_spawns[effect] = before
             elif (found := self.start(effect, group)).fact != before:
                 facts.append(found)
         if not facts:
-            self.floating_step_state = floating_step.drop_unused_claim(
-                self.floating_step_state,
-                self._specs.plan.one_off_step_permission,
-                group.members.get(self._floating_step_member_id),
+            self.floating_one_off_state = floating_step.drop_unneeded_run_request_or_claim(
+                self.floating_one_off_state,
+                self._agent_specs.plan.one_off_step_permission,
+                group.members.get(self._floating_one_off_member_id),
             )
             if any(isinstance(each, PortHeldByMember) for each in self._deferred_spawns.values()):
-                self._owner.wake_at(WAKE_KEY, self._owner.env.clock() + PORT_POLL_INTERVAL_S)
+                self._supervisor.wake_at(PORT_POLL_WAKE_KEY, self._supervisor.env.clock() + PORT_POLL_INTERVAL_S)
         return facts
 
     def _is_port_taken(self, effect: SpawnProcess, group: AgentState, port: int) -> bool:
-        return self._owner.env.ports.is_taken(self._specs.select_start_spec(effect.member_id, group).host_name, port)
+        return self._supervisor.env.ports.is_taken(
+            self._agent_specs.select_start_spec(effect.member_id, group).host_name, port
+        )
 
     def _is_start_still_wanted(self, effect: SpawnProcess, group: AgentState) -> bool:
         """Return whether a member still waits for this deferred start, and its launch settings are unchanged."""
@@ -170,5 +175,5 @@ class MemberStarter:
         if member is None or not member.is_start_deferred or member.incarnation != effect.incarnation:
             return False
         return member.fingerprint == compute_launch_fingerprints(
-            self._specs.select_start_spec(effect.member_id, group)
+            self._agent_specs.select_start_spec(effect.member_id, group)
         ).get(strip_successor_suffix(effect.member_id))

@@ -18,7 +18,7 @@ from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree.cluster_agents import AgentReport, build_agent_report
 
-WAKE_KEY = "prerequisites"
+PREREQUISITE_POLL_WAKE_KEY = "prerequisites"
 POLL_INTERVAL_S = 2.0
 
 
@@ -32,19 +32,19 @@ class AgentStartGate:
         """Create the gate without checking the machine.
 
         Args:
-            owner: the agent's supervisor, which gets `WAKE_KEY` while something is missing.
+            owner: the agent's supervisor, which gets `PREREQUISITE_POLL_WAKE_KEY` while something is missing.
             specs: the agent's specifications.
             is_open: whether the agent's dependencies are met.
         """
-        self._owner = owner
-        self._specs = specs
+        self._supervisor = owner
+        self._agent_specs = specs
         self._are_dependencies_met = is_open
         self.blocking_reason = ""
         """The reason why the agent's members may not start, or empty if nothing blocks them.
 
         It names a missing prerequisite, or says why the root holds the agent.
         """
-        self._is_prerequisite_missing = False
+        self._is_host_prerequisite_missing = False
 
     @property
     def is_open(self) -> bool:
@@ -59,46 +59,49 @@ class AgentStartGate:
     def check_prerequisites(self) -> tuple[Event, ...]:
         """Check that the host has the agent's prerequisites, and return the resulting events.
 
-        Call this before members may start, and at `WAKE_KEY`.
+        Call this before members may start, and at `PREREQUISITE_POLL_WAKE_KEY`.
         """
-        plan = self._specs.plan
+        plan = self._agent_specs.plan
         if not self.blocking_reason or start_prerequisites.locate_executable(plan.spec) is plan.spec:
-            return self.check_located_prerequisites()
+            return self.update_blocking_reason()
         # The program has appeared in another of its possible places.
-        self._specs.apply_plan(plan)
-        return (*self.check_located_prerequisites(), self._specs.build_reconfigured_event())
+        self._agent_specs.apply_plan(plan)
+        return (*self.update_blocking_reason(), self._agent_specs.build_reconfigured_event())
 
-    def check_located_prerequisites(self) -> tuple[Event, ...]:
+    def update_blocking_reason(self) -> tuple[Event, ...]:
         """Recompute why the agent's members may not start, and return an event if the answer has changed.
 
         Unlike `check_prerequisites`, this does not search for the agent's program again.
 
         During a trial, members may start if the host has all prerequisites of either the new or the last good
         configuration. If only the new one cannot run, its trial fails, and members keep the last good one. If only the
-        last good one cannot run, the new one fixes that. Members never start while the root gives a `hold_reason`.
+        last good one cannot run, the new one fixes that. Members never start while the root gives a
+        `reason_to_delay_starts`.
         """
         spec, previous, hold_reason = (
-            self._specs.plan.spec,
-            self._specs.plan.previous_spec,
-            self._specs.plan.hold_reason,
+            self._agent_specs.plan.spec,
+            self._agent_specs.plan.previous_spec,
+            self._agent_specs.plan.reason_to_delay_starts,
         )
-        can_run_previous = previous is not None and not self._owner.env.create_adapter(
+        can_run_previous = previous is not None and not self._supervisor.env.create_adapter(
             start_prerequisites.describe_missing_prerequisite, previous
         )
         missing_prerequisite = (
             ""
             if can_run_previous
-            else self._owner.env.create_adapter(start_prerequisites.describe_missing_prerequisite, spec)
+            else self._supervisor.env.create_adapter(start_prerequisites.describe_missing_prerequisite, spec)
         )
         before, self.blocking_reason = self.blocking_reason, missing_prerequisite or hold_reason
-        self._is_prerequisite_missing = bool(missing_prerequisite)
-        self._owner.wake_at(WAKE_KEY, self._owner.env.clock() + POLL_INTERVAL_S if self.blocking_reason else None)
+        self._is_host_prerequisite_missing = bool(missing_prerequisite)
+        self._supervisor.wake_at(
+            PREREQUISITE_POLL_WAKE_KEY, self._supervisor.env.clock() + POLL_INTERVAL_S if self.blocking_reason else None
+        )
         if self.blocking_reason == before:
             return ()
         if self.blocking_reason:
-            self._owner.log.warning("no member of %s can start: %s", spec.agent_type, self.blocking_reason)
+            self._supervisor.log.warning("no member of %s can start: %s", spec.agent_type, self.blocking_reason)
             return (MemberStartsBlocked(reason=self.blocking_reason),)
-        self._owner.log.info("%s has everything that it needs", spec.agent_type)
+        self._supervisor.log.info("%s has everything that it needs", spec.agent_type)
         return (MemberStartsAllowed(),) if self._are_dependencies_met else ()
 
     def build_report(self, group: AgentState) -> AgentReport:
@@ -107,21 +110,23 @@ class AgentStartGate:
         An agent that waits only for a prerequisite, such as its program, is reported as running, because some of its
         members may be serving and other agents may depend on them.
         """
-        is_one_off = self._specs.plan.member_rules.is_one_off
+        is_one_off = self._agent_specs.plan.member_rules.is_one_off
         awaits_only_prerequisites = (
             self._are_dependencies_met and self.blocking_reason and group.phase is AgentPhase.WAITING
         )
         report = build_agent_report(
             replace(group, phase=AgentPhase.RUNNING) if awaits_only_prerequisites else group, is_one_off=is_one_off
         )
-        if not self._is_prerequisite_missing:
+        if not self._is_host_prerequisite_missing:
             return report
-        if group.trial.previous_fingerprints and not report.has_processes and not is_one_off:
+        if group.trial.last_good_fingerprints and not report.has_processes and not is_one_off:
             # It cannot start with either configuration. A disk that is not mounted must not prevent other changes.
             report = replace(report, finished=group.trial.stage)
         return replace(report, missing_prerequisite=self.blocking_reason)
 
-    def with_blocking_reason(self, member: SupervisedMember, configured: Mapping[str, str]) -> SupervisedMember:
+    def add_blocking_reason_to_member(
+        self, member: SupervisedMember, configured: Mapping[str, str]
+    ) -> SupervisedMember:
         """Return a copy of a blocked member whose reason says what blocks it, or else the member unchanged."""
         if (
             self.blocking_reason

@@ -12,7 +12,7 @@ from quaestor_actors.core.agent import start_slots
 from quaestor_actors.core.agent.rules import CONCURRENT_STARTS_PER_CPU
 from quaestor_actors.core.agent.start_slots import StartSlots
 
-WAKE_KEY = "start slot"
+FREE_START_SLOT_WAKE_KEY = "start slot"
 
 
 class HostStartLimiter:
@@ -27,7 +27,7 @@ class HostStartLimiter:
         self._start_slots = StartSlots(capacity=CONCURRENT_STARTS_PER_CPU * (os.cpu_count() or 1))
 
     @property
-    def free_slots(self) -> int:
+    def free_start_slot_count(self) -> int:
         """The number of members that may start now."""
         return start_slots.count_free_slots(self._start_slots, self._carrier.env.clock())
 
@@ -35,7 +35,7 @@ class HostStartLimiter:
         """Record which members of an agent are starting, and wake the supervisors that may now start more.
 
         Args:
-            actor: the agent's supervisor, which wakes up with `WAKE_KEY`.
+            actor: the agent's supervisor, which wakes up with `FREE_START_SLOT_WAKE_KEY`.
             starts: the start times of its members that do not serve yet.
             waits: whether other members of the agent wait for a start slot.
         """
@@ -45,8 +45,8 @@ class HostStartLimiter:
         )
         if self._start_slots is before:
             return
-        names, at = start_slots.select_agents_to_start(self._start_slots, self._carrier.env.clock())
+        names, at = start_slots.select_next_agents_for_start_slots(self._start_slots, self._carrier.env.clock())
         carried = self._carrier.carried_actors
         for name in names:
             if name in carried:
-                carried[name].wake_at(WAKE_KEY, at)
+                carried[name].wake_at(FREE_START_SLOT_WAKE_KEY, at)

@@ -18,7 +18,7 @@ from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.util import paths
 
 POLL_INTERVAL_S = 5.0
-POLLS_PER_FILE_SIZE_CHECK = 12
+CHECK_FILE_SIZES_EVERY_N_POLLS = 12
 """The number of polls (a minute's worth) between two checks of the sizes of idle log files.
 
 Some file systems do not report writes.
@@ -122,7 +122,7 @@ class SharedHostMonitor:
             if not directory.state or directory.state != before:
                 self._report_directory_change(directory)
         self._poll_count += 1
-        if self._poll_count % POLLS_PER_FILE_SIZE_CHECK == 0:
+        if self._poll_count % CHECK_FILE_SIZES_EVERY_N_POLLS == 0:
             for number in [
                 number for number, file in self._watched_files.items() if _read_file_state(file.path) != file.state
             ]:

@@ -9,14 +9,14 @@ import signal
 from collections.abc import Sequence
 from typing import assert_never
 
-from quaestor_actors.actors.agent.deferred_starts import MemberStarter, SpawnResults
+from quaestor_actors.actors.agent.deferred_starts import MemberStarter, ResultsBySpawnEffect
 from quaestor_actors.actors.agent.member_probes import MemberProbes
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
 from quaestor_actors.actors.agent.registrations import AgentRegistrations
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.agent.state_recorder import AgentStateRecorder
+from quaestor_actors.actors.agent.state_recorder import AgentStateAndEventWriter
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.core.agent.state import AgentState, MemberFactReported
+from quaestor_actors.core.agent.state import AgentState, MemberEventReported
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
     DeregisterMember,
@@ -29,7 +29,7 @@ from quaestor_actors.core.member.state import (
     StartProbe,
     StopProbe,
     TerminateProcess,
-    WatchIdle,
+    WatchForIdleProcess,
     to_successor_id,
 )
 
@@ -46,21 +46,21 @@ class MemberEffectDispatcher:
         specs: AgentSpecifications,
         starts: MemberStarter,
         processes: MemberProcesses,
-        recorder: AgentStateRecorder,
+        recorder: AgentStateAndEventWriter,
         probes: MemberProbes,
         registrations: AgentRegistrations,
     ) -> None:
-        self._owner = owner
-        self._specs = specs
-        self._starts = starts
+        self._supervisor = owner
+        self._agent_specs = specs
+        self._member_starter = starts
         self._processes = processes
-        self._recorder = recorder
+        self._state_recorder = recorder
         self._probes = probes
         self._registrations = registrations
 
     def perform_effects(
-        self, effects: Sequence[Effect], group: AgentState, spawn_results: SpawnResults
-    ) -> list[MemberFactReported]:
+        self, effects: Sequence[Effect], group: AgentState, spawn_results: ResultsBySpawnEffect
+    ) -> list[MemberEventReported]:
         """Perform the state machine's effects, save the agent's state, and return the resulting events.
 
         Processes are started before the state is written, because clients wait for them. If the supervisor dies in
@@ -73,30 +73,30 @@ class MemberEffectDispatcher:
             spawn_results: the results of starts that were performed already.
         """
         starts = [effect for effect in effects if isinstance(effect, SpawnProcess)]
-        facts = [spawn_results.get(effect) or self._starts.start(effect, group) for effect in starts]
+        facts = [spawn_results.get(effect) or self._member_starter.start(effect, group) for effect in starts]
         self._processes.track_new_outputs()
-        self._recorder.save(group)
+        self._state_recorder.save(group)
         others = [effect for effect in effects if not isinstance(effect, SpawnProcess)]
         return facts + [fact for effect in others if (fact := self._perform_effect(effect, group)) is not None]
 
-    def _perform_effect(self, effect: Effect, group: AgentState) -> MemberFactReported | None:  # noqa: C901 - a table
+    def _perform_effect(self, effect: Effect, group: AgentState) -> MemberEventReported | None:  # noqa: C901 - a table
         """Perform one effect, and return its immediate outcome, or None if it has none."""
         match effect:
             case SpawnProcess():
-                return self._starts.start(effect, group)
+                return self._member_starter.start(effect, group)
             case TerminateProcess():
-                self._signal_member(effect, self._specs.stop_signal)
+                self._signal_member(effect, self._agent_specs.stop_signal)
             case KillProcess():
                 self._signal_member(effect, signal.SIGKILL)
             case EndOrphans():
-                self._starts.end_orphans(effect)
+                self._member_starter.end_orphans(effect)
             case PromoteSuccessor():
                 self._switch_to_successor(effect.member_id, group)
             case StartProbe():
                 return self._probes.start_probe(effect.member_id, group)
             case StopProbe():
                 self._stop_probe(effect, group)
-            case WatchIdle():
+            case WatchForIdleProcess():
                 member = group.find_process(effect.member_id)
                 return None if member is None else self._probes.watch_idleness(member, group)
             case RegisterMember():
@@ -109,7 +109,7 @@ class MemberEffectDispatcher:
 
     def _signal_member(self, effect: TerminateProcess | KillProcess, number: signal.Signals) -> None:
         # The registry is told first: clients must not find a member that ends.
-        self._owner.flush_messages()
+        self._supervisor.flush_messages()
         self._processes.signal(effect.member_id, effect.process, number)
 
     def _switch_to_successor(self, name: str, group: AgentState) -> None:

@@ -18,17 +18,17 @@ from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.member.state import EndOrphans, strip_successor_suffix
 from quaestor_actors.core.process_id import ProcessId
 
-WAKE_KEY = "orphans"
+ORPHAN_SIGKILL_WAKE_KEY = "orphans"
 SCAN_WAKE_KEY = "orphan scan"
 SCAN_INTERVAL_S = 0.1
-KILL_TIMEOUT_S = 3.0
+ORPHAN_SIGKILL_DELAY_S = 3.0
 """The seconds between an orphan's stop signal and SIGKILL.
 
 It must be shorter than the extra time that a stopping supervisor gets after the stop timeouts of its members.
 """
 
 
-class _OrphanScanSchedule:
+class _OrphanScanRateLimit:
     """The limit on how often the machine is scanned for orphans, shared by all agents of a carrier."""
 
     def __init__(self, _carrier: Carrier) -> None:
@@ -46,7 +46,7 @@ class OrphanCleaner:
             tag: the agent's part of its members' environment tags.
             on_gone: called after the last orphan has ended.
         """
-        self._owner = owner
+        self._supervisor = owner
         self._processes = owner.env.processes
         self._agent_tag = tag
         self._on_all_orphans_gone = on_gone
@@ -81,9 +81,11 @@ class OrphanCleaner:
             return
         directory = f"{Path(self._agent_tag).parent}/"
         start = f"{self._agent_tag.removeprefix(directory)} "
-        found = self._owner.compute_once_per_message(("orphans", directory), lambda: self._scan_for_orphans(directory))
+        found = self._supervisor.cache_result_during_message(
+            ("orphans", directory), lambda: self._scan_for_orphans(directory)
+        )
         if found is None:
-            self._owner.wake_at(SCAN_WAKE_KEY, self._owner.get_shared_part(_OrphanScanSchedule).next_at)
+            self._supervisor.wake_at(SCAN_WAKE_KEY, self._supervisor.get_shared_part(_OrphanScanRateLimit).next_at)
             return
         pending_scans, self._pending_scans = self._pending_scans, {}
         for process, tag in found.items():
@@ -99,16 +101,16 @@ class OrphanCleaner:
         """Signal an orphan if it still runs, and watch for its end."""
         if (watched := self._processes.watch(process)) is None:
             return
-        self._owner.log.info("%s left %s running: ending it, too", member_id, process)
+        self._supervisor.log.info("%s left %s running: ending it, too", member_id, process)
         self._signalled_orphans[watched.pidfd] = watched
-        self._owner.watch(watched.pidfd, partial(self._on_orphan_ended, watched))
+        self._supervisor.watch(watched.pidfd, partial(self._on_orphan_ended, watched))
         self._processes.kill(watched, number)
         self._processes.kill(watched, signal.SIGCONT)
-        self._owner.wake_at(WAKE_KEY, self._owner.env.clock() + KILL_TIMEOUT_S)
+        self._supervisor.wake_at(ORPHAN_SIGKILL_WAKE_KEY, self._supervisor.env.clock() + ORPHAN_SIGKILL_DELAY_S)
 
     def _scan_for_orphans(self, directory: str) -> dict[ProcessId, str] | None:
         """Scan the machine for the orphans of all agents, or return None if the last scan was too recent."""
-        now, schedule = self._owner.env.clock(), self._owner.get_shared_part(_OrphanScanSchedule)
+        now, schedule = self._supervisor.env.clock(), self._supervisor.get_shared_part(_OrphanScanRateLimit)
         if now < schedule.next_at:
             return None
         schedule.next_at = now + SCAN_INTERVAL_S
@@ -122,14 +124,14 @@ class OrphanCleaner:
     def release_all(self) -> None:
         """Stop watching all orphans."""
         for watched in self._signalled_orphans.values():
-            self._owner.unwatch(watched.pidfd)
+            self._supervisor.unwatch(watched.pidfd)
             self._processes.forget(watched)
         self._signalled_orphans.clear()
 
     def _on_orphan_ended(self, watched: WatchedProcess) -> None:
-        self._owner.unwatch(watched.pidfd)
+        self._supervisor.unwatch(watched.pidfd)
         del self._signalled_orphans[watched.pidfd]
         self._processes.forget(watched)
         if not self._signalled_orphans:
-            self._owner.wake_at(WAKE_KEY, None)
+            self._supervisor.wake_at(ORPHAN_SIGKILL_WAKE_KEY, None)
             self._on_all_orphans_gone()

@@ -24,13 +24,13 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import OutputSpec
 from quaestor_actors.util import paths
 
-WAKE_KEY = "outputs"
+LOG_POLL_WAKE_KEY = "outputs"
 POLL_INTERVAL_S = 1.0
 """The seconds between two polls of the log files.
 
 Files are rotated only at a poll, so a file may grow beyond its size limit for this long.
 """
-POLLS_PER_IDLE_LOG_CHECK = 4
+CHECK_IDLE_LOG_EVERY_N_POLLS = 4
 """The number of polls between two checks of an idle log file that the kernel cannot watch."""
 ROTATION_RETRY_DELAY_S = 30.0
 """The seconds to wait before a failed log rotation is retried.
@@ -74,8 +74,8 @@ class EndedProcessOutput:
             is_adopted: whether the process ran before this supervisor.
             is_shared: whether another process of the member writes to the same log.
         """
-        self._is_shared = is_shared
-        self._directory = directory
+        self._has_other_process_writing_log = is_shared
+        self._log_directory = directory
         self._file = file
         self._is_output_buffered = (held := file.buffered_output_path) is not None
         self._path, self._start_offset = (path, since) if held is None else (held, 0)
@@ -104,7 +104,11 @@ class EndedProcessOutput:
         if ending.reason.startswith(_EXTERNAL_KILL_REASONS) or self._has_no_new_output or is_old:
             return ""
         return read_last_error(
-            self._path, since=self._start_offset, until=self._end_offset, is_shared=self._is_shared, mask=mask
+            self._path,
+            since=self._start_offset,
+            until=self._end_offset,
+            is_shared=self._has_other_process_writing_log,
+            mask=mask,
         )
 
     def explain_exit(self, ending: ProcessExit) -> str:
@@ -114,7 +118,7 @@ class EndedProcessOutput:
         """
         if ending.reason.startswith(_EXTERNAL_KILL_REASONS):
             return ending.reason
-        disk_error = disk_errors.find_write_error(self._directory)
+        disk_error = disk_errors.find_write_error(self._log_directory)
         return f"{disk_error}; {ending.reason}" if disk_error else ending.reason
 
     @property
@@ -129,13 +133,14 @@ class MemberLogFiles:
         """Create the object without any members.
 
         Args:
-            owner: the agent's supervisor, whose log and clock are used. It gets `WAKE_KEY` when `poll_logs` is due.
+            owner: the agent's supervisor, whose log and clock are used. It gets `LOG_POLL_WAKE_KEY` when `poll_logs` is
+                due.
             directory: the cluster's log directory.
             ring: the agent's events, which also record what happens to the files.
         """
-        self._owner = owner
+        self._supervisor = owner
         self._directory = directory
-        self._ring = ring
+        self._event_recorder = ring
         self._host_monitor = owner.get_shared_part(SharedHostMonitor)
         self._host_monitor.follow_directory(owner, directory, self._resume_polling_all)
         self._files: dict[str, MemberLogFile] = {}
@@ -145,7 +150,7 @@ class MemberLogFiles:
         The kernel reports the next change of the others.
         """
         self._rotation_limits: OutputSpec | None = None
-        self._start_offsets: dict[str, int] = {}
+        self._log_sizes_at_process_start: dict[str, int] = {}
         """The size of each member's log file when this supervisor started or adopted the member."""
         self._adopted_members: set[str] = set()
         self._rotation_retry_times: dict[str, float] = {}
@@ -154,7 +159,7 @@ class MemberLogFiles:
     def prepare_log(self, member_id: str) -> Path:
         """Return the log file for a member that is about to start."""
         path = self._get_log_path(member_id)
-        self._start_offsets[member_id] = rotation.read_file_size(path)
+        self._log_sizes_at_process_start[member_id] = rotation.read_file_size(path)
         self._adopted_members.discard(member_id)
         return path
 
@@ -181,8 +186,8 @@ class MemberLogFiles:
         file = self._files[member_id] = MemberLogFile(path, process, found)
         if member_id == strip_successor_suffix(member_id):
             self._resume_polling(member_id, file)
-        if member_id not in self._start_offsets:
-            self._start_offsets[member_id] = rotation.read_file_size(path)
+        if member_id not in self._log_sizes_at_process_start:
+            self._log_sizes_at_process_start[member_id] = rotation.read_file_size(path)
             self._adopted_members.add(member_id)
 
     def switch_to_successor(self, name: str, new: ProcessId | None, previous: ProcessId | None) -> None:
@@ -195,13 +200,16 @@ class MemberLogFiles:
             new: its process from now on; None: it has ended.
             previous: its process until now; None: it has ended.
         """
-        own, second = self._start_offsets.pop(name, 0), self._start_offsets.pop(to_successor_id(name), 0)
-        self._start_offsets.update({name: second, to_successor_id(name): own})
+        own, second = (
+            self._log_sizes_at_process_start.pop(name, 0),
+            self._log_sizes_at_process_start.pop(to_successor_id(name), 0),
+        )
+        self._log_sizes_at_process_start.update({name: second, to_successor_id(name): own})
         for member_id, process in ((name, new), (to_successor_id(name), previous)):
             if process is None:
                 self.untrack_output(member_id)
             elif member_id in self._files:
-                self._files[member_id].switch_process(process)
+                self._files[member_id].set_writing_process(process)
             else:
                 self.track_output(member_id, process)
 
@@ -224,7 +232,7 @@ class MemberLogFiles:
         return EndedProcessOutput(
             self._directory,
             self._get_log_path(member_id),
-            self._start_offsets[member_id],
+            self._log_sizes_at_process_start[member_id],
             file,
             is_adopted=member_id in self._adopted_members,
             is_shared=name in self._files or to_successor_id(name) in self._files,
@@ -232,12 +240,12 @@ class MemberLogFiles:
 
     def poll_logs(self, limits: OutputSpec) -> None:
         """Repair the log files that were renamed or removed, and rotate those that are too large."""
-        now = self._owner.env.clock()
+        now = self._supervisor.env.clock()
         self._poll_count += 1
         if limits != self._rotation_limits:
             self._rotation_limits, self._polled_files = limits, dict(self._files)
         for number, (member_id, file) in enumerate(list(self._polled_files.items()), self._poll_count):
-            if file.has_no_recent_output and number % POLLS_PER_IDLE_LOG_CHECK:
+            if file.has_no_recent_output and number % CHECK_IDLE_LOG_EVERY_N_POLLS:
                 continue
             is_ok = self._check_log_file(member_id, file)
             if is_ok and self._rotation_retry_times.get(member_id, now) <= now:
@@ -252,11 +260,11 @@ class MemberLogFiles:
 
         Otherwise the file must still be polled.
         """
-        if (state := file.idle_inode_and_size) is None:
+        if (state := file.inode_and_size_if_idle) is None:
             return False
         path = build_log_path(self._directory, member_id)
         return self._host_monitor.notify_on_file_change(
-            self._owner, path, state, partial(self._resume_polling, member_id, file)
+            self._supervisor, path, state, partial(self._resume_polling, member_id, file)
         )
 
     def _resume_polling(self, member_id: str, file: MemberLogFile) -> None:
@@ -274,8 +282,8 @@ class MemberLogFiles:
 
         All agents poll at the same moment, which is cheaper.
         """
-        second = floor(self._owner.env.clock() / POLL_INTERVAL_S) + 1
-        self._owner.wake_at(WAKE_KEY, second * POLL_INTERVAL_S)
+        second = floor(self._supervisor.env.clock() / POLL_INTERVAL_S) + 1
+        self._supervisor.wake_at(LOG_POLL_WAKE_KEY, second * POLL_INTERVAL_S)
 
     def _check_log_file(self, member_id: str, file: MemberLogFile) -> bool:
         try:
@@ -289,8 +297,8 @@ class MemberLogFiles:
         return True
 
     def _reset_start_offsets(self, name: str) -> None:
-        for member_id in {name, to_successor_id(name)} & self._start_offsets.keys():
-            self._start_offsets[member_id] = 0
+        for member_id in {name, to_successor_id(name)} & self._log_sizes_at_process_start.keys():
+            self._log_sizes_at_process_start[member_id] = 0
 
     def _rotate_log(self, member_id: str, file: MemberLogFile, limits: OutputSpec) -> None:
         try:
@@ -303,16 +311,16 @@ class MemberLogFiles:
 
     def _postpone_rotation(self, member_id: str, error: LogRotationError) -> None:
         if member_id not in self._rotation_retry_times:
-            self._owner.log.warning("%s", error)
-        self._rotation_retry_times[member_id] = self._owner.env.clock() + ROTATION_RETRY_DELAY_S
+            self._supervisor.log.warning("%s", error)
+        self._rotation_retry_times[member_id] = self._supervisor.env.clock() + ROTATION_RETRY_DELAY_S
 
     def _record_log_event(self, member_id: str, problem: LogFileProblem) -> None:
         event = Event(
-            at=self._ring.now,
+            at=self._event_recorder.now,
             kind=EventKind.MEMBER,
             subject=member_id,
             before=None,
             after=problem.label,
             reason=problem.reason,
         )
-        self._ring.write([event])
+        self._event_recorder.write([event])

@@ -12,7 +12,7 @@ from quaestor_actors.actors.messages.prober import (
     WatchIdleness,
     WatchMember,
 )
-from quaestor_actors.core.agent.state import AgentState, MemberFactReported
+from quaestor_actors.core.agent.state import AgentState, MemberEventReported
 from quaestor_actors.core.member.state import (
     HEALTH_CHECKED_STATES,
     Health,
@@ -33,15 +33,15 @@ class MemberProbes:
 
         Nothing is sent until a prober is attached.
         """
-        self._owner = owner
-        self._specs = specs
+        self._supervisor = owner
+        self._agent_specs = specs
         self._prober: ProberAvailable | None = None
-        self._port_sharing_members: set[str] = set()
+        self._members_sharing_port_with_successor: set[str] = set()
         """The members that share their port with their successor.
 
         Their health checks must make sure that the right process has answered.
         """
-        self._uses_previous_health_check = False
+        self._uses_pre_trial_health_check = False
         """Whether members still used the health check from before the trial when this was last checked."""
 
     def attach_prober(self, prober: ProberAvailable, group: AgentState) -> None:
@@ -56,17 +56,20 @@ class MemberProbes:
         """
         return self._prober is not None and update.prober_incarnation == self._prober.incarnation
 
-    def extract_member_facts(self, update: HealthUpdate) -> list[MemberFactReported]:
+    def convert_health_update_to_events(self, update: HealthUpdate) -> list[MemberEventReported]:
         """Convert a health update from the prober to events for the agent's state machine, with secrets masked."""
-        mask = self._specs.mask_secrets
+        mask = self._agent_specs.mask_secrets
         health = [
-            MemberFactReported(
+            MemberEventReported(
                 member_id=each.member_id,
                 fact=HealthReported(incarnation=each.incarnation, health=each.health, detail=mask(each.detail)),
             )
             for each in update.changes
         ]
-        idle = [_build_idle_fact(each.member_id, each.incarnation, mask(each.detail)) for each in update.idle_members]
+        idle = [
+            _build_member_idle_event(each.member_id, each.incarnation, mask(each.detail))
+            for each in update.idle_members
+        ]
         return [*health, *idle]
 
     def sync_watches(self, group: AgentState) -> None:
@@ -85,15 +88,15 @@ class MemberProbes:
         That happens when a member stops sharing its port with a successor, or when a trial switches to the new health
         check.
         """
-        for name in self._port_sharing_members - group.successors.keys():
-            self._port_sharing_members.discard(name)
+        for name in self._members_sharing_port_with_successor - group.successors.keys():
+            self._members_sharing_port_with_successor.discard(name)
             if (member := group.members.get(name)) is not None:
                 self._watch_health(member, group)
-        if self._uses_previous_health_check and not group.trial.keeps_old_health_check:
+        if self._uses_pre_trial_health_check and not group.trial.keeps_old_health_check:
             self.sync_watches(group)
-        self._uses_previous_health_check = group.trial.keeps_old_health_check
+        self._uses_pre_trial_health_check = group.trial.keeps_old_health_check
 
-    def start_probe(self, member_id: str, group: AgentState) -> MemberFactReported | None:
+    def start_probe(self, member_id: str, group: AgentState) -> MemberEventReported | None:
         """Ask the prober to check a member's health.
 
         If the member's configuration has no health check, return an event that reports the member as serving. Otherwise
@@ -103,25 +106,25 @@ class MemberProbes:
         if member is None:
             return None
         self._watch_health(member, group)
-        if own is not None and own is not member and group.shares_port(own):
+        if own is not None and own is not member and group.is_port_shared_within_member(own):
             # From now on a connection to the port may reach either process.
             self._watch_health(own, group)
-        if self._specs.select_probe_plan(member, group).probe.kind is not ProbeKind.NONE:
+        if self._agent_specs.select_probe_plan(member, group).probe.kind is not ProbeKind.NONE:
             return None
         health = HealthReported(incarnation=member.incarnation, health=Health.SERVING, detail="its process runs")
-        return MemberFactReported(member_id=member_id, fact=health)
+        return MemberEventReported(member_id=member_id, fact=health)
 
-    def watch_idleness(self, member: SupervisedMember, group: AgentState) -> MemberFactReported | None:
+    def watch_idleness(self, member: SupervisedMember, group: AgentState) -> MemberEventReported | None:
         """Ask the prober to report when a member is idle.
 
         If the member reports no load, return an event that reports it as idle at once.
         """
-        plan = self._specs.select_probe_plan(member, group)
+        plan = self._agent_specs.select_probe_plan(member, group)
         if plan.probe.kind is not ProbeKind.GRPC or not plan.service_names or member.port is None:
-            return _build_idle_fact(member.member_id, member.incarnation, "it reports no load")
-        if group.shares_port(member):
+            return _build_member_idle_event(member.member_id, member.incarnation, "it reports no load")
+        if group.is_port_shared_within_member(member):
             # New connections still reach it until it closes the port, which only the signal makes it do.
-            return _build_idle_fact(member.member_id, member.incarnation, "its successor has the same port")
+            return _build_member_idle_event(member.member_id, member.incarnation, "its successor has the same port")
         self._send_to_prober(
             WatchIdleness(member_id=member.member_id, incarnation=member.incarnation, port=member.port, plan=plan)
         )
@@ -136,8 +139,8 @@ class MemberProbes:
         self._replace_watches(())
 
     def _replace_watches(self, members: tuple[WatchMember, ...]) -> None:
-        agent = self._specs.plan.spec.agent_type
-        self._send_to_prober(WatchAgent(agent=agent, supervisor=self._owner.identity.name, members=members))
+        agent = self._agent_specs.plan.spec.agent_type
+        self._send_to_prober(WatchAgent(agent=agent, supervisor=self._supervisor.identity.name, members=members))
 
     def _watch_health(self, member: SupervisedMember, group: AgentState) -> None:
         if self._prober is not None and (request := self._build_watch_request(member, group)) is not None:
@@ -146,17 +149,17 @@ class MemberProbes:
     def _build_watch_request(self, member: SupervisedMember, group: AgentState) -> WatchMember | None:
         """Build the request for the prober to watch a member, or return None if it needs no health check now."""
         if (
-            not self._specs.plan.member_rules.has_health_check
+            not self._agent_specs.plan.member_rules.has_health_check
             or member.state not in HEALTH_CHECKED_STATES
             or member.port is None
         ):
             return None
-        if (plan := self._specs.select_probe_plan(member, group)).probe.kind is ProbeKind.NONE:
+        if (plan := self._agent_specs.select_probe_plan(member, group)).probe.kind is ProbeKind.NONE:
             # The first health check of the agent is on trial.
             return None
-        shares_port = group.shares_port(member)
+        shares_port = group.is_port_shared_within_member(member)
         if shares_port:
-            self._port_sharing_members.add(strip_successor_suffix(member.member_id))
+            self._members_sharing_port_with_successor.add(strip_successor_suffix(member.member_id))
         return WatchMember(
             member_id=member.member_id,
             incarnation=member.incarnation,
@@ -167,8 +170,8 @@ class MemberProbes:
 
     def _send_to_prober(self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember) -> None:
         if self._prober is not None:
-            self._owner.send(self._prober.prober, request)
+            self._supervisor.send(self._prober.prober, request)
 
 
-def _build_idle_fact(member_id: str, incarnation: int, detail: str) -> MemberFactReported:
-    return MemberFactReported(member_id=member_id, fact=ProcessBecameIdle(incarnation=incarnation, detail=detail))
+def _build_member_idle_event(member_id: str, incarnation: int, detail: str) -> MemberEventReported:
+    return MemberEventReported(member_id=member_id, fact=ProcessBecameIdle(incarnation=incarnation, detail=detail))

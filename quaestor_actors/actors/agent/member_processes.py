@@ -19,13 +19,13 @@ from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.agent.adoption import TaggedMemberProcess
-from quaestor_actors.core.agent.launch import LaunchSpec, build_launch_spec, has_uniform_launch_spec
-from quaestor_actors.core.agent.state import AgentState, MemberFactReported
+from quaestor_actors.core.agent.launch import LaunchSpec, are_all_members_launched_alike, build_launch_spec
+from quaestor_actors.core.agent.state import AgentState, MemberEventReported
 from quaestor_actors.core.member.limits import CgroupLimits
 from quaestor_actors.core.member.state import (
     CpuWaitMeasured,
-    Fact,
     ForeignProcessFound,
+    MemberEvent,
     MemoryMeasured,
     PortHeldByMember,
     ProcessExited,
@@ -51,7 +51,7 @@ class MemberExit:
     member_id: str
     fact: ProcessExited
     """The exit code and the other facts about the exit that are needed to decide what happens next."""
-    build_detailed_fact: Callable[[], ProcessExited]
+    build_detailed_exit_event: Callable[[], ProcessExited]
     """The function that returns the exit event with readable details, such as the last log line.
 
     Call it only once.
@@ -84,22 +84,22 @@ class MemberProcesses:
             tag: the agent's part of its members' environment tags, unique on this machine: the path of its state file.
                 The file `floating.term` in the same directory says which floating members this host may run.
         """
-        self._specs = specs
+        self._agent_specs = specs
         self._cached_launch_spec: tuple[AgentSpec, LaunchSpec] | None = None
         """A cached pair of an agent's specification and the launch settings that were built from it.
 
         It is used only if all members of the agent have the same launch settings.
         """
-        self._owner = owner
+        self._supervisor = owner
         self._env = owner.env
         self._environment = environment
-        self._outputs = MemberLogFiles(owner, log_directory, ring=ring)
+        self._log_files = MemberLogFiles(owner, log_directory, ring=ring)
         self._oom_kill_detector = owner.get_shared_part(SharedHostMonitor).oom_kill_detector
         self._control_groups = owner.get_shared_part(SharedHostMonitor).get_control_groups(Path(tag).parent)
         self._agent_tag = tag
-        self._term_file = LeaseTermFile(Path(tag).parent)
+        self._floating_permission_file = LeaseTermFile(Path(tag).parent)
         self._pending_exits: list[MemberExit] = []
-        """The process exits that `take_exits` has not returned yet."""
+        """The process exits that `pop_pending_exits` has not returned yet."""
         self._processes: dict[str, WatchedProcess] = {}
         self._untracked_outputs: dict[str, tuple[ProcessId, os.stat_result | None]] = {}
         """The new processes whose logs are not tracked yet, with each log's `stat` result, by member id."""
@@ -110,11 +110,11 @@ class MemberProcesses:
 
     @property
     def _spec(self) -> AgentSpec:
-        return self._specs.plan.spec
+        return self._agent_specs.plan.spec
 
     # Starting and finding
 
-    def spawn(self, effect: SpawnProcess, spec: AgentSpec, others: Iterable[SupervisedMember]) -> Fact:
+    def spawn(self, effect: SpawnProcess, spec: AgentSpec, others: Iterable[SupervisedMember]) -> MemberEvent:
         """Start a member's process, unless its port is taken, and return the outcome.
 
         `others` are the agent's members, which are used to find out whether one of them holds a taken port.
@@ -146,7 +146,7 @@ class MemberProcesses:
                 member=environment_tag,
                 port=port,
                 environment=self._build_environment(name, launch),
-                log_path=self._outputs.prepare_log(effect.member_id),
+                log_path=self._log_files.prepare_log(effect.member_id),
             )
         except SpawnError as error:
             return SpawnFailed(incarnation=effect.incarnation, reason=str(error))
@@ -166,12 +166,12 @@ class MemberProcesses:
                 environment_tag=environment_tag,
             )
         except OSError as error:
-            self._owner.log.warning("%s runs without its limits: %s: %s", member, error.strerror, error.filename)
+            self._supervisor.log.warning("%s runs without its limits: %s: %s", member, error.strerror, error.filename)
             return None
 
     def _build_environment(self, member: str, launch: LaunchSpec) -> Mapping[str, str]:
         """Return the environment variables that a member inherits, adding the xDS bootstrap if it is missing."""
-        if (control_plane := self._specs.plan.control_plane) is None:
+        if (control_plane := self._agent_specs.plan.xds_control_plane) is None:
             return self._environment
         from quaestor_actors.core.xds.bootstrap import (  # noqa: PLC0415
             BOOTSTRAP_FILE_VARIABLE,
@@ -207,7 +207,7 @@ class MemberProcesses:
         return self._env.ports.can_be_shared(launch.host_name, port, uid=uid)
 
     def _get_launch_spec(self, spec: AgentSpec, number: int) -> LaunchSpec:
-        if not has_uniform_launch_spec(spec):
+        if not are_all_members_launched_alike(spec):
             return build_launch_spec(spec, number)
         if self._cached_launch_spec is None or self._cached_launch_spec[0] is not spec:
             self._cached_launch_spec = spec, build_launch_spec(spec, number)
@@ -220,11 +220,11 @@ class MemberProcesses:
         """
         if token is None:
             return "it must not run on this host"
-        return self._term_file.explain_start_refusal(
+        return self._floating_permission_file.explain_why_member_may_not_start(
             Slot(self._spec.agent_type, number), token, now=self._env.boot_clock()
         )
 
-    def _handle_taken_port(self, effect: SpawnProcess, port: int, others: Iterable[SupervisedMember]) -> Fact:
+    def _handle_taken_port(self, effect: SpawnProcess, port: int, others: Iterable[SupervisedMember]) -> MemberEvent:
         on_port = (each for each in others if each.port == port and each.member_id != effect.member_id)
         known = (strip_successor_suffix(each.member_id) for each in on_port if each.process or each.has_foreign_process)
         if (member := next(known, None) or self._find_member_on_port(port, excluded=effect.member_id)) is not None:
@@ -277,7 +277,9 @@ class MemberProcesses:
         """Return every live process with an environment tag of this agent."""
         found = []
         directory = f"{Path(self._agent_tag).parent}/"
-        tagged = self._owner.compute_once_per_message(directory, lambda: self._env.processes.find_tagged(directory))
+        tagged = self._supervisor.cache_result_during_message(
+            directory, lambda: self._env.processes.find_tagged(directory)
+        )
         start = f"{self._agent_tag.removeprefix(directory)} "
         for process, tag in tagged.items():
             if not tag.startswith(start):
@@ -303,7 +305,7 @@ class MemberProcesses:
         """Kill a surplus process that runs for a member which already has one."""
         watched = self._env.processes.watch(duplicate.process)
         if watched is not None:
-            self._owner.log.warning("%s has a second process, %s: killed", duplicate.member_id, duplicate.process)
+            self._supervisor.log.warning("%s has a second process, %s: killed", duplicate.member_id, duplicate.process)
             self._env.processes.signal_group(watched, signal.SIGKILL)
             self._env.processes.forget(watched)
 
@@ -314,9 +316,9 @@ class MemberProcesses:
     ) -> None:
         self.unwatch_process(member_id)
         self._processes[member_id] = watched
-        self._untracked_outputs[member_id] = watched.process, self._outputs.stat_log(member_id)
-        handler = self._on_foreign_process_exited if is_foreign else self._on_process_exited
-        self._owner.watch(watched.pidfd, lambda: handler(member_id, incarnation))
+        self._untracked_outputs[member_id] = watched.process, self._log_files.stat_log(member_id)
+        handler = self._on_externally_started_process_exit if is_foreign else self._on_process_exited
+        self._supervisor.watch(watched.pidfd, lambda: handler(member_id, incarnation))
 
     def track_new_outputs(self) -> None:
         """Start tracking the log files of newly started processes.
@@ -325,16 +327,16 @@ class MemberProcesses:
         """
         new, self._untracked_outputs = self._untracked_outputs, {}
         for member_id, (process, found) in new.items():
-            self._outputs.track_output(member_id, process, found)
+            self._log_files.track_output(member_id, process, found)
 
-    def take_exits(self) -> list[MemberExit]:
+    def pop_pending_exits(self) -> list[MemberExit]:
         """Return and clear the process exits that were collected since the last call."""
         exits, self._pending_exits = self._pending_exits, []
         return exits
 
     def _on_process_exited(self, member_id: str, incarnation: int) -> None:
         watched = self._processes.pop(member_id)
-        self._owner.unwatch(watched.pidfd)
+        self._supervisor.unwatch(watched.pidfd)
         ending = self._env.processes.reap(watched)
         was_killed = member_id in self._killed_members
         self._killed_members.discard(member_id)
@@ -345,9 +347,9 @@ class MemberProcesses:
             code=ending.code,
             leftover_process=self._describe_orphan(member_id, incarnation) if ending.normal else "",
         )
-        output = self._outputs.take_last_output(member_id)
+        output = self._log_files.take_last_output(member_id)
 
-        def explain() -> ProcessExited:
+        def build_detailed_exit_event() -> ProcessExited:
             by_limit = self._control_groups.remove_cgroup_and_explain_oom(watched.process.pid)
             if by_limit is not None and not ending.normal:
                 # The common counter has this kill, too, and must not explain the end of another member with it.
@@ -356,14 +358,16 @@ class MemberProcesses:
             known = ending if was_killed else self._oom_kill_detector.explain_exit(ending, watched.process.pid)
             return self._add_exit_details(fact, known, output)
 
-        self._pending_exits.append(MemberExit(member_id=member_id, fact=fact, build_detailed_fact=explain))
+        self._pending_exits.append(
+            MemberExit(member_id=member_id, fact=fact, build_detailed_exit_event=build_detailed_exit_event)
+        )
 
     def _add_exit_details(self, fact: ProcessExited, ending: ProcessExit, output: EndedProcessOutput) -> ProcessExited:
         try:
             reason = output.explain_exit(ending)
             if fact.is_normal and self._spec.job is None:
                 return replace(fact, reason=reason)
-            mask = self._specs.mask_secrets
+            mask = self._agent_specs.mask_secrets
             error = "" if fact.is_normal else output.find_error_line(ending, mask, now=self._env.wall_clock())
             return replace(fact, reason=reason, error=error, output=output.read_last_line(mask))
         finally:
@@ -379,11 +383,11 @@ class MemberProcesses:
         left = self._env.processes.find_remains(f"{self._agent_tag} {member_id} {incarnation} ")
         return next((f"pid {each.pid}" for each in left), "")
 
-    def _on_foreign_process_exited(self, member_id: str, incarnation: int) -> None:
+    def _on_externally_started_process_exit(self, member_id: str, incarnation: int) -> None:
         # The cluster did not start this process, so the rest of its group keeps running.
         self.unwatch_process(member_id)
         fact = ProcessExited(incarnation=incarnation, reason="the adopted process ended")
-        self._pending_exits.append(MemberExit(member_id=member_id, fact=fact, build_detailed_fact=lambda: fact))
+        self._pending_exits.append(MemberExit(member_id=member_id, fact=fact, build_detailed_exit_event=lambda: fact))
 
     def switch_to_successor(self, name: str, incarnations: tuple[int, int]) -> None:
         """Swap the ids of a member's process and its successor, so that the successor becomes the member.
@@ -399,18 +403,18 @@ class MemberProcesses:
             # Any of them may have ended at this moment.
             if watched is not None:
                 self._processes[member_id] = watched
-                self._owner.unwatch(watched.pidfd)
-                self._owner.watch(watched.pidfd, partial(self._on_process_exited, member_id, incarnation))
+                self._supervisor.unwatch(watched.pidfd)
+                self._supervisor.watch(watched.pidfd, partial(self._on_process_exited, member_id, incarnation))
         both = (None if watched is None else watched.process for watched in (new, previous))
-        self._outputs.switch_to_successor(name, *both)
+        self._log_files.switch_to_successor(name, *both)
 
     def unwatch_process(self, member_id: str) -> None:
         """Stop watching a member's process without ending it."""
         self._killed_members.discard(member_id)
         self._untracked_outputs.pop(member_id, None)
         if watched := self._processes.pop(member_id, None):
-            self._owner.unwatch(watched.pidfd)
-            self._outputs.untrack_output(member_id)
+            self._supervisor.unwatch(watched.pidfd)
+            self._log_files.untrack_output(member_id)
             self._control_groups.untrack_cgroup(watched.process.pid)
             self._env.processes.forget(watched)
 
@@ -432,27 +436,31 @@ class MemberProcesses:
 
     # Regular checks
 
-    def measure_memory(self, members: Mapping[str, SupervisedMember]) -> list[MemberFactReported]:
+    def measure_memory(self, members: Mapping[str, SupervisedMember]) -> list[MemberEventReported]:
         """Return the resident memory of every member that has a process."""
         measured = []
         for name, watched in self._processes.items():
             used = self._env.processes.rss_bytes(watched.process.pid)
             if used is not None and name in members:
                 fact = MemoryMeasured(incarnation=members[name].incarnation, resident_bytes=used)
-                measured.append(MemberFactReported(member_id=name, fact=fact))
+                measured.append(MemberEventReported(member_id=name, fact=fact))
         return measured
 
-    def measure_cpu_waits(self, group: AgentState) -> list[MemberFactReported]:
+    def measure_cpu_waits(self, group: AgentState) -> list[MemberEventReported]:
         """For each member that is overdue in starting, measure how long its process has waited for a CPU."""
         now, measured = self._env.clock(), []
         for member in group.all_processes:
-            is_late = member.state is MemberState.STARTING and member.deadline is not None and member.deadline <= now
+            is_late = (
+                member.state is MemberState.STARTING
+                and member.state_deadline is not None
+                and member.state_deadline <= now
+            )
             if is_late and member.process is not None:
                 waited_s = self._env.measure_longest_cpu_wait_s(member.process.pid)
                 fact = CpuWaitMeasured(incarnation=member.incarnation, waited_s=waited_s)
-                measured.append(MemberFactReported(member_id=member.member_id, fact=fact))
+                measured.append(MemberEventReported(member_id=member.member_id, fact=fact))
         return measured
 
     def poll_logs(self) -> None:
         """Repair log files that were renamed or removed, and rotate files that are too large."""
-        self._outputs.poll_logs(self._spec.output)
+        self._log_files.poll_logs(self._spec.output)

@@ -23,17 +23,17 @@ from quaestor_actors.actors.messages.prober import (
     WatchIdleness,
     WatchMember,
 )
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, CarriedAddress, StopActor
+from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, CarriedActorAddress, StopActor
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
-from quaestor_actors.adapters.health.plain_probes import PlainProbes, PlainTarget
-from quaestor_actors.adapters.machine.mailbox import Mailbox
-from quaestor_actors.adapters.records.counter_file import CounterFile
+from quaestor_actors.adapters.health.plain_probes import NonGrpcHealthChecker, NonGrpcProbeTarget
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
+from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.metrics.counter_files import PROBE_LATENCY_BUCKETS, build_probes_file_name
+from quaestor_actors.core.metrics.counter_files import PROBE_LATENCY_BUCKETS, build_probe_counter_file_name
 from quaestor_actors.core.probe import ProbeKind
 
 ProbeTarget = tuple[str, int]
@@ -48,14 +48,14 @@ ProbeReport = HealthReport[ProbeTarget] | MemberIdle | BaseException
 class _WatchedMember:
     """A member whose health the prober watches."""
 
-    request: WatchMember
-    probes: HealthWatch[ProbeTarget] | PlainProbes[ProbeTarget]
+    watch_request: WatchMember
+    probes: HealthWatch[ProbeTarget] | NonGrpcHealthChecker[ProbeTarget]
     last_health: MemberHealthChanged | None = None
     """The last health change that was reported for the member."""
 
     @property
-    def target(self) -> ProbeTarget:
-        return self.request.member_id, self.request.incarnation
+    def member_id_and_incarnation(self) -> ProbeTarget:
+        return self.watch_request.member_id, self.watch_request.incarnation
 
 
 class ProberActor(ProcessActor):
@@ -65,14 +65,14 @@ class ProberActor(ProcessActor):
     """
 
     _idleness_watch: IdlenessPoller[ProbeTarget]
-    _directory: Path
+    _metrics_directory: Path
 
     def __init__(self) -> None:
         """Create the prober, which stays idle until it receives `StartProber`."""
         super().__init__()
-        self._reports: Mailbox[ProbeReport] = self.env.create_adapter(Mailbox)
-        self._loop = self.env.create_adapter(LoopThread, name="prober", on_crash=self._reports.post)
-        self._supervisors: dict[str, CarriedAddress] = {}
+        self._reports: PollableQueue[ProbeReport] = self.env.create_adapter(PollableQueue)
+        self._event_loop_thread = self.env.create_adapter(LoopThread, name="prober", on_crash=self._reports.post)
+        self._supervisors: dict[str, CarriedActorAddress] = {}
         """The address of each agent's supervisor, by agent name."""
         self._members: dict[str, _WatchedMember] = {}
         self._health_watches: dict[HealthTiming, HealthWatch[ProbeTarget]] = {}
@@ -80,8 +80,8 @@ class ProberActor(ProcessActor):
 
         Members with the same timing share connections and limits.
         """
-        self._plain_probes: PlainProbes[ProbeTarget] | None = None
-        self._check_counters: dict[str, CounterFile] = {}
+        self._non_grpc_probes: NonGrpcHealthChecker[ProbeTarget] | None = None
+        self._check_counters: dict[str, MetricCounterFile] = {}
         """The metrics file for the durations of each agent's health checks.
 
         Only the background thread uses these files.
@@ -99,11 +99,13 @@ class ProberActor(ProcessActor):
             case WatchIdleness():
                 self._watch_idleness(message)
             case UnwatchMember(member_id=member_id, incarnation=incarnation):
-                self._loop.post(lambda: self._idleness_watch.remove((member_id, incarnation)))
-                if (watched := self._members.get(member_id)) is not None and watched.target[1] == incarnation:
+                self._event_loop_thread.post(lambda: self._idleness_watch.remove((member_id, incarnation)))
+                if (watched := self._members.get(member_id)) is not None and watched.member_id_and_incarnation[
+                    1
+                ] == incarnation:
                     self._unwatch_member(watched)
             case StopActor():
-                self._loop.stop()
+                self._event_loop_thread.stop()
                 self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
             case _:
@@ -111,16 +113,18 @@ class ProberActor(ProcessActor):
 
     def _start(self, message: StartProber, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self._directory = message.directory
+        self._metrics_directory = message.directory
         self.watch(self._reports.fd, self._send_reports)
-        self._loop.start()
-        self._idleness_watch = self.env.create_adapter(IdlenessPoller, loop=self._loop, on_idle=self._report_idle)
+        self._event_loop_thread.start()
+        self._idleness_watch = self.env.create_adapter(
+            IdlenessPoller, loop=self._event_loop_thread, on_idle=self._report_idle
+        )
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
     # Members
 
     def _watch_agent(self, message: WatchAgent, sender: ActorAddress) -> None:
-        self._supervisors[message.agent] = CarriedAddress(carrier_address=sender, name=message.supervisor)
+        self._supervisors[message.agent] = CarriedActorAddress(carrier_address=sender, name=message.supervisor)
         wanted = {each.member_id for each in message.members}
         for name, watched in list(self._members.items()):
             if MemberName.parse(name).agent == message.agent and name not in wanted:
@@ -133,24 +137,27 @@ class ProberActor(ProcessActor):
 
     def _watch_member(self, request: WatchMember) -> None:
         if (before := self._members.get(request.member_id)) is not None:
-            if before.request == request:
+            if before.watch_request == request:
                 return
             self._unwatch_member(before)
         probes = self._select_probes(request.plan)
-        watched = self._members[request.member_id] = _WatchedMember(request=request, probes=probes)
-        self._loop.post(_build_start_watch_callback(probes, watched.target, request))
+        watched = self._members[request.member_id] = _WatchedMember(watch_request=request, probes=probes)
+        self._event_loop_thread.post(_build_start_watch_callback(probes, watched.member_id_and_incarnation, request))
 
     def _unwatch_member(self, watched: _WatchedMember) -> None:
-        del self._members[watched.request.member_id]
-        self._loop.post(partial(watched.probes.remove, watched.target))
+        del self._members[watched.watch_request.member_id]
+        self._event_loop_thread.post(partial(watched.probes.remove, watched.member_id_and_incarnation))
 
-    def _select_probes(self, plan: ProbePlan) -> HealthWatch[ProbeTarget] | PlainProbes[ProbeTarget]:
+    def _select_probes(self, plan: ProbePlan) -> HealthWatch[ProbeTarget] | NonGrpcHealthChecker[ProbeTarget]:
         if plan.probe.kind is not ProbeKind.GRPC:
-            if self._plain_probes is None:
-                self._plain_probes = self.env.create_adapter(
-                    PlainProbes, loop=self._loop, on_report=self._reports.post, on_check=self._record_check_duration
+            if self._non_grpc_probes is None:
+                self._non_grpc_probes = self.env.create_adapter(
+                    NonGrpcHealthChecker,
+                    loop=self._event_loop_thread,
+                    on_report=self._reports.post,
+                    on_check=self._record_check_duration,
                 )
-            return self._plain_probes
+            return self._non_grpc_probes
         timing = HealthTiming(
             response_timeout_s=plan.timeout_s,
             heartbeat_interval_s=plan.interval_s,
@@ -159,7 +166,7 @@ class ProberActor(ProcessActor):
         if timing not in self._health_watches:
             self._health_watches[timing] = self.env.create_adapter(
                 HealthWatch,
-                loop=self._loop,
+                loop=self._event_loop_thread,
                 timing=timing,
                 on_report=self._reports.post,
                 on_check=self._record_check_duration,
@@ -173,8 +180,10 @@ class ProberActor(ProcessActor):
         """
         agent = MemberName.parse(target[0]).agent
         if agent not in self._check_counters:
-            self._check_counters[agent] = CounterFile(self._directory / build_probes_file_name(agent))
-        self._check_counters[agent].observe(PROBE_LATENCY_BUCKETS, duration_s)
+            self._check_counters[agent] = MetricCounterFile(
+                self._metrics_directory / build_probe_counter_file_name(agent)
+            )
+        self._check_counters[agent].record_duration_in_histogram(PROBE_LATENCY_BUCKETS, duration_s)
 
     def _watch_idleness(self, message: WatchIdleness) -> None:
         plan = message.plan
@@ -184,7 +193,7 @@ class ProberActor(ProcessActor):
             credentials=partial(load_channel_credentials, **asdict(plan.tls)) if plan.use_tls else None,
         )
         target = (message.member_id, message.incarnation)
-        self._loop.post(lambda: self._idleness_watch.add(target, where))
+        self._event_loop_thread.post(lambda: self._idleness_watch.add(target, where))
 
     def _report_idle(self, target: ProbeTarget, detail: str) -> None:
         self._reports.post(MemberIdle(member_id=target[0], incarnation=target[1], detail=detail))
@@ -202,7 +211,7 @@ class ProberActor(ProcessActor):
                 continue
             member_id, incarnation = report.key
             watched = self._members.get(member_id)
-            if watched is not None and watched.target == report.key:
+            if watched is not None and watched.member_id_and_incarnation == report.key:
                 detail = f"{report.detail}; {_UNKNOWN_HEALTH_HINT}" if report.is_unknown else report.detail
                 watched.last_health = MemberHealthChanged(
                     member_id=member_id, incarnation=incarnation, health=report.health, detail=detail
@@ -220,20 +229,20 @@ class ProberActor(ProcessActor):
 
 
 def _build_start_watch_callback(
-    probes: HealthWatch[ProbeTarget] | PlainProbes[ProbeTarget], target: ProbeTarget, request: WatchMember
+    probes: HealthWatch[ProbeTarget] | NonGrpcHealthChecker[ProbeTarget], target: ProbeTarget, request: WatchMember
 ) -> Callable[[], None]:
     """Return a function that the background thread calls to start checking a member's health."""
     plan = request.plan
-    if isinstance(probes, PlainProbes):
-        plain_target = PlainTarget(
-            spec=plan.probe,
+    if isinstance(probes, NonGrpcHealthChecker):
+        plain_target = NonGrpcProbeTarget(
+            probe_spec=plan.probe,
             host_name=plan.host_name,
             port=request.port,
             interval_s=plan.interval_s,
             timeout_s=plan.timeout_s,
             environment=dict(plan.environment),
             working_directory=plan.working_directory,
-            links=plan.release_links,
+            links=plan.release_symlink_targets,
             use_tls=plan.use_tls,
             tls=plan.tls,
             process=request.process,

@@ -10,7 +10,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
-from quaestor_actors.actors.messages.supervision import CarriedAddress
+from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import RegisterMember, to_successor_id
@@ -31,18 +31,18 @@ class AgentRegistrations:
 
         Nothing is sent until a registry is attached.
         """
-        self._owner = owner
-        self._specs = specs
+        self._supervisor = owner
+        self._agent_specs = specs
         self._agent = specs.plan.spec.agent_type
-        self._registry: ActorAddress | CarriedAddress | None = None
-        self._registry_epoch = 0
+        self._registry: ActorAddress | CarriedActorAddress | None = None
+        self._registry_connection_number = 0
         self._registrations_by_member: dict[str, tuple[Registration, ...]] = {}
         self._uses_previous_spec = False
         """Whether members were still registered with their pre-trial settings when this was last checked."""
 
-    def attach_registry(self, registry: ActorAddress | CarriedAddress, epoch: int, group: AgentState) -> None:
+    def attach_registry(self, registry: ActorAddress | CarriedActorAddress, epoch: int, group: AgentState) -> None:
         """Start using a new registry actor, and send it all registrations."""
-        self._registry, self._registry_epoch = registry, epoch
+        self._registry, self._registry_connection_number = registry, epoch
         self._send_all_registrations(self._collect_registrations(group))
 
     def sync_registrations(self, group: AgentState) -> None:
@@ -58,12 +58,12 @@ class AgentRegistrations:
 
     def _collect_registrations(self, group: AgentState) -> MemberRegistrations:
         serving = [member for member in group.all_processes if member.state is MemberState.SERVING]
-        found = {member.member_id: self._specs.list_registrations(member, group) for member in serving}
-        return self._keep_registered_incarnations(
+        found = {member.member_id: self._agent_specs.list_registrations(member, group) for member in serving}
+        return self._reuse_incarnations_of_known_locations(
             {name: registrations for name, registrations in found.items() if registrations}
         )
 
-    def _keep_registered_incarnations(self, by_member: MemberRegistrations) -> MemberRegistrations:
+    def _reuse_incarnations_of_known_locations(self, by_member: MemberRegistrations) -> MemberRegistrations:
         """Return the registrations, keeping the old incarnation of each location that is already registered.
 
         A successor that shares its member's port has the same location, but a higher incarnation. If the registry got
@@ -86,8 +86,10 @@ class AgentRegistrations:
             return
         self._registrations_by_member = dict(by_member)
         registrations = tuple(each for member_registrations in by_member.values() for each in member_registrations)
-        message = AnnounceRegistrations(owner=self._agent, epoch=self._registry_epoch, registrations=registrations)
-        self._owner.send(self._registry, message)
+        message = AnnounceRegistrations(
+            owner=self._agent, registry_connection_number=self._registry_connection_number, registrations=registrations
+        )
+        self._supervisor.send(self._registry, message)
 
     def switch_to_successor(self, name: str) -> None:
         """Record that the registrations of a member's successor now belong to the member itself.
@@ -104,7 +106,7 @@ class AgentRegistrations:
         """Register a member's locations, so that clients can discover it."""
         member = group.find_process(effect.member_id)
         if member is not None and member.incarnation == effect.incarnation:
-            self._set_registrations(effect.member_id, self._specs.list_registrations(member, group))
+            self._set_registrations(effect.member_id, self._agent_specs.list_registrations(member, group))
         else:
             # A later decision has replaced this incarnation already.
             self.deregister(effect.member_id)
@@ -119,12 +121,18 @@ class AgentRegistrations:
             return
         known, current = self._registrations_by_member.pop(member_id, ()), {each.location for each in registrations}
         if gone := tuple(each for each in known if each.location not in current):
-            deregister = DeregisterLocations(owner=self._agent, epoch=self._registry_epoch, registrations=gone)
-            self._owner.send(self._registry, deregister)
+            deregister = DeregisterLocations(
+                owner=self._agent, registry_connection_number=self._registry_connection_number, registrations=gone
+            )
+            self._supervisor.send(self._registry, deregister)
         if known and {each.location for each in known} == current:
             # Its successor now has the port.
             self._registrations_by_member[member_id] = known
         elif registrations:
             self._registrations_by_member[member_id] = registrations
-            register = RegisterLocations(owner=self._agent, epoch=self._registry_epoch, registrations=registrations)
-            self._owner.send(self._registry, register)
+            register = RegisterLocations(
+                owner=self._agent,
+                registry_connection_number=self._registry_connection_number,
+                registrations=registrations,
+            )
+            self._supervisor.send(self._registry, register)

@@ -15,7 +15,7 @@ from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.view import JobView, MemberView, build_member_view
 from quaestor_actors.core.agent.offers import list_not_offered_reasons
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.hosts.grants import JobRecord, StepRunRequest, StepRunResult
+from quaestor_actors.core.hosts.grants import OneOffRunRequest, OneOffRunResult, StoredFloatingJobHistory
 from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.tree.cluster_agents import AgentReport
 
@@ -24,16 +24,16 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _AgentSummary:
+class _AgentStatusSummary:
     """The agent-level part of a supervisor's report to the root, without the members."""
 
     report: AgentReport
-    grant_number: int
+    applied_grant_number: int
     last_command_number: int
     job: JobView | None
-    job_record: JobRecord | None
-    step_request: StepRunRequest | None
-    step_result: StepRunResult | None
+    job_history_for_etcd: StoredFloatingJobHistory | None
+    one_off_step_run_request: OneOffRunRequest | None
+    one_off_step_result: OneOffRunResult | None
 
 
 class AgentReporter:
@@ -47,26 +47,26 @@ class AgentReporter:
         starts: MemberStarter,
         orphans: OrphanCleaner,
     ) -> None:
-        self._owner = owner
-        self._specs = specs
-        self._gate = gate
-        self._starts = starts
-        self._orphans = orphans
+        self._supervisor = owner
+        self._agent_specs = specs
+        self._start_gate = gate
+        self._member_starter = starts
+        self._orphan_cleaner = orphans
         self.last_command_number = 0
         """The sequence number of the last operator command that the supervisor received."""
-        self._last_summary: _AgentSummary | None = None
+        self._last_summary: _AgentStatusSummary | None = None
         """The agent summary that was last sent to the root, or None before the first report."""
         self._last_members: Mapping[str, SupervisedMember] = {}
         self._last_successors: Mapping[str, SupervisedMember] = {}
         self._last_blocking_reason = ""
-        self._last_objections: Mapping[str, str] = {}
+        self._last_not_offered_reasons: Mapping[str, str] = {}
 
     def report_changes(self, group: AgentState, job: JobRunManager | None) -> None:
         """Send the root whatever has changed in the agent since the last report."""
-        agent, objections = self._summarize_agent(group, job), list_not_offered_reasons(group.pending_offers)
+        agent, objections = self._summarize_agent(group, job), list_not_offered_reasons(group.pending_balancer_offers)
         # A service may have become a job, or a job a service.
         is_complete = self._last_summary is None or (self._last_summary.job is None) != (job is None)
-        affects_all = is_complete or self._affects_all_member_views(agent, objections)
+        affects_all = is_complete or self._should_resend_all_member_views(agent, objections)
         changed = [
             member
             for name, member in group.members.items()
@@ -78,40 +78,40 @@ class AgentReporter:
         if not (changed or removed) and agent == self._last_summary:
             return
         self._last_summary, self._last_members, self._last_successors = agent, dict(group.members), group.successors
-        self._last_blocking_reason, self._last_objections = self._gate.blocking_reason, objections
-        zero = self._owner.to_epoch(0.0)
+        self._last_blocking_reason, self._last_not_offered_reasons = self._start_gate.blocking_reason, objections
+        zero = self._supervisor.to_wall_clock_time(0.0)
         update = AgentChanged(
-            agent=self._owner.identity.name,
-            incarnation=self._owner.identity.incarnation,
+            agent=self._supervisor.identity.name,
+            incarnation=self._supervisor.identity.incarnation,
             report=agent.report,
             members=tuple(self._build_member_view(member, group, job, zero) for member in changed),
             removed_members=removed,
             has_all_members=is_complete,
-            grant_number=agent.grant_number,
+            grant_number=agent.applied_grant_number,
             last_command_number=agent.last_command_number,
             restarts=tuple(zero + at for at in group.restart_times),
-            job_record=agent.job_record,
-            step_request=agent.step_request,
-            step_result=agent.step_result,
+            job_history_for_etcd=agent.job_history_for_etcd,
+            one_off_step_run_request=agent.one_off_step_run_request,
+            one_off_step_result=agent.one_off_step_result,
         )
-        self._owner.send(self._owner.parent, update)
+        self._supervisor.send(self._supervisor.parent, update)
 
-    def _summarize_agent(self, group: AgentState, job: JobRunManager | None) -> _AgentSummary:
-        report = self._gate.build_report(group)
-        if self._specs.plan.spec.never_run_twice and self._orphans.signalled_pids:
+    def _summarize_agent(self, group: AgentState, job: JobRunManager | None) -> _AgentStatusSummary:
+        report = self._start_gate.build_report(group)
+        if self._agent_specs.plan.spec.never_run_twice and self._orphan_cleaner.signalled_pids:
             # An agent that takes over its data waits for these processes, too.
             report = replace(report, has_processes=True)
-        return _AgentSummary(
+        return _AgentStatusSummary(
             report=report,
-            grant_number=self._specs.plan.grant_number,
+            applied_grant_number=self._agent_specs.plan.grant_number,
             last_command_number=self.last_command_number,
             job=None if job is None else job.view,
-            job_record=None if job is None else job.history_for_etcd,
-            step_request=self._starts.floating_step_state.request,
-            step_result=self._starts.floating_step_state.result,
+            job_history_for_etcd=None if job is None else job.history_for_etcd,
+            one_off_step_run_request=self._member_starter.floating_one_off_state.pending_run_request,
+            one_off_step_result=self._member_starter.floating_one_off_state.last_local_run_result,
         )
 
-    def _affects_all_member_views(self, agent: _AgentSummary, objections: Mapping[str, str]) -> bool:
+    def _should_resend_all_member_views(self, agent: _AgentStatusSummary, objections: Mapping[str, str]) -> bool:
         """Return whether the status of all members must be sent to the root again, even of unchanged ones.
 
         A member's status also shows facts about its agent, such as the trial or why starts are blocked. So it is
@@ -119,12 +119,12 @@ class AgentReporter:
         """
         report, last = agent.report, (self._last_summary or agent).report
         is_other_trial = last.change != report.change and bool(
-            last.affected_member_count or report.affected_member_count
+            last.members_affected_by_change or report.members_affected_by_change
         )
         return (
             is_other_trial
-            or self._gate.blocking_reason != self._last_blocking_reason
-            or objections != self._last_objections
+            or self._start_gate.blocking_reason != self._last_blocking_reason
+            or objections != self._last_not_offered_reasons
             or (agent.job is not None and agent != self._last_summary)
         )
 
@@ -132,12 +132,12 @@ class AgentReporter:
         self, member: SupervisedMember, group: AgentState, job: JobRunManager | None, epoch_of_zero: float
     ) -> MemberView:
         view = build_member_view(
-            self._gate.with_blocking_reason(member, group.configured_fingerprints),
-            host=self._specs.select_running_member_spec(member, group).host_name,
+            self._start_gate.add_blocking_reason_to_member(member, group.configured_fingerprints),
+            host=self._agent_specs.select_running_member_spec(member, group).host_name,
             epoch_of_zero=epoch_of_zero,
             successor=group.successors.get(member.member_id),
-            is_changed=group.trial.is_applied_to_member(member),
+            is_changed=group.trial.is_member_running_new_spec(member),
         )
-        if objection := self._last_objections.get(member.member_id):
+        if objection := self._last_not_offered_reasons.get(member.member_id):
             view = replace(view, reason=f"{view.reason}; its new process is not offered yet: {objection}")
-        return view if job is None else job.with_job_status(view)
+        return view if job is None else job.add_job_status_to_member_view(view)

@@ -18,8 +18,8 @@ from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.agent import earlier_specs
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.rules import build_registrations
-from quaestor_actors.core.agent.state import AgentState, MembersReconfigured
-from quaestor_actors.core.hosts.floating import build_reconfigured_event
+from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
+from quaestor_actors.core.hosts.floating import build_spec_changed_event
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import MemberRules, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.secrets.masking import mask_secrets
@@ -34,9 +34,9 @@ class AgentSpecifications:
         """Store the first plan, and the cluster's runtime directory."""
         self.runtime_directory = runtime_directory
         self._earlier_specs: earlier_specs.StartSpecsByMember = {}
-        self._never_run_twice_fingerprints: set[str] = set()
+        self._never_run_twice_launch_hashes: set[str] = set()
         """The hashes of the launch settings of the members that were started with `neverRunTwice`."""
-        self._secrets: frozenset[str] = frozenset()
+        self._secret_values_to_mask: frozenset[str] = frozenset()
         """The secret values from `envFile` that are masked in the members' output.
 
         They include the values of earlier configurations, because a running process may still use those.
@@ -47,9 +47,11 @@ class AgentSpecifications:
         """Make a plan the agent's current one, and locate its executables on this machine."""
         previous = None if plan.previous_spec is None else start_prerequisites.locate_executable(plan.previous_spec)
         self.plan = replace(plan, spec=start_prerequisites.locate_executable(plan.spec), previous_spec=previous)
-        self._secrets |= select_secrets((*plan.spec.secrets, *(() if previous is None else previous.secrets)))
-        self._fingerprints = compute_launch_fingerprints(self.plan.spec)
-        self._previous_fingerprints = {} if previous is None else compute_launch_fingerprints(previous)
+        self._secret_values_to_mask |= select_secrets(
+            (*plan.spec.secrets, *(() if previous is None else previous.secrets))
+        )
+        self._launch_settings_hashes = compute_launch_fingerprints(self.plan.spec)
+        self._last_good_launch_settings_hashes = {} if previous is None else compute_launch_fingerprints(previous)
         self._probe_plan = self._previous_probe_plan = build_probe_plan(self.plan)
         if previous is not None:
             rules = plan.previous_member_rules or plan.member_rules
@@ -66,13 +68,15 @@ class AgentSpecifications:
         Such texts reach events and alerts.
         """
         # A member may read the file of another agent itself, or get a secret from that agent.
-        secrets = self._secrets | kept_secrets.read_secret_values(self.runtime_directory) if text else None
+        secrets = (
+            self._secret_values_to_mask | kept_secrets.read_secret_values(self.runtime_directory) if text else None
+        )
         return mask_secrets(text, secrets) if secrets else text
 
-    def remember_members_spec(self, members: Mapping[str, SupervisedMember], spec: AgentSpec) -> None:
+    def remember_spec_of_running_members(self, members: Mapping[str, SupervisedMember], spec: AgentSpec) -> None:
         """Remember the agent settings that the running members were started with, before they are replaced."""
-        self._earlier_specs = earlier_specs.record_specs_of_running_members(self._earlier_specs, members, spec)
-        self._never_run_twice_fingerprints = {
+        self._earlier_specs = earlier_specs.collect_start_settings_by_member(self._earlier_specs, members, spec)
+        self._never_run_twice_launch_hashes = {
             members[name].fingerprint for name, (_, each) in self._earlier_specs.items() if each.never_run_twice
         }
 
@@ -83,15 +87,15 @@ class AgentSpecifications:
         """
         previous = self.plan.previous_spec
         old = (
-            (self._never_run_twice_fingerprints - {*self._fingerprints.values()})
-            if self._never_run_twice_fingerprints
+            (self._never_run_twice_launch_hashes - {*self._launch_settings_hashes.values()})
+            if self._never_run_twice_launch_hashes
             else ()
         )
         is_left = bool(old) and any(member.fingerprint in old for member in group.members.values())
         is_alone = is_left or (previous is not None and previous.never_run_twice)
         return replace(self.plan.member_rules, max_surge=0) if is_alone else self.plan.member_rules
 
-    def build_reconfigured_event(self, *, by: str = "") -> MembersReconfigured:
+    def build_reconfigured_event(self, *, by: str = "") -> AgentSpecChanged:
         """Build the event that tells the agent's state machine about the agent's new settings.
 
         `by` is the name of the client that has scaled the agent, or empty.
@@ -99,17 +103,21 @@ class AgentSpecifications:
         plan = self.plan
         previous: dict[str, str] | None = {} if plan.is_new else None
         event = replace(
-            build_reconfigured_event(plan.spec),
+            build_spec_changed_event(plan.spec),
             change_number=plan.change,
-            previous_fingerprints=previous if plan.previous_spec is None else self._previous_fingerprints,
-            previous_ports={} if plan.previous_spec is None else build_reconfigured_event(plan.previous_spec).ports,
+            last_good_fingerprints=previous if plan.previous_spec is None else self._last_good_launch_settings_hashes,
+            previous_ports={} if plan.previous_spec is None else build_spec_changed_event(plan.previous_spec).ports,
             stage=plan.stage,
-            early_stopped_members=plan.released_members,
-            stop_reason=plan.change_failure_reason,
-            max_members=plan.max_changed_members,
+            members_stopped_for_conflict=plan.members_to_stop_early,
+            change_stop_reason=plan.config_change_failure_reason,
+            max_members=plan.max_members_on_new_config,
             has_new_health_check=plan.member_rules.has_health_check and self._probe_plan != self._previous_probe_plan,
         )
-        return replace(event, added_reason=f"added by {by}", removed_reason=f"removed by {by}") if by else event
+        return (
+            replace(event, reason_for_added_members=f"added by {by}", reason_for_removed_members=f"removed by {by}")
+            if by
+            else event
+        )
 
     def select_start_spec(self, member_id: str, group: AgentState) -> AgentSpec:
         """Return the agent settings with which a member's next process is started.
@@ -119,27 +127,27 @@ class AgentSpecifications:
         name = strip_successor_suffix(member_id)
         successor = group.successors.get(name) if name != member_id else None
         wanted = group.configured_fingerprints.get(name) if successor is None else successor.fingerprint
-        if self.plan.previous_spec is None or wanted == self._fingerprints.get(name):
+        if self.plan.previous_spec is None or wanted == self._launch_settings_hashes.get(name):
             return self.plan.spec
         return self.plan.previous_spec
 
     def select_running_member_spec(self, member: SupervisedMember, group: AgentState) -> AgentSpec:
         """Return the version of the agent's settings with which a running member is checked and registered."""
         name, previous = strip_successor_suffix(member.member_id), self.plan.previous_spec
-        if previous is not None and member.fingerprint != self._fingerprints.get(name):
+        if previous is not None and member.fingerprint != self._launch_settings_hashes.get(name):
             return earlier_specs.select_spec_for_health_check(
-                member, previous, self._previous_fingerprints, self._earlier_specs
+                member, previous, self._last_good_launch_settings_hashes, self._earlier_specs
             )
         if previous is not None and group.trial.keeps_old_health_check and member.member_id == name:
             return previous
         return earlier_specs.select_spec_for_health_check(
-            member, self.plan.spec, self._fingerprints, self._earlier_specs
+            member, self.plan.spec, self._launch_settings_hashes, self._earlier_specs
         )
 
     def list_registrations(self, member: SupervisedMember, group: AgentState) -> tuple[Registration, ...]:
         """Return the service registrations that a member's process should have while it serves."""
         is_successor = member.member_id != strip_successor_suffix(member.member_id)
-        if member.port is None or (is_successor and group.shares_port(member)):
+        if member.port is None or (is_successor and group.is_port_shared_within_member(member)):
             # A location has one registration, that of the member itself.
             return ()
         return build_registrations(self.select_running_member_spec(member, group), member.port, member.incarnation)

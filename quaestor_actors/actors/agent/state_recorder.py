@@ -8,30 +8,30 @@ from pathlib import Path
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.event_ring import EventRecorder
-from quaestor_actors.adapters.records.counter_file import CounterFile
+from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent import restart_kind
 from quaestor_actors.core.agent.events import list_state_change_events
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.metrics.counter_files import build_restarts_file_name
+from quaestor_actors.core.metrics.counter_files import build_restart_counter_file_name
 
 
-class AgentStateRecorder:
+class AgentStateAndEventWriter:
     """Writes the state file, the event log and the restart counters of one agent."""
 
     def __init__(self, owner: TreeActor, specs: AgentSpecifications, *, state_path: Path, log_directory: Path) -> None:
         """Create the recorder without reading or writing any file."""
         agent = specs.plan.spec.agent_type
-        self._owner = owner
-        self._specs = specs
+        self._supervisor = owner
+        self._agent_specs = specs
         self.event_recorder = EventRecorder(owner, log_directory / f"{agent}.events")
         """The writer of the agent's event log, which all components of the supervisor share.
 
         So events that wait for disk space keep their order.
         """
         self._state_file = owner.env.create_adapter(AgentStateFile, state_path)
-        self._restart_counters = CounterFile(state_path.with_name(build_restarts_file_name(agent)))
+        self._restart_counters = MetricCounterFile(state_path.with_name(build_restart_counter_file_name(agent)))
         self._last_saved_state = AgentState()
         self._has_write_failed = False
 
@@ -58,12 +58,12 @@ class AgentStateRecorder:
             self._state_file.save(group)
         except OSError as error:
             if not self._has_write_failed:
-                self._owner.log.error("cannot write %s: %s", self._state_file.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+                self._supervisor.log.error("cannot write %s: %s", self._state_file.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
             self._has_write_failed = True
         else:
             self._has_write_failed = False
         before, self._last_saved_state = self._last_saved_state, group
-        spec = self._specs.plan.spec
+        spec = self._agent_specs.plan.spec
         if spec.job is not None:
             # The events of a job are about its runs, and none of them is a restart.
             before = replace(before, members=group.members)

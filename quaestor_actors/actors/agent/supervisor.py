@@ -16,7 +16,7 @@ from quaestor_actors.actors import event_ring
 from quaestor_actors.actors.agent import deferred_starts, gate, member_orphans, member_outputs, offer_requests
 from quaestor_actors.actors.agent.adoption import adopt_members
 from quaestor_actors.actors.agent.decider import AgentDecider, DecisionInputs
-from quaestor_actors.actors.agent.deferred_starts import MemberStarter, SpawnResults
+from quaestor_actors.actors.agent.deferred_starts import MemberStarter, ResultsBySpawnEffect
 from quaestor_actors.actors.agent.gate import AgentStartGate
 from quaestor_actors.actors.agent.host_starts import HostStartLimiter
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
@@ -28,22 +28,29 @@ from quaestor_actors.actors.agent.offer_requests import OfferStatusPoller
 from quaestor_actors.actors.agent.registrations import AgentRegistrations
 from quaestor_actors.actors.agent.reporter import AgentReporter
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.agent.state_recorder import AgentStateRecorder
+from quaestor_actors.actors.agent.state_recorder import AgentStateAndEventWriter
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.messages.agent import (
     AgentDependenciesMet,
-    CommandMembers,
     ConfigureAgent,
+    MemberCommandMessage,
     RegistryAvailable,
     StartAgent,
-    build_command_events,
+    convert_member_command_to_events,
 )
 from quaestor_actors.actors.messages.offers import OffersReply
 from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.core.agent.group import are_all_members_stopped, mark_agent_unsupervised
-from quaestor_actors.core.agent.state import DeadlinesDue, Event, MemberFactReported, ReplaceAll, StartAll, StopAll
-from quaestor_actors.core.hosts.grants import JobRecord
+from quaestor_actors.core.agent.state import (
+    AgentRestartRequested,
+    AgentStartRequested,
+    AgentStopRequested,
+    DeadlineCheckDue,
+    Event,
+    MemberEventReported,
+)
+from quaestor_actors.core.hosts.grants import StoredFloatingJobHistory
 from quaestor_actors.core.member.state import Effect, ProcessSpawned
 from quaestor_actors.core.spec import ShutdownAction
 from quaestor_actors.core.states import AgentPhase, MemberState
@@ -68,11 +75,11 @@ class AgentSupervisor(CarriedActor):
         This handles the first message.
         """
         state_path, logs, tag = message.state_path, message.log_directory, str(message.state_path)
-        environment = self.compute_once_per_message("environment", lambda: dict(message.environment))
-        self._specs = specs = AgentSpecifications(message.plan, state_path.parent.parent)
-        self._gate = AgentStartGate(self, specs, is_open=message.are_dependencies_met)
-        self._recorder = AgentStateRecorder(self, specs, state_path=state_path, log_directory=logs)
-        ring = self._recorder.event_recorder
+        environment = self.cache_result_during_message("environment", lambda: dict(message.environment))
+        self._agent_specs = specs = AgentSpecifications(message.plan, state_path.parent.parent)
+        self._start_gate = AgentStartGate(self, specs, is_open=message.are_dependencies_met)
+        self._state_recorder = AgentStateAndEventWriter(self, specs, state_path=state_path, log_directory=logs)
+        ring = self._state_recorder.event_recorder
         self._processes = MemberProcesses(self, specs, environment=environment, log_directory=logs, ring=ring, tag=tag)
         self._orphan_cleaner = OrphanCleaner(self, tag=tag, on_gone=self._apply_events)
         self._member_starter = MemberStarter(self, specs, self._processes, self._orphan_cleaner)
@@ -80,14 +87,16 @@ class AgentSupervisor(CarriedActor):
         self._registrations = AgentRegistrations(self, specs)
         self._offer_poller = OfferStatusPoller(self, specs)
         self._decider = AgentDecider(self, specs, self._member_starter, log_directory=logs, ring=ring)
-        self._reporter = AgentReporter(self, specs, self._gate, self._member_starter, self._orphan_cleaner)
+        self._reporter = AgentReporter(self, specs, self._start_gate, self._member_starter, self._orphan_cleaner)
         self._effect_dispatcher = MemberEffectDispatcher(
-            self, specs, self._member_starter, self._processes, self._recorder, self._probes, self._registrations
+            self, specs, self._member_starter, self._processes, self._state_recorder, self._probes, self._registrations
         )
 
-        gate_events, reconfiguration = self._gate.check_located_prerequisites(), specs.build_reconfigured_event()
-        self._agent_state, effects = adopt_members(self, specs, self._processes, self._recorder.load(), reconfiguration)
-        start = StartAll(can_start_members=self._gate.is_open, is_fresh_launch=message.is_fresh_launch)
+        gate_events, reconfiguration = self._start_gate.update_blocking_reason(), specs.build_reconfigured_event()
+        self._agent_state, effects = adopt_members(
+            self, specs, self._processes, self._state_recorder.load(), reconfiguration
+        )
+        start = AgentStartRequested(can_start_members=self._start_gate.is_open, is_fresh_launch=message.is_fresh_launch)
         self._apply_events(reconfiguration, start, *gate_events, effects=effects)
         self._run_periodic_check()
         monitor = self.get_shared_part(SharedHostMonitor)
@@ -103,27 +112,29 @@ class AgentSupervisor(CarriedActor):
             case StartAgent():
                 self._start_agent(message)
             case AgentDependenciesMet():
-                self._apply_events(*self._gate.open())
+                self._apply_events(*self._start_gate.open())
             case ConfigureAgent():
                 self._apply_new_plan(message)
-            case ReplaceAll():
-                self._apply_events(*self._gate.check_prerequisites(), message)
-            case CommandMembers():
+            case AgentRestartRequested():
+                self._apply_events(*self._start_gate.check_prerequisites(), message)
+            case MemberCommandMessage():
                 self._reporter.last_command_number = message.number
                 if message.backup_job_history and self._decider.job is not None:
                     self._decider.job.restore_from_backup(message.backup_job_history)
-                self._apply_events(*self._gate.check_prerequisites(), *build_command_events(message))
-            case JobRecord():
+                self._apply_events(*self._start_gate.check_prerequisites(), *convert_member_command_to_events(message))
+            case StoredFloatingJobHistory():
                 if self._decider.job is not None:
                     self._decider.job.apply_history_from_etcd(message)
-                    self._apply_events(DeadlinesDue())
+                    self._apply_events(DeadlineCheckDue())
             case RegistryAvailable():
-                self._registrations.attach_registry(message.registry, message.epoch, self._agent_state)
+                self._registrations.attach_registry(
+                    message.registry, message.registry_connection_number, self._agent_state
+                )
             case ProberAvailable():
                 self._probes.attach_prober(message, self._agent_state)
             case HealthUpdate():
                 if self._probes.is_from_current_prober(message):
-                    self._apply_events(*self._probes.extract_member_facts(message))
+                    self._apply_events(*self._probes.convert_health_update_to_events(message))
             case OffersReply():
                 self._apply_events(*self._offer_poller.handle_reply(message, self._agent_state))
             case StopActor():
@@ -136,25 +147,27 @@ class AgentSupervisor(CarriedActor):
         match key:
             case _ if key == PERIODIC_CHECK_WAKE_KEY:
                 self._run_periodic_check()
-            case deferred_starts.WAKE_KEY | member_orphans.SCAN_WAKE_KEY:
+            case deferred_starts.PORT_POLL_WAKE_KEY | member_orphans.SCAN_WAKE_KEY:
                 self._apply_events()
-            case member_orphans.WAKE_KEY:
+            case member_orphans.ORPHAN_SIGKILL_WAKE_KEY:
                 self._orphan_cleaner.kill_signalled_orphans()
-            case member_outputs.WAKE_KEY:
+            case member_outputs.LOG_POLL_WAKE_KEY:
                 self._processes.poll_logs()
-            case event_ring.WAKE_KEY:
-                self._recorder.event_recorder.write(())
-            case offer_requests.WAKE_KEY:
+            case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
+                self._state_recorder.event_recorder.write(())
+            case offer_requests.OFFER_REQUEST_WAKE_KEY:
                 self._offer_poller.send_request_if_due(self._agent_state)
-            case gate.WAKE_KEY:
-                self._apply_events(*self._gate.check_prerequisites())
+            case gate.PREREQUISITE_POLL_WAKE_KEY:
+                self._apply_events(*self._start_gate.check_prerequisites())
             case _:
                 # A deadline has passed, or a start slot is free.
                 may_restart = any(
                     member.state is MemberState.BACKING_OFF for member in self._agent_state.members.values()
                 )
-                gate_events = self._gate.check_prerequisites() if may_restart else ()
-                self._apply_events(*gate_events, *self._processes.measure_cpu_waits(self._agent_state), DeadlinesDue())
+                gate_events = self._start_gate.check_prerequisites() if may_restart else ()
+                self._apply_events(
+                    *gate_events, *self._processes.measure_cpu_waits(self._agent_state), DeadlineCheckDue()
+                )
 
     def on_descriptors_handled(self) -> None:
         """Handle all simultaneous member exits together, so that the state file is written only once.
@@ -162,22 +175,22 @@ class AgentSupervisor(CarriedActor):
         Replacements are started first, because clients are waiting for them. Details of the exits, such as the last log
         line, are collected afterwards.
         """
-        if not (exits := self._processes.take_exits()):
+        if not (exits := self._processes.pop_pending_exits()):
             return
         moment = self._decider.sample_decision_inputs()
         spawn_results = self._member_starter.start_replacements(exits, self._agent_state, moment.now)
         has_started = any(isinstance(result.fact, ProcessSpawned) for result in spawn_results.values())
-        gate_events = () if has_started else self._gate.check_prerequisites()
-        facts = [MemberFactReported(member_id=each.member_id, fact=each.build_detailed_fact()) for each in exits]
+        gate_events = () if has_started else self._start_gate.check_prerequisites()
+        facts = [MemberEventReported(member_id=each.member_id, fact=each.build_detailed_exit_event()) for each in exits]
         # A start that has failed because of a missing prerequisite does not count as failed.
         self._apply_events(*gate_events, *facts, moment=moment, spawn_results=None if gate_events else spawn_results)
 
     def _apply_new_plan(self, message: ConfigureAgent) -> None:
-        self._specs.remember_members_spec(self._agent_state.members, self._specs.plan.spec)
-        self._specs.apply_plan(message.plan)
+        self._agent_specs.remember_spec_of_running_members(self._agent_state.members, self._agent_specs.plan.spec)
+        self._agent_specs.apply_plan(message.plan)
         self._decider.sync_job_with_plan()
-        reconfiguration = self._specs.build_reconfigured_event(by=message.scaled_by)
-        self._apply_events(*self._gate.check_located_prerequisites(), reconfiguration)
+        reconfiguration = self._agent_specs.build_reconfigured_event(by=message.scaled_by)
+        self._apply_events(*self._start_gate.update_blocking_reason(), reconfiguration)
         self._probes.sync_watches(self._agent_state)
         self._registrations.sync_registrations(self._agent_state)
         self._run_periodic_check()
@@ -186,11 +199,13 @@ class AgentSupervisor(CarriedActor):
     def _run_periodic_check(self) -> None:
         """Save any unsaved state, and measure the members' memory if they are restarted above a memory limit."""
         # The directory of the state file may have been removed and made anew.
-        self._recorder.save(self._agent_state)
-        if self._specs.plan.member_rules.recycling_memory_bytes:
+        self._state_recorder.save(self._agent_state)
+        if self._agent_specs.plan.member_rules.recycling_memory_bytes:
             self._apply_events(*self._processes.measure_memory(self._agent_state.members))
-        is_due_again = self._specs.plan.member_rules.recycling_memory_bytes or self._recorder.has_unsaved_changes
-        interval_s = min(MAX_PERIODIC_CHECK_INTERVAL_S, self._specs.plan.heartbeat_interval_s)
+        is_due_again = (
+            self._agent_specs.plan.member_rules.recycling_memory_bytes or self._state_recorder.has_unsaved_changes
+        )
+        interval_s = min(MAX_PERIODIC_CHECK_INTERVAL_S, self._agent_specs.plan.heartbeat_interval_s)
         self.wake_at(PERIODIC_CHECK_WAKE_KEY, self.env.clock() + interval_s if is_due_again else None)
 
     # From events to effects
@@ -200,7 +215,7 @@ class AgentSupervisor(CarriedActor):
         *events: Event,
         effects: Sequence[Effect] = (),
         moment: DecisionInputs | None = None,
-        spawn_results: SpawnResults | None = None,
+        spawn_results: ResultsBySpawnEffect | None = None,
     ) -> None:
         """Feed events to the agent's state machine and perform its effects, until they cause no more events.
 
@@ -212,7 +227,7 @@ class AgentSupervisor(CarriedActor):
         """
         pending: Sequence[Event] = events
         while pending:
-            self._agent_state, caused = self._decider.decide(
+            self._agent_state, caused = self._decider.run_state_machine(
                 self._agent_state, pending, moment or self._decider.sample_decision_inputs()
             )
             pending = self._effect_dispatcher.perform_effects(
@@ -222,22 +237,22 @@ class AgentSupervisor(CarriedActor):
         if facts := self._member_starter.retry_deferred_starts(self._agent_state):
             self._apply_events(*facts)
         else:
-            self._propagate_new_state()
+            self._sync_components_with_agent_state()
 
-    def _propagate_new_state(self) -> None:
+    def _sync_components_with_agent_state(self) -> None:
         """Update probes, registrations and reports for the agent's new state, and exit if it has stopped."""
         is_stopping, have_stopped = (
             self._agent_state.phase is AgentPhase.STOPPING,
             are_all_members_stopped(self._agent_state),
         )
         if have_stopped or not is_stopping:
-            self._orphan_cleaner.signal_orphans(self._specs.stop_signal)
+            self._orphan_cleaner.signal_orphans(self._agent_specs.stop_signal)
         self._probes.refresh_outdated_watches(self._agent_state)
         self._registrations.refresh_outdated_registrations(self._agent_state)
         self._offer_poller.send_request_if_due(self._agent_state)
         self._reporter.report_changes(self._agent_state, self._decider.job)
         if self._decider.job is not None:
-            self._decider.job.write_run_events(self._agent_state)
+            self._decider.job.log_started_and_ended_runs(self._agent_state)
         self._decider.schedule_next_decision(self._agent_state)
         if is_stopping and have_stopped and self._orphan_cleaner.are_all_orphans_gone:
             self._finish_stop()
@@ -245,18 +260,18 @@ class AgentSupervisor(CarriedActor):
     # Stopping
 
     def _stop(self, message: StopActor) -> None:
-        if message.is_removed_for_good or self._specs.plan.spec.shutdown_action is ShutdownAction.KILL:
+        if message.is_removed_for_good or self._agent_specs.plan.spec.shutdown_action is ShutdownAction.KILL:
             reason = "no longer configured" if message.is_removed_for_good else "cluster stop"
-            self._apply_events(StopAll(reason=reason, force=message.force))
+            self._apply_events(AgentStopRequested(reason=reason, force=message.force))
         else:
             self._agent_state = mark_agent_unsupervised(self._agent_state)
-            self._recorder.save(self._agent_state)
+            self._state_recorder.save(self._agent_state)
             self._finish_stop()
 
     def _finish_stop(self) -> None:
         self._probes.unwatch_all()
         if are_all_members_stopped(self._agent_state):
-            self._recorder.remove_state_file()
+            self._state_recorder.remove_state_file()
         self.send(self.parent, ActorStopped(identity=self.identity))
         self.end()
 

@@ -21,7 +21,7 @@ from quaestor_actors.actors.messages.view import (
 )
 from quaestor_actors.core.alerts.incidents import AlertCondition
 from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.core.states import (
     ActorState,
@@ -41,7 +41,7 @@ CONFIGURATION_ALERT_SUBJECT = "the changed configuration"
 ETCD_ALERT_SUBJECT = "etcd"
 ETCD_DATABASE_ALERT_SUBJECT = "etcd's database"
 
-AlertConditionStream = Iterator[AlertCondition | str]
+ConditionsOrUncertainSubjects = Iterator[AlertCondition | str]
 """An iterator that yields an `AlertCondition` for each problem, and a string for each uncertain case.
 
 The string names an alert subject, such as a member, of which it is not yet known whether it is healthy.
@@ -96,7 +96,7 @@ class LatestClusterViews:
         self.last_ejected_at = recent | dict.fromkeys(self.ejected_members, at)
 
 
-def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: float) -> AlertConditionStream:
+def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
     """Yield the alert conditions of the members, agents and actors of a host.
 
     Args:
@@ -108,7 +108,7 @@ def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: floa
     for name in given_up:
         last = find_last_failed_member(one for one in views.members.values() if one.agent == name)
         yield AlertCondition(
-            subject=qualify_with_host(name, host),
+            subject=append_host_to_member_name(name, host),
             kind=IncidentKind.GIVEN_UP,
             since=at if last is None else last.since,
             reason=views.agents[name].reason,
@@ -119,16 +119,16 @@ def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: floa
         name = one.agent
         # One message covers all members of an agent.
         if name in given_up or (one.job is not None and one.job.awaits_record):
-            yield qualify_with_host(one.member, host)
+            yield append_host_to_member_name(one.member, host)
         elif one.job is not None and one.state != UNKNOWN_MEMBER_STATE:
-            yield from _find_job_conditions(one, subject=qualify_with_host(one.member, host))
+            yield from _find_job_conditions(one, subject=append_host_to_member_name(one.member, host))
         elif one.state == MemberState.SERVING and one.member in views.last_ejected_at:
             yield _build_ejection_condition(
-                views.ejected_members.get(one.member), subject=qualify_with_host(one.member, host)
+                views.ejected_members.get(one.member), subject=append_host_to_member_name(one.member, host)
             )
         else:
             yield from _find_member_conditions(
-                one, views.agents.get(name), subject=qualify_with_host(one.member, host), at=at
+                one, views.agents.get(name), subject=append_host_to_member_name(one.member, host), at=at
             )
     for actor in views.actors.values():
         yield from _find_actor_conditions(actor, host=host, at=at)
@@ -139,7 +139,7 @@ def find_last_failed_member(members: Iterable[MemberView]) -> MemberView | None:
     return max((one for one in members if one.failed_at), key=lambda one: one.failed_at or 0.0, default=None)
 
 
-def _find_job_conditions(one: MemberView, *, subject: str) -> AlertConditionStream:
+def _find_job_conditions(one: MemberView, *, subject: str) -> ConditionsOrUncertainSubjects:
     """Yield the alert condition of a failed job, which lasts until a run succeeds."""
     if one.failed_at is not None:
         yield AlertCondition(
@@ -164,7 +164,7 @@ def _build_ejection_condition(one: MemberView | None, *, subject: str) -> AlertC
     return AlertCondition(
         subject=subject,
         kind=IncidentKind.UNHEALTHY,
-        since=one.display_since,
+        since=one.display_state_since,
         reason=f"ejected{rate}: {one.ejection}",
         agent=one.agent,
         has_grace_period=True,
@@ -174,7 +174,7 @@ def _build_ejection_condition(one: MemberView | None, *, subject: str) -> AlertC
 
 def _find_member_conditions(
     one: MemberView, agent: AgentView | None, *, subject: str, at: float
-) -> AlertConditionStream:
+) -> ConditionsOrUncertainSubjects:
     def build_condition(kind: IncidentKind, since: float, reason: str) -> AlertCondition:
         is_delayed = kind is IncidentKind.UNHEALTHY
         return AlertCondition(
@@ -213,12 +213,12 @@ def _find_member_conditions(
             yield subject
 
 
-def _find_actor_conditions(actor: ActorView, *, host: str, at: float) -> AlertConditionStream:
+def _find_actor_conditions(actor: ActorView, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
     if actor.name.startswith("agent/"):
         # Its members keep running, and their next supervisor reports them.
         return
     name = actor.name.removeprefix("actor/")
-    subject = qualify_with_host(name, host)
+    subject = append_host_to_member_name(name, host)
     match actor.state:
         case ActorState.FAILED | ActorState.CRASHED | ActorState.BACKING_OFF:
             is_delayed = actor.state != ActorState.FAILED
@@ -244,7 +244,7 @@ def find_cluster_conditions(
     refusal: tuple[str, float] | None,
     *,
     at: float,
-) -> AlertConditionStream:
+) -> ConditionsOrUncertainSubjects:
     """Yield the cluster-wide alert conditions, which several hosts may report at the same time.
 
     Args:
@@ -286,7 +286,7 @@ def find_cluster_conditions(
         yield CONFIGURATION_ALERT_SUBJECT
 
 
-def _find_etcd_space_conditions(registry: RegistryView | None, *, at: float) -> AlertConditionStream:
+def _find_etcd_space_conditions(registry: RegistryView | None, *, at: float) -> ConditionsOrUncertainSubjects:
     if registry is None or registry.size_bytes is None:
         yield ETCD_DATABASE_ALERT_SUBJECT
     elif registry.space_warning:
@@ -314,7 +314,7 @@ def _build_config_condition(reason: str, since: float, *, stage: str, is_delayed
 
 def suppress_duplicate_conditions(
     conditions: Iterable[AlertCondition | str], views: LatestClusterViews, *, own: str, at: float
-) -> AlertConditionStream:
+) -> ConditionsOrUncertainSubjects:
     """Suppress the cluster-wide alert conditions that another host already reports.
 
     Of the hosts that see a condition, the one listed first in the configuration reports it. For a suppressed condition,
@@ -322,7 +322,7 @@ def suppress_duplicate_conditions(
     """
     elsewhere = [
         condition
-        for tree in _iter_earlier_host_trees(own, views.hosts)
+        for tree in _iter_status_of_hosts_listed_earlier(own, views.hosts)
         for condition in find_cluster_conditions(tree.registry, tree.change, None, at=at)
         if isinstance(condition, AlertCondition)
     ]
@@ -334,7 +334,7 @@ def suppress_duplicate_conditions(
         yield each.subject if isinstance(each, AlertCondition) and is_repeated else each
 
 
-def _iter_earlier_host_trees(own: str, hosts: Mapping[str, HostView]) -> Iterator[TreeView]:
+def _iter_status_of_hosts_listed_earlier(own: str, hosts: Mapping[str, HostView]) -> Iterator[TreeView]:
     """Yield the tree views of the joined hosts that come before this host in the configuration."""
     for name, host in hosts.items():
         if name == own:
@@ -345,7 +345,7 @@ def _iter_earlier_host_trees(own: str, hosts: Mapping[str, HostView]) -> Iterato
 
 def find_lost_host_conditions(
     hosts: Mapping[str, HostView], known: frozenset[str], *, own: str, at: float
-) -> AlertConditionStream:
+) -> ConditionsOrUncertainSubjects:
     """Yield an alert condition for each lost host, if this host is responsible for reporting it.
 
     The first host that is up is responsible.

@@ -66,7 +66,7 @@ class ReceiverState:
     """The specification, incidents, outbox and running send process of one alert receiver."""
 
     spec: ReceiverSpec
-    state: IncidentState
+    incident_state: IncidentState
     outbox: NotificationOutbox = field(default_factory=NotificationOutbox)
     send_process: DeliveryAttempt | None = None
 
@@ -121,7 +121,7 @@ class NotifierActor(ProcessActor):
                 self._check_alert_conditions()
             case ["loads"]:
                 self._request_ejected_members()
-            case [event_ring.WAKE_KEY]:
+            case [event_ring.EVENT_WRITE_RETRY_WAKE_KEY]:
                 self._event_recorder.write(())
             case ["send"]:
                 self._send_due_notifications()
@@ -146,7 +146,7 @@ class NotifierActor(ProcessActor):
             notifications = self._saved_state.pending_notifications.get(spec.name, ())
             self._receivers[spec.name] = ReceiverState(
                 spec=spec,
-                state=IncidentState(incidents=known, restored_at=now),
+                incident_state=IncidentState(incidents=known, loaded_from_file_at=now),
                 outbox=NotificationOutbox(
                     notifications=notifications,
                     last_sequence_number=max((each.sequence_number for each in notifications), default=0),
@@ -214,16 +214,16 @@ class NotifierActor(ProcessActor):
         self._notify_receivers(
             ConditionsObserved(
                 conditions=tuple(each for each in found if isinstance(each, AlertCondition)),
-                uncertain_subjects=frozenset(each for each in found if isinstance(each, str)),
+                subjects_with_unknown_health=frozenset(each for each in found if isinstance(each, str)),
                 observed_at=at,
             )
         )
-        is_soon = any(receiver.state.pending_alerts for receiver in self._receivers.values())
+        is_soon = any(receiver.incident_state.pending_alerts for receiver in self._receivers.values())
         self.wake_at(
             "check", self.env.clock() + (PENDING_ALERT_POLL_INTERVAL_S if is_soon else CONDITION_POLL_INTERVAL_S)
         )
 
-    def _find_cluster_conditions(self, at: float) -> alert_conditions.AlertConditionStream:
+    def _find_cluster_conditions(self, at: float) -> alert_conditions.ConditionsOrUncertainSubjects:
         views = self._views
         return alert_conditions.find_cluster_conditions(
             views.registry, views.configuration, self._read_config_rejection(), at=at
@@ -256,7 +256,7 @@ class NotifierActor(ProcessActor):
                     subject=chain,
                     kind=IncidentKind.CERTIFICATE,
                     since=at,
-                    reason=f"{finding.what}; {finding.remedy}",
+                    reason=f"{finding.problem_description}; {finding.remedy}",
                     stage=finding.severity.value,
                 )
 
@@ -273,11 +273,13 @@ class NotifierActor(ProcessActor):
                 reason=ending.reason,
                 member="" if last is None else last.member,
             )
-            known = {each for one in self._receivers.values() for it in one.state.incidents for each in it.subjects}
+            known = {
+                each for one in self._receivers.values() for it in one.incident_state.incidents for each in it.subjects
+            }
             self._notify_receivers(
                 ConditionsObserved(
                     conditions=(condition,),
-                    uncertain_subjects=frozenset(known),
+                    subjects_with_unknown_health=frozenset(known),
                     observed_at=at,
                     is_cluster_stopping=True,
                 )
@@ -288,7 +290,9 @@ class NotifierActor(ProcessActor):
     def _notify_receivers(self, observation: ConditionsObserved) -> None:
         now = self.env.clock()
         for receiver in self._receivers.values():
-            receiver.state, announcements = incidents.decide_alerts(receiver.state, observation, now, receiver.spec)
+            receiver.incident_state, announcements = incidents.decide_alerts(
+                receiver.incident_state, observation, now, receiver.spec
+            )
             for announcement in announcements:
                 message = build_message(
                     announcement,
@@ -315,7 +319,7 @@ class NotifierActor(ProcessActor):
 
     def _save_state(self) -> None:
         remembered = alert_file.SavedAlerts(
-            incidents={name: each.state.incidents for name, each in self._receivers.items()},
+            incidents={name: each.incident_state.incidents for name, each in self._receivers.items()},
             pending_notifications={name: each.outbox.notifications for name, each in self._receivers.items()},
             hosts=self._expected_hosts,
         )
@@ -366,7 +370,9 @@ class NotifierActor(ProcessActor):
     def _apply_send_outcome(self, receiver: ReceiverState, outcome: DeliveryOutcome) -> None:
         """Record whether the notification that was being sent to a receiver was delivered or failed."""
         notification = next(
-            each for each in receiver.outbox.notifications if each.sequence_number == receiver.outbox.in_flight_number
+            each
+            for each in receiver.outbox.notifications
+            if each.sequence_number == receiver.outbox.in_flight_sequence_number
         )
         if outcome.problem:
             now, at = self.env.clock(), self.env.wall_clock()

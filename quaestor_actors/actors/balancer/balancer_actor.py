@@ -23,8 +23,13 @@ from quaestor_actors.actors.messages.operator import XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.view import LoadView, LocationUpdateView
-from quaestor_actors.adapters.balancing.balancer import BalancerNotice, BalancerServer, BalancerServing, LocationStatus
-from quaestor_actors.adapters.machine.mailbox import Mailbox
+from quaestor_actors.adapters.balancing.balancer import (
+    BalancerBecameReady,
+    BalancerEvent,
+    BalancerServer,
+    LocationStatus,
+)
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.location import Registration, join_address
@@ -67,7 +72,7 @@ class BalancerActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor, which stays idle until `StartBalancer` brings its specification."""
         super().__init__()
-        self._server_notices: Mailbox[BalancerNotice | BaseException] = self.env.create_adapter(Mailbox)
+        self._server_notices: PollableQueue[BalancerEvent | BaseException] = self.env.create_adapter(PollableQueue)
         self._partial_registry_changes: list[RegistryChanged] = []
         self._address = ""
         self._is_first_balancer = True
@@ -112,7 +117,7 @@ class BalancerActor(ProcessActor):
             message.spec,
             number=message.frontend_number,
             directory=message.directory,
-            on_notice=self._on_server_notice,
+            on_notice=self._queue_grpc_server_notification,
             on_crash=self._server_notices.post,
         )
         port = self._balancer.start()
@@ -149,7 +154,7 @@ class BalancerActor(ProcessActor):
     def _list_loads(self, request: ListLoads) -> tuple[LoadView, ...]:
         locations = self._balancer.build_status().locations
         wanted = (each for each in locations if each.registration.location.address in request.addresses)
-        return tuple(_build_load_view(each, self.to_epoch) for each in wanted)
+        return tuple(_build_load_view(each, self.to_wall_clock_time) for each in wanted)
 
     def _list_xds_clients(self, request: ListXdsClients) -> None:
         """Add this balancer's xDS clients to a list request, and forward it to the next balancer.
@@ -168,12 +173,12 @@ class BalancerActor(ProcessActor):
             )
             self.send(request.reply_to, reply)
 
-    def _on_server_notice(self, notice: BalancerNotice) -> None:
+    def _queue_grpc_server_notification(self, notice: BalancerEvent) -> None:
         """Queue a notice from the balancer's server for the actor.
 
         This runs on the server's thread.
         """
-        if isinstance(notice, BalancerServing):
+        if isinstance(notice, BalancerBecameReady):
             # The objects that exist now are long-lived. With 10,000 locations, a full garbage collection takes 0.7 s,
             # in which no client gets an answer. So collect once now, before clients come, and exclude these objects
             # afterwards.
@@ -202,7 +207,7 @@ class BalancerActor(ProcessActor):
                     updates.append(
                         _build_location_view(registration, "restored", "it has its full share of the calls again")
                     )
-                case BalancerServing():
+                case BalancerBecameReady():
                     self.log.info("the first view is complete: serving on %s", self._address)
                 case _:
                     rejected.append(notice)

@@ -111,8 +111,11 @@ def _build_rejection_update(update: NewRejection) -> LocationUpdateView:
     client, rejection = _build_client_view(update.client), _build_rejection_view(update.rejection)
     node = f"node {client.node_id}, " if client.node_id else ""
     others = (
-        f"; {update.other_client_count} more {'client' if update.other_client_count == 1 else 'clients'}"
-        if update.other_client_count
+        (
+            f"; {update.other_rejecting_client_count} more "
+            f"{'client' if update.other_rejecting_client_count == 1 else 'clients'}"
+        )
+        if update.other_rejecting_client_count
         else ""
     )
     return LocationUpdateView(

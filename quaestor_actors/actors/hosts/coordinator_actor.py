@@ -19,23 +19,28 @@ from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator, Co
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.view import CoordinationView, PlaceView
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
-from quaestor_actors.adapters.machine.mailbox import Mailbox
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog
 from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.adapters.records.takeovers import may_adopt_lease
+from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
 from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.coordination import CoordinationRules, CoordinationState, Event, KillFloatingMembers
+from quaestor_actors.core.hosts.coordination import (
+    CoordinationState,
+    Event,
+    HostCoordinationSettings,
+    KillFloatingMembers,
+)
 from quaestor_actors.core.hosts.grants import (
     FloatingMemberGrant,
     HostLeaving,
-    JobRecord,
-    JobRecordsStored,
+    JobHistoriesReadFromEtcd,
+    OneOffRunAnswer,
+    OneOffRunAnswersReceived,
     RunningMembersChanged,
-    StepAnswer,
-    StepAnswersReceived,
+    StoredFloatingJobHistory,
 )
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
@@ -53,7 +58,7 @@ class CoordinatorActor(ProcessActor):
     The decisions are in `core.hosts.coordination`.
     """
 
-    _rules: CoordinationRules
+    _rules: HostCoordinationSettings
     _state: CoordinationState
     _term_file: LeaseTermFile
     _processes: FloatingMemberKiller
@@ -62,16 +67,16 @@ class CoordinatorActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor without state; StartCoordinator brings the settings."""
         super().__init__()
-        self._store_events: Mailbox[Event | BaseException] = self.env.create_adapter(Mailbox)
+        self._store_events: PollableQueue[Event | BaseException] = self.env.create_adapter(PollableQueue)
         # Unlike the actor's own timer, this one also counts the time for which the machine sleeps.
         self._deadline_timer = self.env.create_adapter(Timer, clock=time.CLOCK_BOOTTIME)
         self._saved_term: SavedLeaseTerm | None = None
         self._is_term_saved = True
         self._watchdog: WatchedProcess | None = None
         self._reported_view: CoordinationView | None = None
-        self._job_records: dict[Slot, JobRecord] = {}
+        self._last_sent_job_histories: dict[Slot, StoredFloatingJobHistory] = {}
         """The histories of floating jobs that were last sent to the root, by member slot."""
-        self._one_off_step_answers: dict[Slot, StepAnswer] = {}
+        self._one_off_step_answers: dict[Slot, OneOffRunAnswer] = {}
         """The last answers sent to the root on whether this host may run each floating one-off step."""
         self._is_stopping = False
 
@@ -98,12 +103,12 @@ class CoordinatorActor(ProcessActor):
         self.begin(message.identity, sender)
         self._rules = _build_coordination_rules(message)
         self._term_file = LeaseTermFile(message.directory)
-        self._directory = message.directory
+        self._state_directory = message.directory
         self._processes = self.env.create_adapter(FloatingMemberKiller, message.directory)
         before = self._saved_term = self._term_file.load()
-        term, granted = (None, {}) if before is None else (before.term, dict(before.tokens_by_slot))
+        term, granted = (None, {}) if before is None else (before.lease_and_expiry, dict(before.fencing_tokens_by_slot))
         now, takeovers = self.env.boot_clock(), message.directory / "coordinator.takeovers"
-        if term is not None and not may_adopt_lease(takeovers, now=now, ttl_s=self._rules.ttl_s):
+        if term is not None and not may_reuse_lease_after_restart(takeovers, now=now, ttl_s=self._rules.ttl_s):
             term = None
         self._state = coordination.create_coordination_state(now=now, term=term, granted_tokens=granted)
         self._store_thread = self._create_etcd_thread(message)
@@ -168,13 +173,13 @@ class CoordinatorActor(ProcessActor):
 
     def _forward_etcd_state_to_root(self) -> None:
         records = coordination.read_stored_job_records(self._state, self._rules)
-        if records is not None and records != self._job_records:
-            self._job_records = records
-            self.send(self.parent, JobRecordsStored(records=records))
+        if records is not None and records != self._last_sent_job_histories:
+            self._last_sent_job_histories = records
+            self.send(self.parent, JobHistoriesReadFromEtcd(records=records))
         answers = coordination.answer_one_off_step_requests(self._state, self._rules)
         if answers is not None and answers != self._one_off_step_answers:
             self._one_off_step_answers = answers
-            self.send(self.parent, StepAnswersReceived(answers=answers))
+            self.send(self.parent, OneOffRunAnswersReceived(answers=answers))
 
     def _kill_floating_members(self, effect: KillFloatingMembers) -> None:
         ended = self._processes.kill_members({slot.agent for slot in effect.slots}, effect.slots.__contains__)
@@ -185,10 +190,10 @@ class CoordinatorActor(ProcessActor):
 
     def _save_term(self) -> None:
         term = SavedLeaseTerm(
-            term=self._state.lease_term,
+            lease_and_expiry=self._state.lease_with_expiry,
             kill_margin_s=self._rules.margin_s,
             agents=self._collect_floating_agents(),
-            tokens_by_slot=self._state.token_by_granted_member,
+            fencing_tokens_by_slot=self._state.fencing_token_by_granted_member,
         )
         if self._saved_term is not None and self._state.running_members is None:
             # Members of the previous coordinator's agents may still run.
@@ -196,8 +201,8 @@ class CoordinatorActor(ProcessActor):
         if term != self._saved_term:
             self._saved_term = term
             self._write_term(term)
-        if term.agents and term.term is not None and self._watchdog is None:
-            self._monitor_watchdog(self.env.create_adapter(fencing_watchdog.ensure_watchdog, self._directory))
+        if term.agents and term.lease_and_expiry is not None and self._watchdog is None:
+            self._monitor_watchdog(self.env.create_adapter(fencing_watchdog.ensure_watchdog, self._state_directory))
 
     def _write_term(self, term: SavedLeaseTerm) -> None:
         try:
@@ -211,7 +216,7 @@ class CoordinatorActor(ProcessActor):
             self._is_term_saved = False
 
     def _collect_floating_agents(self) -> frozenset[str]:
-        slots = frozenset(self._state.token_by_granted_member) | (self._state.running_members or frozenset())
+        slots = frozenset(self._state.fencing_token_by_granted_member) | (self._state.running_members or frozenset())
         return frozenset(each.agent for each in self._rules.floating_agents) | {slot.agent for slot in slots}
 
     def _monitor_watchdog(self, started: WatchedProcess) -> None:
@@ -235,12 +240,14 @@ class CoordinatorActor(ProcessActor):
         connected_hosts = roles.online_hosts
         hosts = dict.fromkeys((*self._rules.hosts, *sorted(connected_hosts)))
         # Without a valid lease, the keys may be stale, and other hosts may have replaced this one.
-        is_cut_off = bool(error) and not coordination.may_run_claimed_members(state, self.env.boot_clock(), self._rules)
+        is_cut_off = bool(error) and not coordination.has_lease_to_run_floating_members(
+            state, self.env.boot_clock(), self._rules
+        )
         view = CoordinationView(
             host=self._rules.host,
             coordinator="" if is_cut_off else coordination.find_coordinator(state, self._rules) or "",
             hosts=tuple(host for host in hosts if host in connected_hosts),
-            unlisted=tuple(host for host in hosts if roles.is_host_not_in_agreement(host)),
+            unlisted=tuple(host for host in hosts if roles.is_host_excluded_from_cluster(host)),
             withheld=tuple(slot.member_name for slot in roles.list_members_removed_by_others()),
             places=self._build_placement_views(),
             since=self.env.wall_clock() if before is None or is_new else before.since,
@@ -260,9 +267,9 @@ class CoordinatorActor(ProcessActor):
         # A one-off step is not placed. Its host is the one that runs it.
         steps = (
             (slot, entries.get(cluster_keys.build_claim_key(cluster, slot)))
-            for slot in self._state.steps.configured_steps
+            for slot in self._state.steps.configured_step_members
         )
-        placed = {slot: host for slot, host in placed.items() if slot not in self._state.steps.configured_steps}
+        placed = {slot: host for slot, host in placed.items() if slot not in self._state.steps.configured_step_members}
         placed |= {slot: claim.value for slot, claim in steps if claim is not None}
         claims = {slot: entries.get(cluster_keys.build_claim_key(cluster, slot)) for slot in placed}
         return tuple(
@@ -287,7 +294,7 @@ class CoordinatorActor(ProcessActor):
         Only a host that leaves the cluster releases its lease. Otherwise the lease is kept for the restarted
         coordinator.
         """
-        return not self._state.is_leaving or self._state.lease_term is None
+        return not self._state.is_leaving or self._state.lease_with_expiry is None
 
     def _finish_stop(self) -> None:
         if self._is_ending:
@@ -301,9 +308,9 @@ class CoordinatorActor(ProcessActor):
         self.end()
 
 
-def _build_coordination_rules(message: StartCoordinator) -> CoordinationRules:
+def _build_coordination_rules(message: StartCoordinator) -> HostCoordinationSettings:
     ttl_s = message.store.lease_ttl_s
-    return CoordinationRules(
+    return HostCoordinationSettings(
         cluster=message.identity.cluster,
         host=message.host,
         hosts=message.hosts,

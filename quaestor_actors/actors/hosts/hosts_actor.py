@@ -30,7 +30,7 @@ from quaestor_actors.actors.messages.hosts import (
 )
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest, merge_loads
 from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
-from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, merge_objections
+from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, merge_not_offered_reasons
 from quaestor_actors.actors.messages.operator import (
     CommandReply,
     ScaleReply,
@@ -59,7 +59,7 @@ The last answer of each host is kept, so that commands can still show a status f
 
 EVENT_LOG_FILE_NAME = "hosts.events"
 
-_HostRequest = HostsRequest | FindActorOnOtherHosts | OffersRequest | LoadsRequest
+_RequestForSeveralHosts = HostsRequest | FindActorOnOtherHosts | OffersRequest | LoadsRequest
 
 _REQUESTS_NEEDING_WIRE_VERSION_2 = {
     ConfigurationRequest: "takes no configuration from other hosts; run `quaestor apply` there",
@@ -86,7 +86,7 @@ HOST_GREETING_TIMEOUT_S = 2.0
 class _PendingRequest:
     """A request that some hosts have not answered yet."""
 
-    request: _HostRequest
+    request: _RequestForSeveralHosts
     reply_to: ActorAddress
     host_answers: MultiHostRequest
 
@@ -99,13 +99,13 @@ class HostsActor(ProcessActor):
 
     _event_recorder: EventRecorder
     _own_host: str
-    _directory: Path
+    _runtime_directory: Path
     _log_directory: Path
 
     def __init__(self) -> None:
         """Create the actor without hosts; StartHosts lists them."""
         super().__init__()
-        self._membership = HostMembership()
+        self._host_membership = HostMembership()
         self._last_tree_views_by_host: dict[str, tuple[TreeView, float]] = {}
         """The last status of each host, with the time of its arrival in seconds since the epoch."""
         self._pending_requests: dict[str, _PendingRequest] = {}
@@ -120,7 +120,7 @@ class HostsActor(ProcessActor):
             case ActorSystemConventionUpdate():
                 self._on_host_changed(message)
             case ForwardedRequest(request=HostsRequest() as request):
-                self._ask_hosts(request, message.reply_to)
+                self._forward_request_to_named_hosts(request, message.reply_to)
             case ForwardedRequest(request=EventsRequest() | OutputRequest() as request):
                 self._reply_with_events_or_output(request, message.reply_to)
             case ForwardedRequest(request=FindActorOnOtherHosts() as request):
@@ -130,7 +130,7 @@ class HostsActor(ProcessActor):
                     request, {host.name: request for host in self._list_hosts_to_ask_for_offers()}, message.reply_to
                 )
             case ForwardedRequest(request=LoadsRequest() as request):
-                self._send_to_hosts(request, dict.fromkeys(self._membership.hosts, request), message.reply_to)
+                self._send_to_hosts(request, dict.fromkeys(self._host_membership.hosts, request), message.reply_to)
             case StatusReply() | CommandReply() | ScaleReply() | LoadsReply() | ConfigurationReply() | OffersReply():
                 self._handle_answer(message)
             case (
@@ -147,7 +147,7 @@ class HostsActor(ProcessActor):
         """Handle a timer by polling the hosts' status, retrying event writes or ending overdue requests."""
         if key == "poll":
             self._poll_hosts()
-        elif key == event_ring.WAKE_KEY:
+        elif key == event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
             self._event_recorder.write(())
         else:
             self._reply_to_finished_requests()
@@ -162,16 +162,16 @@ class HostsActor(ProcessActor):
             self.log.warning("no records are sent: %s", error)
             return
         if isinstance(reply, OutputReply):
-            reply = record_replies.mask_output_secrets(reply, kept_secrets.read_secret_values(self._directory))
+            reply = record_replies.mask_output_secrets(reply, kept_secrets.read_secret_values(self._runtime_directory))
         self.send(reply_to, reply)
 
     def _start(self, message: StartHosts, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self._own_host = message.own_host
-        self._directory, self._log_directory = message.directory, message.log_directory
+        self._runtime_directory, self._log_directory = message.directory, message.log_directory
         self._event_recorder = EventRecorder(self, message.log_directory / EVENT_LOG_FILE_NAME)
         administrators = {host.name: f"{host.address}:{host.admin_port}" for host in message.hosts}
-        self._membership = membership.create_membership(administrators, own=message.own_host, now=self.env.clock())
+        self._host_membership = membership.create_membership(administrators, own=message.own_host, now=self.env.clock())
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
         self.notifyOnSystemRegistrationChanges(True)  # noqa: FBT003 - Thespian's signature
         self.wake_at("poll", self.env.clock() + POLL_INTERVAL_S)
@@ -181,14 +181,14 @@ class HostsActor(ProcessActor):
     def _on_host_changed(self, message: ActorSystemConventionUpdate) -> None:
         administrator, now = _format_address(message.remoteAdminAddress), self.env.clock()
         capabilities = message.remoteCapabilities or {}
-        before = self._membership.find_by_address(administrator)
+        before = self._host_membership.find_by_address(administrator)
         if message.remoteAdded:
-            self._membership, changed_host = membership.record_host_online(
-                self._membership, administrator, capabilities, now
+            self._host_membership, changed_host = membership.record_host_online(
+                self._host_membership, administrator, capabilities, now
             )
         else:
-            self._membership, changed_host = membership.record_host_loss(
-                self._membership, administrator, capabilities, now
+            self._host_membership, changed_host = membership.record_host_loss(
+                self._host_membership, administrator, capabilities, now
             )
         if before is None:
             self.log.warning("%s is no host of the configuration", administrator)
@@ -220,17 +220,17 @@ class HostsActor(ProcessActor):
 
     def _poll_hosts(self) -> None:
         self.wake_at("poll", self.env.clock() + POLL_INTERVAL_S)
-        for name in self._membership.list_reachable_roots():
+        for name in self._host_membership.list_reachable_roots():
             self._request_status(name)
 
     def _request_status(self, name: str) -> None:
-        if (root := self._membership.list_reachable_roots().get(name)) is not None:
+        if (root := self._host_membership.list_reachable_roots().get(name)) is not None:
             self.send(root, StatusRequest(request_id=_build_request_id(0, name)))
 
-    def _ask_hosts(self, request: HostsRequest, reply_to: ActorAddress) -> None:
+    def _forward_request_to_named_hosts(self, request: HostsRequest, reply_to: ActorAddress) -> None:
         asks = dict(request.asks)
         if (everywhere := asks.pop(ALL_HOSTS_WILDCARD, None)) is not None:
-            asks = dict.fromkeys(self._membership.hosts, everywhere) | asks
+            asks = dict.fromkeys(self._host_membership.hosts, everywhere) | asks
         self._send_to_hosts(request, asks, reply_to)
 
     def _find_actor_on_hosts(self, request: FindActorOnOtherHosts, reply_to: ActorAddress) -> None:
@@ -239,7 +239,7 @@ class HostsActor(ProcessActor):
 
     def _list_hosts_to_search_for_actor(self, request: FindActorOnOtherHosts) -> list[str]:
         """Return the other hosts on which the requested actor may run."""
-        others = [name for name in self._membership.hosts if name != self._own_host]
+        others = [name for name in self._host_membership.hosts if name != self._own_host]
         return [name for name in others if request.host in {"", name}]
 
     def _list_hosts_to_ask_for_offers(self) -> list[KnownHost]:
@@ -248,7 +248,7 @@ class HostsActor(ProcessActor):
         These are the hosts that are up and support the request.
         """
         now, found = self.env.clock(), []
-        for host in self._membership.hosts.values():
+        for host in self._host_membership.hosts.values():
             # Without a root and with a reason, it has no version of the messages in common with this host.
             is_there = host.state is HostConnectionState.JOINED and (host.root_address is not None or not host.reason)
             may_greet = host.state is HostConnectionState.AWAITED and now < host.since + HOST_GREETING_TIMEOUT_S
@@ -256,9 +256,9 @@ class HostsActor(ProcessActor):
                 found.append(host)
         return found
 
-    def _send_to_hosts(self, request: _HostRequest, asks: dict[str, Any], reply_to: ActorAddress) -> None:
+    def _send_to_hosts(self, request: _RequestForSeveralHosts, asks: dict[str, Any], reply_to: ActorAddress) -> None:
         self._last_request_number += 1
-        roots = {self._own_host: self.parent} | self._membership.list_reachable_roots()
+        roots = {self._own_host: self.parent} | self._host_membership.list_reachable_roots()
         reached = [name for name in asks if name in roots and self._can_host_handle_request(name, asks[name])]
         begun = inquiry.begin_multi_host_request(reached, now=self.env.clock(), timeout_s=_choose_timeout(request))
         self._pending_requests[str(self._last_request_number)] = _PendingRequest(
@@ -269,11 +269,14 @@ class HostsActor(ProcessActor):
         self._reply_to_finished_requests()
 
     def _can_host_handle_request(self, name: str, ask: Any) -> bool:
-        return type(ask) not in _REQUESTS_NEEDING_WIRE_VERSION_2 or self._membership.hosts[name].newest_wire_version > 1
+        return (
+            type(ask) not in _REQUESTS_NEEDING_WIRE_VERSION_2
+            or self._host_membership.hosts[name].newest_wire_version > 1
+        )
 
     def _handle_answer(self, answer: Any) -> None:
         number, _, name = answer.request_id.partition(" ")
-        if isinstance(answer, StatusReply) and name in self._membership.hosts:
+        if isinstance(answer, StatusReply) and name in self._host_membership.hosts:
             self._last_tree_views_by_host[name] = (answer.tree, self.env.wall_clock())
         if (pending := self._pending_requests.get(number)) is not None:
             self._pending_requests[number] = replace(
@@ -311,11 +314,14 @@ class HostsActor(ProcessActor):
         self, request: FindActorOnOtherHosts, answers: Mapping[str, FindActorReply]
     ) -> FindActorReply:
         statuses = {name: answer.standing for name, answer in answers.items()}
-        hosts = [self._membership.hosts[name] for name in self._list_hosts_to_search_for_actor(request)]
+        hosts = [self._host_membership.hosts[name] for name in self._list_hosts_to_search_for_actor(request)]
         if request.host:
-            name, status = request.host, finding.check_actor_on_host(hosts[0], statuses.get(request.host))
+            name, status = (
+                request.host,
+                finding.check_actor_availability_on_other_host(hosts[0], statuses.get(request.host)),
+            )
         else:
-            name, status = finding.find_actor_on_any_host(request.name, hosts, statuses)
+            name, status = finding.find_host_with_available_actor(request.name, hosts, statuses)
         if (found := answers.get(name)) is not None:
             return replace(found, request_id=request.request_id)
         return FindActorReply(request_id=request.request_id, name=request.name, standing=status)
@@ -333,17 +339,20 @@ class HostsActor(ProcessActor):
                 )
                 found.append((f"host {host.name}: ", (silence,) * count))
         counted = tuple(each for name in sorted(answers) for each in answers[name].label_counts_with_source(name))
-        return OffersReply(request_id=request.request_id, objections=merge_objections(count, found), counted=counted)
+        return OffersReply(
+            request_id=request.request_id, objections=merge_not_offered_reasons(count, found), counted=counted
+        )
 
     def _merge_loads(self, request: LoadsRequest, finished_inquiry: MultiHostRequest) -> LoadsReply:
-        hosts = dict.fromkeys((self._own_host, *self._membership.hosts))
+        hosts = dict.fromkeys((self._own_host, *self._host_membership.hosts))
         replies: dict[str, LoadsReply] = {
             name: finished_inquiry.answers[name] for name in hosts if name in finished_inquiry.answers
         }
         return LoadsReply(
             request_id=request.request_id,
             loads=merge_loads(request.addresses, {name: reply.loads for name, reply in replies.items()}),
-            is_complete=not finished_inquiry.awaited_hosts and all(reply.is_complete for reply in replies.values()),
+            is_complete=not finished_inquiry.hosts_yet_to_answer
+            and all(reply.is_complete for reply in replies.values()),
         )
 
     def _build_hosts_reply(self, request: HostsRequest, answers: Mapping[str, Any]) -> HostsReply:
@@ -351,7 +360,7 @@ class HostsActor(ProcessActor):
         asks = dict(request.asks)
         is_status = any(isinstance(ask, StatusRequest) for ask in asks.values())
         hosts = []
-        for host in self._membership.hosts.values():
+        for host in self._host_membership.hosts.values():
             view = self._build_host_view(host)
             tree, at = self._last_tree_views_by_host.get(host.name, (None, None))
             if is_status:
@@ -374,12 +383,12 @@ class HostsActor(ProcessActor):
             name=host.name,
             address=host.admin_address,
             state=host.state.value,
-            since=self.to_epoch(host.since),
+            since=self.to_wall_clock_time(host.since),
             reason=host.reason,
         )
 
 
-def _choose_timeout(request: _HostRequest) -> float:
+def _choose_timeout(request: _RequestForSeveralHosts) -> float:
     if isinstance(request, HostsRequest):
         return request.patience_s
     return LOADS_REQUEST_TIMEOUT_S if isinstance(request, LoadsRequest) else HOST_REPLY_TIMEOUT_S

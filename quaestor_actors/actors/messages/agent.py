@@ -9,14 +9,25 @@ from typing import TYPE_CHECKING, assert_never
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.messages.supervision import CarriedAddress
+from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.actors.messages.view import MemberView
-from quaestor_actors.core.agent.state import Event, JobRunDue, MemberFactReported, RestartMember, RestartRolling
+from quaestor_actors.core.agent.state import (
+    Event,
+    JobRunDue,
+    MemberEventReported,
+    RestartMember,
+    RollingRestartRequested,
+)
 from quaestor_actors.core.agent.trial import TrialStage
-from quaestor_actors.core.hosts.grants import JobRecord, StepClaimStatus, StepRunRequest, StepRunResult
+from quaestor_actors.core.hosts.grants import (
+    OneOffRunPermission,
+    OneOffRunRequest,
+    OneOffRunResult,
+    StoredFloatingJobHistory,
+)
 from quaestor_actors.core.member.state import (
     DrainRequested,
-    Fact,
+    MemberEvent,
     MemberRules,
     StartRequested,
     StopRequested,
@@ -44,24 +55,24 @@ class AgentPlan:
     """The agent's settings in the last good configuration while a change is on trial, or else None."""
     previous_member_rules: MemberRules | None = None
     """The member rules of the last good specification."""
-    max_changed_members: int | None = None
+    max_members_on_new_config: int | None = None
     """The maximum number of members that may get the new settings in `spec`, or None for no limit."""
-    control_plane: ControlPlaneTarget | None = None
+    xds_control_plane: ControlPlaneTarget | None = None
     """The xDS control plane that the members' gRPC clients should use, or None if they are given none."""
     host: str = ""
     """The name of this host in a multi-host cluster."""
     is_new: bool = False
     """Whether the agent is added by a configuration change that is still on trial."""
     stage: TrialStage = TrialStage.REPLACE
-    released_members: frozenset[str] = frozenset()
-    change_failure_reason: str = ""
+    members_to_stop_early: frozenset[str] = frozenset()
+    config_change_failure_reason: str = ""
     """The reason why the whole configuration change must stop, or empty if it may continue.
 
     `core.changes.progress` computes it.
     """
-    hold_reason: str = ""
+    reason_to_delay_starts: str = ""
     """The reason why members must neither start nor be replaced yet, or empty if they may."""
-    one_off_step_permission: StepClaimStatus = field(default_factory=StepClaimStatus)
+    one_off_step_permission: OneOffRunPermission = field(default_factory=OneOffRunPermission)
     """The coordinator's answer on whether this floating one-off step may run here, with its fencing token."""
 
 
@@ -116,7 +127,7 @@ class MemberCommand(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CommandMembers:
+class MemberCommandMessage:
     """An operator's command to start, stop, restart or drain members, sent by the root to a supervisor."""
 
     command: MemberCommand
@@ -136,8 +147,8 @@ class RegistryAvailable:
     The supervisor sends all registrations, and then every change.
     """
 
-    registry: ActorAddress | CarriedAddress
-    epoch: int
+    registry: ActorAddress | CarriedActorAddress
+    registry_connection_number: int
     """A number that grows with each `RegistryAvailable` message.
 
     The supervisor includes it in all its messages to the registry, which can then ignore those with an outdated number.
@@ -175,36 +186,36 @@ class AgentChanged:
 
     They are recorded only if the agent limits the number of restarts (its restart intensity).
     """
-    job_record: JobRecord | None = None
+    job_history_for_etcd: StoredFloatingJobHistory | None = None
     """The history of a floating job that should be stored in etcd."""
-    step_request: StepRunRequest | None = None
-    step_result: StepRunResult | None = None
+    one_off_step_run_request: OneOffRunRequest | None = None
+    one_off_step_result: OneOffRunResult | None = None
     """The result of the agent's run on this host, if the agent is a floating one-off step.
 
-    See `core.hosts.floating_step`, which also explains `step_request`.
+    See `core.hosts.floating_step`, which also explains `one_off_step_run_request`.
     """
 
 
-def build_command_events(message: CommandMembers) -> tuple[Event, ...]:
+def convert_member_command_to_events(message: MemberCommandMessage) -> tuple[Event, ...]:
     """Convert an operator's command for members to events for the agent's state machine."""
     names, by = message.members, f"by {message.requested_by or 'hand'}"
     match message.command:
         case MemberCommand.START:
-            undrain = [_build_member_fact(name, UndrainRequested(reason=f"put back {by}")) for name in names]
-            return (*undrain, *(_build_member_fact(name, StartRequested(reason=f"started {by}")) for name in names))
+            undrain = [_build_member_event(name, UndrainRequested(reason=f"put back {by}")) for name in names]
+            return (*undrain, *(_build_member_event(name, StartRequested(reason=f"started {by}")) for name in names))
         case MemberCommand.STOP:
-            return tuple(_build_member_fact(name, StopRequested(reason=f"stopped {by}")) for name in names)
+            return tuple(_build_member_event(name, StopRequested(reason=f"stopped {by}")) for name in names)
         case MemberCommand.RESTART:
             return tuple(RestartMember(member_id=name, reason=f"restarted {by}") for name in names)
         case MemberCommand.RESTART_ROLLING:
-            return (RestartRolling(members=names, reason=f"restarted {by}, one after the other"),)
+            return (RollingRestartRequested(members=names, reason=f"restarted {by}, one after the other"),)
         case MemberCommand.DRAIN:
-            return tuple(_build_member_fact(name, DrainRequested(reason=f"drained {by}")) for name in names)
+            return tuple(_build_member_event(name, DrainRequested(reason=f"drained {by}")) for name in names)
         case MemberCommand.RUN_NOW:
             return (JobRunDue(reason=f"started {by}"),)
         case _:
             assert_never(message.command)
 
 
-def _build_member_fact(name: str, fact: Fact) -> MemberFactReported:
-    return MemberFactReported(member_id=name, fact=fact)
+def _build_member_event(name: str, fact: MemberEvent) -> MemberEventReported:
+    return MemberEventReported(member_id=name, fact=fact)

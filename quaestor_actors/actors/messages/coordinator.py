@@ -1,7 +1,7 @@
 """The messages by which the root starts and configures the coordinator, and gets its status.
 
 The two actors also exchange classes of `core.hosts.coordination`. The root sends `RunningMembersChanged` and
-`HostLeaving`. The coordinator sends `FloatingMemberGrant`, `JobRecordsStored` and `StepAnswersReceived`.
+`HostLeaving`. The coordinator sends `FloatingMemberGrant`, `JobHistoriesReadFromEtcd` and `OneOffRunAnswersReceived`.
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ class StartRoot:
     environment: tuple[tuple[str, str], ...] = field(repr=False)
     state_directory: Path
     log_directory: Path
-    removed_agents: tuple[AgentSpec, ...] = ()
+    removed_agents_to_stop: tuple[AgentSpec, ...] = ()
     """The agents that are no longer configured, but whose members may still be running.
 
     That happens if the previous actor tree ended before it had stopped all of these members.
@@ -82,7 +82,7 @@ class ClusterEnding:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ReloadSpec:
+class ApplyClusterSpec:
     """The launcher's message that gives the root a new cluster configuration to run."""
 
     spec: ClusterSpec
@@ -90,7 +90,7 @@ class ReloadSpec:
     """The configuration change that introduces the specification, or None if it applies without a trial."""
     plan: ChangePlan | None = None
     """The plan by which the root applies the change step by step, or None to apply it all at once."""
-    is_same_spec: bool = False
+    is_spec_already_running: bool = False
     """Whether the root already runs `spec`, so that this message only updates the progress of the change.
 
     That is the case when the change is promoted, paused or committed.
@@ -105,7 +105,7 @@ class UpdateConfigurationView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TrialVerdictReached:
+class ConfigurationTrialEnded:
     """The root's report to the launcher of the verdict of a configuration's trial."""
 
     verdict: ChangeVerdict
@@ -162,8 +162,8 @@ class AgentScaled:
     plan: ChangePlan
     agent: str
     count: int
-    reloads_received: int
-    """The number of `ReloadSpec` messages that the root had received when it scaled the agent.
+    received_config_count: int
+    """The number of `ApplyClusterSpec` messages that the root had received when it scaled the agent.
 
     If the launcher has sent more than that, the newer configuration overrides this scaling.
     """

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from quaestor_actors.core.offer_question import LocationCallCounts, ServiceAddress, SuccessorOfferQuery
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
 from quaestor_actors.core.wire_message import WireMessage
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AgentOffersRequest:
+class CheckAgentOffersRequest:
     """A supervisor's request that the root check whether all balancers offer its new processes.
 
     The root asks the balancers of all hosts, and the registry.
@@ -23,7 +23,7 @@ class AgentOffersRequest:
     agent: str
     """The actor name of the supervisor that sends this request."""
     request_id: str
-    questions: tuple[SuccessorOfferQuery, ...]
+    offer_queries: tuple[IsSuccessorOfferedQuery, ...]
     watched_addresses: tuple[ServiceAddress, ...] = ()
     is_new: bool = False
     """Whether the configuration change adds this agent.
@@ -42,7 +42,7 @@ class OffersRequest(WireMessage):
     """
 
     request_id: str
-    questions: tuple[SuccessorOfferQuery, ...]
+    questions: tuple[IsSuccessorOfferedQuery, ...]
     watched: tuple[ServiceAddress, ...] = ()
     """The service addresses whose call counts are requested."""
 
@@ -62,7 +62,7 @@ class OffersReply(WireMessage):
         return tuple(replace(each, source=f"{source} {each.source}") for each in self.counted)
 
 
-def merge_objections(count: int, answers: Iterable[tuple[str, Iterable[str]]]) -> tuple[str, ...]:
+def merge_not_offered_reasons(count: int, answers: Iterable[tuple[str, Iterable[str]]]) -> tuple[str, ...]:
     """Merge several answers to an offers request, keeping the first objection for each queried location.
 
     Args:

@@ -53,7 +53,7 @@ class EndRequest:
     """An operator's request to stop the cluster on this host."""
 
     request_id: str
-    with_members: bool = False
+    stops_all_members: bool = False
     """Whether every member stops with the cluster, whatever `clusterShutdownAction` says."""
     force: bool = False
     """Whether members are killed at once, without time to shut down."""

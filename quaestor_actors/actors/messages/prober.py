@@ -31,7 +31,7 @@ class ProbePlan:
     environment: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     """The variables that are added to the environment of a command that is run as a probe."""
     working_directory: str | None = None
-    release_links: tuple[tuple[str, str], ...] = ()
+    release_symlink_targets: tuple[tuple[str, str], ...] = ()
     """The symbolic links that point to the deployed release of the member's program, as in `LaunchSpec`.
 
     They make a health check command run from the same release directory as the member.
@@ -136,5 +136,5 @@ def build_probe_plan(plan: AgentPlan) -> ProbePlan:
         host_name=plan.spec.host_name,
         environment=(*plan.spec.secrets, *plan.spec.environment),
         working_directory=plan.spec.working_directory,
-        release_links=plan.spec.links,
+        release_symlink_targets=plan.spec.links,
     )

@@ -27,7 +27,7 @@ class StartRegistry:
     """
 
     identity: ActorIdentity
-    awaited_owners: frozenset[str]
+    agents_to_wait_for: frozenset[str]
     static_registrations: tuple[Registration, ...] = ()
     """The registrations of the configured services that run outside of the cluster.
 
@@ -51,7 +51,7 @@ class AnnounceRegistrations:
     """An agent's complete list of registrations, which replaces what the registry has for that agent."""
 
     owner: str
-    epoch: int
+    registry_connection_number: int
     """The number from the last `RegistryAvailable` message that the sending supervisor received.
 
     The registry uses it to ignore a dead supervisor's messages, which may arrive after those of the new supervisor.
@@ -64,7 +64,7 @@ class RegisterLocations:
     """An agent's request that the registry add locations that have begun to serve."""
 
     owner: str
-    epoch: int
+    registry_connection_number: int
     registrations: tuple[Registration, ...]
 
 
@@ -73,7 +73,7 @@ class DeregisterLocations:
     """An agent's request that the registry remove locations that no longer serve."""
 
     owner: str
-    epoch: int
+    registry_connection_number: int
     registrations: tuple[Registration, ...]
 
 

@@ -96,7 +96,7 @@ class MessageBatch:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CarriedAddress:
+class CarriedActorAddress:
     """The address of an actor that runs inside a carrier: the carrier's address and the actor's name."""
 
     carrier_address: ActorAddress

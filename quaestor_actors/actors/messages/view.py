@@ -130,7 +130,7 @@ class MemberView(WireMessage):
         return JobDisplayState.RUNNING.value if is_running else self.state
 
     @property
-    def display_since(self) -> float:
+    def display_state_since(self) -> float:
         """The time at which the member entered the state that `display_state` shows."""
         return self.since if self.ejected_at is None else self.ejected_at
 
@@ -493,7 +493,7 @@ def build_member_view(
         failed_starts=member.failed_starts,
         failed_checks=member.failed_checks,
         check=member.check,
-        deadline=None if member.deadline is None else epoch_of_zero + member.deadline,
+        deadline=None if member.state_deadline is None else epoch_of_zero + member.state_deadline,
         recycle_at=None if member.recycle_at is None else epoch_of_zero + member.recycle_at,
         due=member.due,
         drained=member.drained,
@@ -502,7 +502,7 @@ def build_member_view(
         failed_at=None if member.failed_at is None else epoch_of_zero + member.failed_at,
         last_failure=member.cause,
         failing_since=None if member.failing_since is None else epoch_of_zero + member.failing_since,
-        beside="" if successor is None else _describe_second_process(member, successor),
+        beside="" if successor is None else _describe_successor_or_old_process(member, successor),
         is_changed=is_changed,
     )
 
@@ -518,7 +518,7 @@ def mark_member_unknown(member: MemberView, silent_actor: str, *, since: float) 
     )
 
 
-def _describe_second_process(member: SupervisedMember, successor: SupervisedMember) -> str:
+def _describe_successor_or_old_process(member: SupervisedMember, successor: SupervisedMember) -> str:
     where = (
         f"pid {successor.pid}"
         if successor.port in {None, member.port}
@@ -583,7 +583,7 @@ def build_actor_view(child: ChildActor, *, parent: str, since: float) -> ActorVi
         name=child.spec.name,
         parent=parent,
         state=child.state.value,
-        reason=child.reason,
+        reason=child.state_reason,
         since=since,
         pid=child.pid,
         restarts=max(0, child.incarnation - 1),

@@ -22,11 +22,11 @@ from quaestor_actors.core.metrics.counter_files import (
     COUNTED_RPC_METHODS,
     COUNTERS_PER_RPC_METHOD,
     DISCOVER_LATENCY_BUCKETS,
-    EMPTY_ANSWER_COUNTER_INDEX,
+    NO_LOCATION_ANSWER_COUNTER_INDEX,
     PROBE_LATENCY_BUCKETS,
-    build_discover_file_name,
-    build_probes_file_name,
-    build_restarts_file_name,
+    build_discovery_counter_file_name,
+    build_probe_counter_file_name,
+    build_restart_counter_file_name,
 )
 from quaestor_actors.core.metrics.exposition import (
     Labels,
@@ -42,14 +42,14 @@ from quaestor_actors.core.states import (
     StoreConnectionState,
 )
 
-REGISTRY_STATES = (
+REGISTRY_CONNECTION_STATES = (
     StoreConnectionState.CONNECTING,
     StoreConnectionState.FALLBACK,
     StoreConnectionState.FOLLOWING,
     StoreConnectionState.DEGRADED,
 )
 
-CounterReader = Callable[[str], Sequence[float]]
+CounterFileReader = Callable[[str], Sequence[float]]
 """A function that returns the numbers in the counter file with the given name."""
 
 
@@ -68,15 +68,15 @@ class HostMeasurements:
     loads: Sequence[LoadView] = ()
     """The loads of this host's members."""
     hosts: Sequence[HostView] = ()
-    usage: Mapping[int, SessionUsageTotal] = field(default_factory=dict)
+    member_usage_by_pid: Mapping[int, SessionUsageTotal] = field(default_factory=dict)
     """The CPU and memory usage of the members, by pid."""
-    machine: HostUsage | None = None
+    host_resource_usage: HostUsage | None = None
     certificates: Mapping[str, tuple[float, float]] = field(default_factory=dict)
     """The start and the end of each certificate's validity, in seconds since the epoch, by file."""
 
 
 def build_metric_families(
-    tree: TreeView, *, build: BuildInfo, read_counters: CounterReader, measurements: HostMeasurements
+    tree: TreeView, *, build: BuildInfo, read_counters: CounterFileReader, measurements: HostMeasurements
 ) -> Iterator[MetricFamily]:
     """Yield all metrics of a cluster."""
     build_labels = (("version", build.version), ("python", build.python), ("cluster", tree.cluster))
@@ -93,7 +93,7 @@ def build_metric_families(
     probes = [
         sample
         for agent in tree.agents
-        if (counters := read_counters(build_probes_file_name(agent.agent)))
+        if (counters := read_counters(build_probe_counter_file_name(agent.agent)))
         for sample in build_histogram_samples((("agent", agent.agent),), PROBE_LATENCY_BUCKETS, counters)
     ]
     yield MetricFamily(
@@ -112,7 +112,7 @@ def build_metric_families(
     )
 
 
-def _build_member_metrics(tree: TreeView, read_counters: CounterReader) -> Iterator[MetricFamily]:
+def _build_member_metrics(tree: TreeView, read_counters: CounterFileReader) -> Iterator[MetricFamily]:
     count = Counter((member.agent, member.state) for member in tree.members)
     yield _build_gauge(
         "quaestor_members",
@@ -134,7 +134,9 @@ def _build_member_metrics(tree: TreeView, read_counters: CounterReader) -> Itera
         "The current state of a member; the value is always 1.",
         [MetricSample((*_build_member_labels(member), ("state", member.state)), 1) for member in members],
     )
-    counters = {agent: read_counters(build_restarts_file_name(agent)) for agent in {member.agent for member in members}}
+    counters = {
+        agent: read_counters(build_restart_counter_file_name(agent)) for agent in {member.agent for member in members}
+    }
     yield _build_counter(
         "quaestor_member_restarts_total",
         "Restarts of a member, by what had ended its process.",
@@ -194,9 +196,9 @@ def _skip_unknown_values(values: Iterable[tuple[Labels, float | None]]) -> Itera
 def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iterator[MetricFamily]:
     """Yield the CPU, memory and load metrics of the members and of their host."""
     used = [
-        (_build_member_labels(each), measurements.usage[each.pid])
+        (_build_member_labels(each), measurements.member_usage_by_pid[each.pid])
         for each in tree.members
-        if each.pid and each.pid in measurements.usage
+        if each.pid and each.pid in measurements.member_usage_by_pid
     ]
     yield _build_counter(
         "quaestor_member_cpu_seconds_total",
@@ -219,7 +221,7 @@ def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iter
         ],
     )
     yield from _build_call_error_metrics(members, measurements.loads)
-    if (machine := measurements.machine) is not None:
+    if (machine := measurements.host_resource_usage) is not None:
         yield _build_counter(
             "quaestor_host_cpu_seconds_total",
             "Total CPU time used on this host.",
@@ -290,9 +292,9 @@ def _build_cluster_metrics(tree: TreeView, measurements: HostMeasurements) -> It
         )
 
 
-def _build_balancer_metrics(tree: TreeView, read_counters: CounterReader) -> Iterator[MetricFamily]:
+def _build_balancer_metrics(tree: TreeView, read_counters: CounterFileReader) -> Iterator[MetricFamily]:
     frontends = [
-        (name, read_counters(build_discover_file_name(int(number or 1))))
+        (name, read_counters(build_discovery_counter_file_name(int(number or 1))))
         for name, is_frontend, number in (
             (actor.name, *_parse_balancer_actor_name(actor.name)) for actor in tree.actors
         )
@@ -319,7 +321,10 @@ def _build_balancer_metrics(tree: TreeView, read_counters: CounterReader) -> Ite
     yield _build_counter(
         "quaestor_discover_empty_total",
         "Answers of the balancer without any location.",
-        [MetricSample(labels, _get_counter_value(counters, EMPTY_ANSWER_COUNTER_INDEX)) for labels, counters in parts],
+        [
+            MetricSample(labels, _get_counter_value(counters, NO_LOCATION_ANSWER_COUNTER_INDEX))
+            for labels, counters in parts
+        ],
     )
 
 
@@ -345,7 +350,7 @@ def _build_registry_metrics(tree: TreeView) -> Iterator[MetricFamily]:
     yield _build_gauge(
         "quaestor_registry_state",
         "Connection of the registry to its store: 1 for the current state, 0 for the others.",
-        [MetricSample((*store, ("state", state)), registry.state == state) for state in REGISTRY_STATES],
+        [MetricSample((*store, ("state", state)), registry.state == state) for state in REGISTRY_CONNECTION_STATES],
     )
     if registry.size_bytes is not None:
         for field, text in SPACE_METRIC_DESCRIPTIONS.items():

@@ -25,7 +25,7 @@ from quaestor_actors.actors.port_listener import PortListener
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.metrics_server import MetricsServer, start_server, stop_server
 from quaestor_actors.adapters.machine.host_usage import measure_host_usage
-from quaestor_actors.adapters.machine.mailbox import Mailbox
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.adapters.members.session_usage import SessionTotalsMeter
 from quaestor_actors.adapters.records.counter_file import read_counters
@@ -68,8 +68,8 @@ class MetricsActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor without a server; StartMetrics brings the specification."""
         super().__init__()
-        self._mailbox: Mailbox[MetricsRequested | BaseException] = self.env.create_adapter(Mailbox)
-        self._loop = self.env.create_adapter(LoopThread, name="metrics", on_crash=self._mailbox.post)
+        self._mailbox: PollableQueue[MetricsRequested | BaseException] = self.env.create_adapter(PollableQueue)
+        self._event_loop_thread = self.env.create_adapter(LoopThread, name="metrics", on_crash=self._mailbox.post)
         self._pending_metrics_page: asyncio.Future[str] | None = None
         """The future for the next metrics page, which all current HTTP clients wait for.
 
@@ -79,9 +79,9 @@ class MetricsActor(ProcessActor):
         """The number of the last request to the root."""
         self._replies_by_type: dict[type, Any] = {}
         """The replies received so far to the last request for the cluster's state, by message type."""
-        self._usage = SessionTotalsMeter()
+        self._member_usage_meter = SessionTotalsMeter()
         self._peers_directory = find_peers_directory(os.environ)
-        self._group_metrics: GroupMetricsClient | None = None
+        self._peer_group_metrics_client: GroupMetricsClient | None = None
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root."""
@@ -91,8 +91,8 @@ class MetricsActor(ProcessActor):
             case StatusReply() | LoadsReply() | HostsReply():
                 self._handle_answer(message)
             case StopActor():
-                stop_server(self._loop, self._server)
-                self._loop.stop()
+                stop_server(self._event_loop_thread, self._server)
+                self._event_loop_thread.stop()
                 self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
             case _:
@@ -100,7 +100,7 @@ class MetricsActor(ProcessActor):
 
     def on_wake(self, key: str) -> None:
         """Handle a timer by retrying to open the port, or by publishing the metrics that have arrived so far."""
-        if key == port_listener.WAKE_KEY:
+        if key == port_listener.LISTEN_RETRY_WAKE_KEY:
             self._port_listener.listen()
         elif StatusReply in self._replies_by_type:
             self._publish_metrics_page()
@@ -112,13 +112,13 @@ class MetricsActor(ProcessActor):
         self._start_message = message
         self._build_info = BuildInfo(version=get_package_version(), python=platform.python_version())
         self.watch(self._mailbox.fd, self._request_cluster_state)
-        self._loop.start()
+        self._event_loop_thread.start()
         spec = message.spec
         self._server = MetricsServer(
             host=spec.host, port=spec.port, content_type=CONTENT_TYPE, page=self._render_metrics_page
         )
         address = f"http://{join_address(spec.host, spec.port)}/metrics"
-        self._port_listener = PortListener(self, lambda: start_server(self._loop, self._server), address)
+        self._port_listener = PortListener(self, lambda: start_server(self._event_loop_thread, self._server), address)
         self._port_listener.listen()
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
@@ -132,12 +132,12 @@ class MetricsActor(ProcessActor):
     async def _render_group_metrics(self) -> str:
         if not has_control_socket(self._peers_directory):
             return ""
-        if self._group_metrics is None:
+        if self._peer_group_metrics_client is None:
             # Imported only where a service has joined a group.
             from quaestor_actors.adapters.peers.group_metrics import GroupMetricsClient  # noqa: PLC0415
 
-            self._group_metrics = GroupMetricsClient(self._peers_directory)
-        return await self._group_metrics.fetch_metrics()
+            self._peer_group_metrics_client = GroupMetricsClient(self._peers_directory)
+        return await self._peer_group_metrics_client.fetch_metrics()
 
     async def _request_tree_metrics(self) -> str:
         """Have the actor fetch the cluster's state from the root, and return the resulting metrics as text.
@@ -156,7 +156,7 @@ class MetricsActor(ProcessActor):
                 self._pending_metrics_page = None
             raise
 
-    def _resolve_pending_page(self, text: str) -> None:
+    def _deliver_page_to_waiting_clients(self, text: str) -> None:
         page, self._pending_metrics_page = self._pending_metrics_page, None
         if page is not None and not page.done():
             page.set_result(text)
@@ -184,7 +184,7 @@ class MetricsActor(ProcessActor):
     def _publish_metrics_page(self) -> None:
         self.wake_at("publish", None)
         text = self._render_tree_metrics()
-        self._loop.post(lambda: self._resolve_pending_page(text))
+        self._event_loop_thread.post(lambda: self._deliver_page_to_waiting_clients(text))
 
     def _render_tree_metrics(self) -> str:
         tree = self._replies_by_type[StatusReply].tree
@@ -192,8 +192,10 @@ class MetricsActor(ProcessActor):
         found = HostMeasurements(
             loads=() if loads is None else loads.loads,
             hosts=() if hosts is None else hosts.hosts,
-            usage=self._usage.measure(each.pid for each in tree.members if each.pid is not None),
-            machine=measure_host_usage(),
+            member_usage_by_pid=self._member_usage_meter.measure(
+                each.pid for each in tree.members if each.pid is not None
+            ),
+            host_resource_usage=measure_host_usage(),
             certificates=_read_certificate_validities(self._start_message.certificates),
         )
         directory = self._start_message.directory

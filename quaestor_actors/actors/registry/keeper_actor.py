@@ -14,7 +14,7 @@ from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd, StartKeeper
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.machine.mailbox import Mailbox
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.etcd.agent import read_etcd_flags
@@ -33,10 +33,10 @@ class KeeperActor(ProcessActor):
     def __init__(self) -> None:
         """Create the actor, which stays idle until `StartKeeper` brings its settings."""
         super().__init__()
-        self._mailbox: Mailbox[EtcdUnavailabilityReported | RestartEtcd | BaseException] = self.env.create_adapter(
-            Mailbox
+        self._mailbox: PollableQueue[EtcdUnavailabilityReported | RestartEtcd | BaseException] = (
+            self.env.create_adapter(PollableQueue)
         )
-        self._loop = self.env.create_adapter(LoopThread, name="keeper", on_crash=self._mailbox.post)
+        self._event_loop_thread = self.env.create_adapter(LoopThread, name="keeper", on_crash=self._mailbox.post)
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root."""
@@ -44,11 +44,11 @@ class KeeperActor(ProcessActor):
             case StartKeeper():
                 self.begin(message.identity, sender)
                 self.watch(self._mailbox.fd, self._drain_mailbox)
-                self._loop.start()
-                self._loop.post(lambda: self._spawn_keeper(message))
+                self._event_loop_thread.start()
+                self._event_loop_thread.post(lambda: self._spawn_keeper(message))
                 self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
             case StopActor():
-                self._loop.stop()
+                self._event_loop_thread.stop()
                 self.send(self.parent, ActorStopped(identity=self.identity))
                 self.end()
             case _:
@@ -61,7 +61,7 @@ class KeeperActor(ProcessActor):
             self.send(self.parent, item)
 
     def _spawn_keeper(self, message: StartKeeper) -> None:
-        self._loop.spawn(self._run_keeper(message))
+        self._event_loop_thread.spawn(self._run_keeper(message))
 
     async def _run_keeper(self, message: StartKeeper) -> None:
         # Imported only in this process, because they take 4 MB.

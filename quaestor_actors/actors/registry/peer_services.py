@@ -30,7 +30,7 @@ DAEMON_POLL_WAKE_KEY = "look for the peers daemon"
 FORGET_SERVICES_WAKE_KEY = "forget services of the previous peers daemon"
 
 
-class PeerServices:
+class PeerGroupServiceWatcher:
     """The registry's subscription to the services that peer group members on this machine have registered."""
 
     def __init__(self, owner: TreeActor, *, tls: Mapping[str, ClientTls], on_change: Callable[[], None]) -> None:
@@ -42,12 +42,12 @@ class PeerServices:
             owner: the registry. It calls `handle_wakeup` with the keys `DAEMON_POLL_WAKE_KEY` and
                 `FORGET_SERVICES_WAKE_KEY`.
             tls: how clients connect to services by TLS, by service name.
-            on_change: called after each change of `services`.
+            on_change: called after each change of `services_by_location`.
         """
-        self._owner = owner
+        self._registry_actor = owner
         self._tls = tls
         self._on_change = on_change
-        self._directory = find_peers_directory(os.environ)
+        self._peers_daemon_directory = find_peers_directory(os.environ)
         self._connection: GroupServiceSubscription | None = None
         self._current_services: Mapping[Location, GroupService] = {}
         self._previous_services: Mapping[Location, GroupService] = {}
@@ -55,7 +55,7 @@ class PeerServices:
         self._last_error = ""
 
     @property
-    def services(self) -> Mapping[Location, GroupService]:
+    def services_by_location(self) -> Mapping[Location, GroupService]:
         """The services that peer group members currently have registered, by location."""
         return {**self._previous_services, **self._current_services}
 
@@ -74,15 +74,15 @@ class PeerServices:
 
     def poll_daemon(self) -> None:
         """Connect to the peers daemon if it is running, or else schedule another attempt."""
-        if has_control_socket(self._directory):
+        if has_control_socket(self._peers_daemon_directory):
             self._connect()
         if self._connection is None:
-            self._owner.wake_at(DAEMON_POLL_WAKE_KEY, self._owner.env.clock() + POLL_INTERVAL_S)
+            self._registry_actor.wake_at(DAEMON_POLL_WAKE_KEY, self._registry_actor.env.clock() + POLL_INTERVAL_S)
 
     def close(self) -> None:
         """Close the connection to the daemon, if there is one."""
         if self._connection is not None:
-            self._owner.unwatch(self._connection.fd)
+            self._registry_actor.unwatch(self._connection.fd)
             self._connection.close()
             self._connection = None
 
@@ -91,14 +91,16 @@ class PeerServices:
         from quaestor_actors.adapters.peers.joined_services import GroupServiceSubscription  # noqa: PLC0415
 
         try:
-            self._connection = self._owner.env.create_adapter(GroupServiceSubscription, self._directory, self._tls)
+            self._connection = self._registry_actor.env.create_adapter(
+                GroupServiceSubscription, self._peers_daemon_directory, self._tls
+            )
         except (FileNotFoundError, ConnectionRefusedError):
             # The daemon has just ended.
             return
         except OSError as error:
             self._warn_once(f"cannot connect to the peers daemon: {error}")
             return
-        self._owner.watch(self._connection.fd, self._read_services)
+        self._registry_actor.watch(self._connection.fd, self._read_services)
 
     def _read_services(self) -> None:
         if self._connection is None:
@@ -118,14 +120,14 @@ class PeerServices:
 
     def _disconnect(self) -> None:
         self.close()
-        now = self._owner.env.clock()
+        now = self._registry_actor.env.clock()
         if self._current_services:
-            self._previous_services, self._current_services = self.services, {}
-            self._owner.wake_at(FORGET_SERVICES_WAKE_KEY, now + SERVICE_RETENTION_S)
-        self._owner.wake_at(DAEMON_POLL_WAKE_KEY, now + POLL_INTERVAL_S)
+            self._previous_services, self._current_services = self.services_by_location, {}
+            self._registry_actor.wake_at(FORGET_SERVICES_WAKE_KEY, now + SERVICE_RETENTION_S)
+        self._registry_actor.wake_at(DAEMON_POLL_WAKE_KEY, now + POLL_INTERVAL_S)
 
     def _warn_once(self, problem: str) -> None:
         """Log a warning, unless it equals the previous one."""
         if problem != self._last_error:
-            self._owner.log.warning("%s", problem)
+            self._registry_actor.log.warning("%s", problem)
             self._last_error = problem

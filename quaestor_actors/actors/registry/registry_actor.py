@@ -35,13 +35,17 @@ from quaestor_actors.actors.messages.registry import (
 )
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.view import RegistrationView, RegistryView
-from quaestor_actors.actors.registry.peer_services import DAEMON_POLL_WAKE_KEY, FORGET_SERVICES_WAKE_KEY, PeerServices
+from quaestor_actors.actors.registry.peer_services import (
+    DAEMON_POLL_WAKE_KEY,
+    FORGET_SERVICES_WAKE_KEY,
+    PeerGroupServiceWatcher,
+)
 from quaestor_actors.adapters.etcd.inline_store import InlineStoreRunner
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
-from quaestor_actors.adapters.machine.mailbox import Mailbox
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.records.lease_file import LeaseFile, SavedLease
-from quaestor_actors.adapters.records.takeovers import may_adopt_lease
+from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
 from quaestor_actors.core.etcd.space import DatabaseSpace, EtcdQuotaSettings, describe_space_warning
 from quaestor_actors.core.location import Location, Registration, join_address
 from quaestor_actors.core.registry import local_registry, location_key, registrar, store_followers
@@ -49,11 +53,11 @@ from quaestor_actors.core.registry.local_registry import LocalRegistry
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.registry.registrar import classify_store_state
 from quaestor_actors.core.registry.registrar_state import (
+    AllLocalRegistrationsReceived,
     Event,
     LogWarning,
     NotifySubscribers,
     OwnRegistrationsChanged,
-    OwnRegistrationsComplete,
     RegistrarSettings,
     RegistrarState,
 )
@@ -68,7 +72,7 @@ AGENT_ANNOUNCEMENT_TIMEOUT_S = 5.0
 After that, it continues without the rest.
 """
 
-EXTRA_WAIT_PER_MISSING_AGENT_S = 0.05
+STARTUP_WAIT_PER_UNANNOUNCED_AGENT_S = 0.05
 """The extra seconds that a starting registry waits for each agent that has not announced itself yet.
 
 Hundreds of supervisors share the CPUs.
@@ -93,7 +97,7 @@ MAX_REGISTRATIONS_PER_MESSAGE = 2000
 """The maximum number of registrations in one message, which keeps it well below the largest frame."""
 
 
-PEER_SERVICES_OWNER = "groups of services"
+PEER_GROUP_REGISTRATIONS_OWNER = "groups of services"
 """The owner name under which the services of peer group members are registered."""
 
 
@@ -103,7 +107,7 @@ class _RegistryActorBase(TreeActor):
     The decisions are in `core.registry.local_registry` and `core.registry.registrar`.
     """
 
-    _peers: PeerServices
+    _peers: PeerGroupServiceWatcher
     _store: StoreThread | InlineStoreRunner
     _lease_file: LeaseFile | None
 
@@ -111,11 +115,13 @@ class _RegistryActorBase(TreeActor):
         """Create the actor with an empty registry; StartRegistry brings the settings."""
         super().__init__()
         self._registry = LocalRegistry()
-        self._owner_epochs: dict[str, int] = {}
-        self._own_registrations: dict[Location, Registration] = {}
+        self._connection_numbers_by_agent: dict[str, int] = {}
+        self._this_host_registrations: dict[Location, Registration] = {}
         self._registrar = RegistrarState()
-        self._rules = RegistrarSettings()
-        self._store_events: Mailbox[Event | DatabaseSpace | BaseException] = self.env.create_adapter(Mailbox)
+        self._registrar_settings = RegistrarSettings()
+        self._store_events: PollableQueue[Event | DatabaseSpace | BaseException] = self.env.create_adapter(
+            PollableQueue
+        )
         self._subscribers: list[ActorAddress] = []
         self._pending_list_requests: list[ListRegistrations] = []
         self._reported_view: RegistryView | None = None
@@ -123,8 +129,8 @@ class _RegistryActorBase(TreeActor):
         """Whether the last attempt to save the lease has failed, so that the failure is logged only once."""
         self._is_report_scheduled = False
         self._store_name = ""
-        self._etcd_space: DatabaseSpace | None = None
-        self._space_rules = EtcdQuotaSettings()
+        self._etcd_database_usage: DatabaseSpace | None = None
+        self._etcd_quota_settings = EtcdQuotaSettings()
         self._is_stopping = False
         self._has_ended = False
 
@@ -155,7 +161,7 @@ class _RegistryActorBase(TreeActor):
             case OffersRequest():
                 now = self.env.clock()
                 objections = (
-                    store_followers.explain_unpropagated_location(self._registrar, each, now)
+                    store_followers.explain_why_successor_may_be_unknown(self._registrar, each, now)
                     for each in message.questions
                 )
                 self.send(sender, OffersReply(request_id=message.request_id, objections=tuple(objections)))
@@ -179,7 +185,7 @@ class _RegistryActorBase(TreeActor):
                     ", ".join(missing[:MAX_LOGGED_MISSING_AGENTS]),
                     f" and {others} more" if others > 0 else "",
                 )
-                self._update_local_registry(local_registry.stop_waiting_for_owners(self._registry))
+                self._update_local_registry(local_registry.stop_awaiting_agent_registrations(self._registry))
             case "report":
                 self._is_report_scheduled = False
                 self._report_status(force=True)
@@ -192,7 +198,7 @@ class _RegistryActorBase(TreeActor):
 
     def _start(self, message: StartRegistry, sender: ActorAddress) -> None:
         self.watch(self._store_events.fd, self._handle_store_events)
-        self._rules = _build_registrar_rules(message)
+        self._registrar_settings = _build_registrar_rules(message)
         self._lease_file = LeaseFile(message.directory) if message.stores else None
         self._saved_lease: SavedLease | None = None
         self._registrar = self._restore_registrar(
@@ -202,18 +208,18 @@ class _RegistryActorBase(TreeActor):
         self._other_hosts = {host.address: f"host {host.name}" for host in message.other_hosts}
         self._store = self._make_store(message)
         self._store.start()
-        self._space_rules = message.etcd_space_rules
+        self._etcd_quota_settings = message.etcd_space_rules
         if isinstance(self._store, StoreThread):
             self._store.spawn(partial(self._monitor_etcd_space, message.stores))
-        self._schedule_announcement_timeout(len(message.awaited_owners))
-        self._peers = PeerServices(self, tls=message.tls, on_change=self._on_peer_services_changed)
+        self._schedule_announcement_timeout(len(message.agents_to_wait_for))
+        self._peers = PeerGroupServiceWatcher(self, tls=message.tls, on_change=self._on_peer_services_changed)
         self._peers.poll_daemon()
         others = (
-            {STATIC_REGISTRATIONS_OWNER, PEER_SERVICES_OWNER}
+            {STATIC_REGISTRATIONS_OWNER, PEER_GROUP_REGISTRATIONS_OWNER}
             if self._peers.is_connected
             else {STATIC_REGISTRATIONS_OWNER}
         )
-        self._registry = LocalRegistry(awaited_owners=message.awaited_owners | others)
+        self._registry = LocalRegistry(awaited_owners=message.agents_to_wait_for | others)
         static = () if message.stores else message.static_registrations
         self._update_local_registry(
             local_registry.replace_registrations(self._registry, STATIC_REGISTRATIONS_OWNER, static)
@@ -226,8 +232,10 @@ class _RegistryActorBase(TreeActor):
         lease = NO_LEASE if remembered is None else remembered.lease
         can_reuse_lease = (
             remembered is not None
-            and remembered.ttl_s == self._rules.ttl_s
-            and may_adopt_lease(directory / "registry.takeovers", now=self.env.boot_clock(), ttl_s=remembered.ttl_s)
+            and remembered.ttl_s == self._registrar_settings.ttl_s
+            and may_reuse_lease_after_restart(
+                directory / "registry.takeovers", now=self.env.boot_clock(), ttl_s=remembered.ttl_s
+            )
         )
         return registrar.create_registrar(
             now=self.env.clock(),
@@ -242,13 +250,13 @@ class _RegistryActorBase(TreeActor):
         if not message.stores:
             memory = self.env.create_adapter(MemoryStore)
             return self.env.create_adapter(
-                InlineStoreRunner, memory, prefix=location_key.PREFIX, on_event=post, on_crash=post
+                InlineStoreRunner, memory, prefix=location_key.LOCATION_KEY_PREFIX, on_event=post, on_crash=post
             )
         # Imported only where it is needed, because it takes 4 MB.
         from quaestor_actors.adapters.etcd.store import EtcdStore  # noqa: PLC0415
 
         # An etcd that answers later than the next request is due hangs, and the next endpoint is better.
-        timeout_s = self._rules.refresh_interval_s
+        timeout_s = self._registrar_settings.refresh_interval_s
         stores = [
             self.env.create_adapter(EtcdStore, spec, environ=os.environ, log=self.log, keep_alive_timeout_s=timeout_s)
             for spec in message.stores
@@ -257,7 +265,7 @@ class _RegistryActorBase(TreeActor):
         return self.env.create_adapter(
             StoreThread,
             stores,
-            prefix=location_key.PREFIX,
+            prefix=location_key.LOCATION_KEY_PREFIX,
             owner=owner,
             on_event=post,
             on_crash=post,
@@ -270,49 +278,51 @@ class _RegistryActorBase(TreeActor):
         """
         from quaestor_actors.adapters.etcd.space import DatabaseSizeReader  # noqa: PLC0415 - like `EtcdStore`
 
-        await DatabaseSizeReader(stores, self._space_rules, environ=os.environ).report_changes(self._store_events.post)
+        await DatabaseSizeReader(stores, self._etcd_quota_settings, environ=os.environ).report_changes(
+            self._store_events.post
+        )
 
     # Registrations of this machine
 
     def _handle_announcement(self, message: AnnounceRegistrations) -> None:
         found = local_registry.replace_registrations(self._registry, message.owner, message.registrations)
-        if PEER_SERVICES_OWNER not in found.awaited_owners:
+        if PEER_GROUP_REGISTRATIONS_OWNER not in found.awaited_owners:
             # The owner may have given up a location at which a member of a group serves.
-            found = self._with_peer_services(found)
+            found = self._merge_peer_group_registrations(found)
         self._update_local_registry(found)
         if found.awaited_owners:
             self._schedule_announcement_timeout(len(found.awaited_owners))
 
     def _schedule_announcement_timeout(self, missing: int) -> None:
         self.wake_at(
-            "owners", self.env.clock() + AGENT_ANNOUNCEMENT_TIMEOUT_S + EXTRA_WAIT_PER_MISSING_AGENT_S * missing
+            "owners", self.env.clock() + AGENT_ANNOUNCEMENT_TIMEOUT_S + STARTUP_WAIT_PER_UNANNOUNCED_AGENT_S * missing
         )
 
     def _on_peer_services_changed(self) -> None:
-        self._update_local_registry(self._with_peer_services(self._registry))
+        self._update_local_registry(self._merge_peer_group_registrations(self._registry))
 
-    def _with_peer_services(self, registry: LocalRegistry) -> LocalRegistry:
-        found = [each.registration for each in self._peers.services.values()]
-        return local_registry.replace_unclaimed_registrations(registry, PEER_SERVICES_OWNER, found)
+    def _merge_peer_group_registrations(self, registry: LocalRegistry) -> LocalRegistry:
+        found = [each.registration for each in self._peers.services_by_location.values()]
+        return local_registry.replace_registrations_unless_taken(registry, PEER_GROUP_REGISTRATIONS_OWNER, found)
 
     def _is_from_replaced_supervisor(
         self, message: AnnounceRegistrations | RegisterLocations | DeregisterLocations
     ) -> bool:
-        newest = self._owner_epochs.get(message.owner, 0)
-        self._owner_epochs[message.owner] = max(newest, message.epoch)
-        return message.epoch < newest
+        newest = self._connection_numbers_by_agent.get(message.owner, 0)
+        self._connection_numbers_by_agent[message.owner] = max(newest, message.registry_connection_number)
+        return message.registry_connection_number < newest
 
     def _update_local_registry(self, found: LocalRegistry) -> None:
         self._registry = found
         after = {location: entry.registration for location, entry in found.entries.items()}
-        before, self._own_registrations = self._own_registrations, after
+        before, self._this_host_registrations = self._this_host_registrations, after
         added = tuple(new for location, new in after.items() if before.get(location) != new)
         removed = tuple(location for location in before if location not in after)
         if added or removed:
             self._apply_event(OwnRegistrationsChanged(added_registrations=added, removed_locations=removed))
-        if found.is_complete and not self._registrar.has_all_own_registrations:
+        if found.has_all_registrations and not self._registrar.have_all_local_agents_registered:
             self.wake_at("owners", None)
-            self._apply_event(OwnRegistrationsComplete())
+            self._apply_event(AllLocalRegistrationsReceived())
 
     # From events to effects
 
@@ -321,14 +331,14 @@ class _RegistryActorBase(TreeActor):
             if isinstance(event, BaseException):
                 raise event
             if isinstance(event, DatabaseSpace):
-                self._etcd_space = event
+                self._etcd_database_usage = event
                 self._report_status(force=False)
             else:
                 self._apply_event(event)
 
     def _apply_event(self, event: Event) -> None:
         now = self.env.clock()
-        self._registrar, effects = registrar.decide(self._registrar, event, now, self._rules)
+        self._registrar, effects = registrar.decide(self._registrar, event, now, self._registrar_settings)
         for effect in effects:
             match effect:
                 case NotifySubscribers():
@@ -338,7 +348,7 @@ class _RegistryActorBase(TreeActor):
                 case _:
                     self._store.perform(effect)
         self._save_lease()
-        self.wake_at("registrar", registrar.compute_next_deadline(self._registrar, now, self._rules))
+        self.wake_at("registrar", registrar.compute_next_deadline(self._registrar, now, self._registrar_settings))
         self._answer_list_requests()
         self._report_status(force=False)
         if self._is_stopping:
@@ -348,7 +358,9 @@ class _RegistryActorBase(TreeActor):
         if self._lease_file is None or self._registrar.lease == NO_LEASE:
             return
         found = SavedLease(
-            lease=self._registrar.lease, ttl_s=self._rules.ttl_s, kept_incarnations=self._registrar.kept_incarnations
+            lease=self._registrar.lease,
+            ttl_s=self._registrar_settings.ttl_s,
+            kept_incarnations=self._registrar.kept_incarnations,
         )
         # The directory may have been removed and created again.
         if found == self._saved_lease and self._lease_file.exists():
@@ -423,10 +435,10 @@ class _RegistryActorBase(TreeActor):
             locations=len(state.view or ()),
             registered=len(state.own_registrations),
         )
-        if self._etcd_space is None:
+        if self._etcd_database_usage is None:
             return view
-        shortage = describe_space_warning(self._etcd_space, is_managed=self._space_rules.is_managed)
-        return replace(view, **asdict(self._etcd_space), space_warning="; ".join(shortage or ()))
+        shortage = describe_space_warning(self._etcd_database_usage, is_managed=self._etcd_quota_settings.is_managed)
+        return replace(view, **asdict(self._etcd_database_usage), space_warning="; ".join(shortage or ()))
 
     def _answer_list_requests(self) -> None:
         view = self._registrar.view
@@ -445,25 +457,25 @@ class _RegistryActorBase(TreeActor):
             host=location.host_name,
             port=location.port,
             use_tls=location.use_tls,
-            owner=self._describe_owner(location),
+            owner=self._describe_registration_owner(location),
             lease_left_s=None,
         )
 
-    def _describe_owner(self, location: Location) -> str:
+    def _describe_registration_owner(self, location: Location) -> str:
         """Return a readable name of the owner of a registration."""
         entry = self._registry.entries.get(location)
         if entry is None:
             # This host knows only its own entries, and where the others are.
             unknown = "another host or cluster" if self._other_hosts else "outside this cluster"
             return self._other_hosts.get(location.host_name, unknown)
-        if entry.owner == PEER_SERVICES_OWNER:
-            return self._peers.services[location].member
+        if entry.owner == PEER_GROUP_REGISTRATIONS_OWNER:
+            return self._peers.services_by_location[location].member
         return f"{entry.owner} of {self.identity.cluster}"
 
     # Stopping
 
     def _finish_stop_if_writes_done(self) -> None:
-        if self._registrar.last_error is not None or not (self._registrar.dirty_keys or self._registrar.is_writing):
+        if self._registrar.last_error is not None or not (self._registrar.keys_to_sync or self._registrar.is_writing):
             self._finish_stop()
 
     def _finish_stop(self) -> None:

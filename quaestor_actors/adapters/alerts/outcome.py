@@ -28,4 +28,4 @@ class AlertNotSentError(Exception):
 
     def __init__(self, problem: str, *, wait_s: float = 0.0) -> None:
         super().__init__(problem)
-        self.wait_s = wait_s
+        self.retry_after_s = wait_s

@@ -10,7 +10,10 @@ from pathlib import Path
 
 from quaestor_actors.adapters.alerts.outcome import AlertNotSentError
 from quaestor_actors.adapters.machine import remote_disks
-from quaestor_actors.adapters.members.launching import remove_risky_pwd_variables, remove_secrets
+from quaestor_actors.adapters.members.launching import (
+    remove_pwd_variables_that_may_hang,
+    remove_uninheritable_variables,
+)
 from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
 from quaestor_actors.util import system_calls
 
@@ -45,7 +48,10 @@ def run_alert_program(command: Sequence[str], message: AlertMessage) -> None:
                 input=json.dumps(to_receiver_json(message)).encode(),
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
-                env={**remove_risky_pwd_variables(remove_secrets(os.environ), directory), **variables},
+                env={
+                    **remove_pwd_variables_that_may_hang(remove_uninheritable_variables(os.environ), directory),
+                    **variables,
+                },
                 cwd=directory,
                 check=False,
             )

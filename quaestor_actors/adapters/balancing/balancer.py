@@ -25,11 +25,11 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, assert_never
 
-from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendState
+from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendLifecycleState
 from quaestor_actors.adapters.balancing.hand_outs import HandOutExchange
 from quaestor_actors.adapters.balancing.load_watch import LoadWatch
 from quaestor_actors.adapters.balancing.ranking_plugin import load_ranking_or_default
-from quaestor_actors.adapters.balancing.service_polls import PollReplyCallback, ServicePolls
+from quaestor_actors.adapters.balancing.service_polls import PollReplyCallback, ServiceLongPollHandler
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import Credentials
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
@@ -39,7 +39,7 @@ from quaestor_actors.adapters.health.grpc_health import (
     HealthTiming,
     HealthWatch,
 )
-from quaestor_actors.adapters.records.counter_file import CounterFile
+from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.balancing.ejection import MemberErrorStats
 from quaestor_actors.core.balancing.live_view import (
     ConnectLocation,
@@ -52,15 +52,15 @@ from quaestor_actors.core.balancing.live_view import (
     LoadReported,
     LoadRequested,
     LoadRequestFailed,
+    LocationListReplaced,
     LocationOffered,
-    LocationsChanged,
-    LocationsUpdated,
+    LocationsAddedOrRemoved,
     LocationWithheld,
     OfferStatus,
     StartLoadMonitoring,
     StopLoadMonitoring,
     decide,
-    discover,
+    discover_shuffled_locations,
     discover_top,
     is_last_usable_location,
     record_remote_hand_outs,
@@ -68,7 +68,7 @@ from quaestor_actors.core.balancing.live_view import (
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.objections import (
     PublishedLocations,
-    count_calls_by_address,
+    collect_call_counts_per_location,
     explain_unsafe_replacement,
 )
 from quaestor_actors.core.balancing.orca import OrcaLoad
@@ -84,8 +84,8 @@ from quaestor_actors.core.balancing.traffic import (
 from quaestor_actors.core.balancing.traffic import Effect as TrafficEffect
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.metrics.counter_files import build_discover_file_name
-from quaestor_actors.core.offer_question import LocationCallCounts, ServiceAddress, SuccessorOfferQuery
+from quaestor_actors.core.metrics.counter_files import build_discovery_counter_file_name
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
 from quaestor_actors.core.xds.names import build_resource_name
@@ -108,7 +108,7 @@ MAX_RECONNECTS_TO_FIND_SUCCESSOR = 3
 The member may be handing its port over to its successor, and a new connection may reach either process.
 """
 
-LONG_POLL_RELEASE_DELAY_S = 0.02
+ANSWER_LONG_POLLS_AFTER_DRAIN_S = 0.02
 """The seconds after which a draining balancer answers its waiting long polls.
 
 By then it has ceased to accept requests.
@@ -123,13 +123,13 @@ HAND_OUT_FLUSH_INTERVAL_S = 0.02
 Waking the loop for each hand-out would take longer than the answer itself.
 """
 
-FLUSH_INTERVAL_PER_FRONTEND_S = 0.002
+HAND_OUT_SYNC_DELAY_PER_FRONTEND_S = 0.002
 """The seconds between two broadcasts of a frontend's hand-outs, for each other frontend that gets them.
 
 The interval thus grows with the number of frontends, and the rate of messages per frontend stays the same.
 """
 
-MAX_HAND_OUT_BROADCAST_BURST = 16
+MAX_UNTHROTTLED_HAND_OUT_MESSAGES = 16
 """The number of messages about hand-outs that a frontend may send to the others before it is throttled.
 
 Sending the first ones at once lets simultaneous clients of different frontends get different locations.
@@ -137,14 +137,16 @@ Sending the first ones at once lets simultaneous clients of different frontends 
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BalancerServing:
+class BalancerBecameReady:
     """A notice that the balancer has checked all locations for the first time, and is about to serve.
 
     The balancer reports SERVING as soon as `on_notice` has returned from this notice.
     """
 
 
-BalancerNotice = LocationOffered | LocationWithheld | LocationEjected | LocationRestored | BalancerServing | XdsRejected
+BalancerEvent = (
+    LocationOffered | LocationWithheld | LocationEjected | LocationRestored | BalancerBecameReady | XdsRejected
+)
 """Any event that the balancer reports to its owner.
 
 The notices say which locations get clients, which do not and why, and what xDS clients reject.
@@ -185,7 +187,7 @@ class BalancerStatus:
 
     host_name: str
     port: int
-    state: FrontendState
+    state: FrontendLifecycleState
     requests_answered: int
     locations: tuple[LocationStatus, ...]
     """The status of each location, sorted by location."""
@@ -204,7 +206,7 @@ class BalancerServer:
         *,
         number: int = 1,
         directory: Path | None = None,
-        on_notice: Callable[[BalancerNotice], None],
+        on_notice: Callable[[BalancerEvent], None],
         on_crash: Callable[[BaseException], None],
         ranking: Ranking | None = None,
     ) -> None:
@@ -230,7 +232,9 @@ class BalancerServer:
             exchange=exchange,
             on_notice=on_notice,
             ranking=ranking or load_ranking_or_default(spec, seed=number - 1),
-            counter=CounterFile(None if directory is None else directory / build_discover_file_name(number)),
+            counter=MetricCounterFile(
+                None if directory is None else directory / build_discovery_counter_file_name(number)
+            ),
         )
         self._port = spec.port
 
@@ -255,15 +259,15 @@ class BalancerServer:
 
         A location with another incarnation than before is a new one: its old connection is dropped at once.
         """
-        event = LocationsChanged(registrations=tuple(registrations))
+        event = LocationListReplaced(registrations=tuple(registrations))
         self._loop.post(lambda: self._engine.apply_registry_change(event))
 
     def change_registrations(self, *, added: Iterable[Registration], removed: Iterable[Location]) -> None:
         """Add or replace some locations and remove others. The change is applied later, on the balancer's thread."""
-        event = LocationsUpdated(added_registrations=tuple(added), removed_locations=tuple(removed))
+        event = LocationsAddedOrRemoved(added_registrations=tuple(added), removed_locations=tuple(removed))
         self._loop.post(lambda: self._engine.apply_registry_change(event))
 
-    def find_objections(self, questions: Sequence[SuccessorOfferQuery]) -> tuple[str, ...]:
+    def find_objections(self, questions: Sequence[IsSuccessorOfferedQuery]) -> tuple[str, ...]:
         """Return, for each planned replacement of a location, why it would harm clients now, or an empty text.
 
         The answers take all earlier changes of the registrations into account.
@@ -272,7 +276,7 @@ class BalancerServer:
 
     def count_calls(self, places: Sequence[ServiceAddress]) -> tuple[LocationCallCounts, ...]:
         """Return the counts of ended calls at each service address, without blocking the balancer."""
-        return count_calls_by_address(self._engine.view, places, self._engine.traffic)
+        return collect_call_counts_per_location(self._engine.view, places, self._engine.traffic_tracker)
 
     def drain(self, grace_s: float) -> None:
         """Report NOT_SERVING, finish running requests within `grace_s` seconds, and stop listening."""
@@ -301,7 +305,8 @@ class BalancerServer:
             state=self._engine.frontend.state,
             requests_answered=self._engine.frontend.requests_answered,
             locations=tuple(
-                _build_location_status(entry, self._engine.xds, self._engine.traffic, now=now) for entry in entries
+                _build_location_status(entry, self._engine.xds, self._engine.traffic_tracker, now=now)
+                for entry in entries
             ),
         )
 
@@ -318,9 +323,9 @@ class _BalancerEngine:
         spec: BalancerSpec,
         loop: LoopThread,
         exchange: HandOutExchange | None,
-        on_notice: Callable[[BalancerNotice], None],
+        on_notice: Callable[[BalancerEvent], None],
         ranking: Ranking,
-        counter: CounterFile,
+        counter: MetricCounterFile,
     ) -> None:
         self.view = LiveView(load_report_max_age_s=spec.load_report_max_age_s)
         self.frontend = Frontend(spec=spec, discovery=self, counter=counter)
@@ -328,14 +333,14 @@ class _BalancerEngine:
         self._spec = spec
         self._loop = loop
         self._hand_out_exchange = exchange
-        self._on_notice = on_notice
+        self._event_callback = on_notice
         self._ranking = ranking
-        self.traffic = TrafficTracker(lambda service: spec.find_service(build_resource_name(*service)))
+        self.traffic_tracker = TrafficTracker(lambda service: spec.find_service(build_resource_name(*service)))
         self._share_update_timer: asyncio.TimerHandle | None = None
-        self._polls = ServicePolls(
+        self._polls = ServiceLongPollHandler(
             spec,
             view=lambda: self.view,
-            traffic=self.traffic,
+            traffic=self.traffic_tracker,
             on_report=self._on_client_report,
             has_own_ranking=not isinstance(ranking, LeastLoaded),
         )
@@ -347,16 +352,16 @@ class _BalancerEngine:
         """Whether the loop is already going to flush the pending hand-outs."""
         self._flush_timer: asyncio.TimerHandle | None = None
         self._flush_interval_s = (
-            HAND_OUT_FLUSH_INTERVAL_S if exchange is None else FLUSH_INTERVAL_PER_FRONTEND_S * (spec.frontends - 1)
+            HAND_OUT_FLUSH_INTERVAL_S if exchange is None else HAND_OUT_SYNC_DELAY_PER_FRONTEND_S * (spec.frontends - 1)
         )
-        self._flush_burst_credit_s = (
-            0.0 if exchange is None else self._flush_interval_s * (MAX_HAND_OUT_BROADCAST_BURST - 1)
+        self._hand_out_burst_allowance_s = (
+            0.0 if exchange is None else self._flush_interval_s * (MAX_UNTHROTTLED_HAND_OUT_MESSAGES - 1)
         )
         self._next_flush_at = -math.inf
         self._random = random.Random()  # noqa: S311 - spreads load, keeps no secret
         self._has_registrations = False
         self._unchecked_registrations: set[Registration] = set()
-        self._reconnect_counts: dict[Registration, int] = {}
+        self._reconnect_attempts_by_location: dict[Registration, int] = {}
         """The number of reconnects so far to find a replacement process, by location.
 
         It has only the locations that await the first answer over a new connection.
@@ -367,7 +372,7 @@ class _BalancerEngine:
         self._ca_certificate_file = spec.ca_certificate_file
         self._credentials: dict[ClientTls, Credentials] = {}
         self._health_watch: HealthWatch[Registration] | LocationWatch
-        self._dns: DnsServer | None = None
+        self._dns_server: DnsServer | None = None
         self._non_grpc_registrations: Container[Registration] = ()
         if spec.dns is None:
             self._health_watch = HealthWatch(
@@ -383,7 +388,7 @@ class _BalancerEngine:
 
             self._health_watch = watch = LocationWatch(loop=loop, timing=timing, on_report=self._on_health_report)
             self._non_grpc_registrations = watch.non_grpc_servers
-            self._dns = DnsServer(
+            self._dns_server = DnsServer(
                 spec.dns,
                 is_shared=spec.frontends > 1,
                 loop=loop,
@@ -404,7 +409,7 @@ class _BalancerEngine:
 
     def discover(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
         """Answer the `DiscoverServices` RPC with a service's usable locations in random order."""
-        return discover(
+        return discover_shuffled_locations(
             self.view,
             scope=scope,
             service_name=service_name,
@@ -414,7 +419,7 @@ class _BalancerEngine:
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
         """Answer the `DiscoverTopServices` RPC with a service's best locations, and record the hand-outs."""
-        shares, drawn = self.traffic.pick_fixed_share_member((scope, service_name), self._random.random)
+        shares, drawn = self.traffic_tracker.pick_member_by_share_not_load((scope, service_name), self._random.random)
         with self._view_lock:
             locations, self.view = discover_top(
                 self.view,
@@ -432,7 +437,7 @@ class _BalancerEngine:
             self._loop.post(self._flush_hand_outs)
         return locations
 
-    def poll(self, request: PollServiceRequest, reply: PollReplyCallback) -> None:
+    def handle_long_poll(self, request: PollServiceRequest, reply: PollReplyCallback) -> None:
         """Answer the long-polling `PollService` RPC."""
         self._polls.handle_poll(request, reply)
 
@@ -442,26 +447,26 @@ class _BalancerEngine:
         self._apply_client_report(report)
 
     def _apply_client_report(self, report: ClientReport) -> None:
-        self._perform_traffic_effects(self.traffic.record_client_report(report, now=self._loop.time()))
+        self._perform_traffic_effects(self.traffic_tracker.record_client_report(report, now=self._loop.time()))
 
     def _perform_traffic_effects(self, effects: Iterable[TrafficEffect]) -> None:
         for effect in effects:
             if isinstance(effect, SharesChanged):
-                self._refresh_clients({effect.service})
+                self._notify_clients_of_changed_services({effect.service})
             else:
-                self._on_notice(effect)
-        if self._share_update_timer is None and self.traffic.needs_ticks:
+                self._event_callback(effect)
+        if self._share_update_timer is None and self.traffic_tracker.needs_ticks:
             self._share_update_timer = self._loop.call_later(
-                TRAFFIC_SHARE_UPDATE_INTERVAL_S, self._advance_traffic_shares
+                TRAFFIC_SHARE_UPDATE_INTERVAL_S, self._update_traffic_shares_on_timer
             )
 
-    def _advance_traffic_shares(self) -> None:
+    def _update_traffic_shares_on_timer(self) -> None:
         self._share_update_timer = None
-        self._perform_traffic_effects(self.traffic.advance(self._loop.time()))
+        self._perform_traffic_effects(self.traffic_tracker.advance(self._loop.time()))
 
-    def _refresh_clients(self, services: set[ServiceKey]) -> None:
+    def _notify_clients_of_changed_services(self, services: set[ServiceKey]) -> None:
         """Notify the xDS and long-polling clients about services whose locations may have changed."""
-        self._polls.refresh(services)
+        self._polls.schedule_replies_for_changes(services)
         if self.xds is not None:
             self.xds.refresh_services(services)
 
@@ -475,7 +480,7 @@ class _BalancerEngine:
         if self._hand_out_exchange is not None:
             self._hand_out_exchange.broadcast_hand_outs(locations)
         now = self._loop.time()
-        self._next_flush_at = max(self._next_flush_at, now - self._flush_burst_credit_s) + self._flush_interval_s
+        self._next_flush_at = max(self._next_flush_at, now - self._hand_out_burst_allowance_s) + self._flush_interval_s
         if self._next_flush_at > now:
             self._flush_timer = self._loop.call_later(self._next_flush_at - now, self._flush_pending_hand_outs)
         else:
@@ -489,19 +494,19 @@ class _BalancerEngine:
             self._is_flush_scheduled = True
             self._flush_hand_outs()
 
-    def apply_registry_change(self, event: LocationsChanged | LocationsUpdated) -> None:
+    def apply_registry_change(self, event: LocationListReplaced | LocationsAddedOrRemoved) -> None:
         """Apply a change of the registry."""
         self._has_registrations = True
         self._apply_event(event)
 
-    async def find_objections(self, questions: Sequence[SuccessorOfferQuery]) -> tuple[str, ...]:
+    async def find_objections(self, questions: Sequence[IsSuccessorOfferedQuery]) -> tuple[str, ...]:
         """Return, for each planned replacement of a location, why it would harm clients now, or an empty text."""
-        if self.frontend.state is FrontendState.WAITING:
+        if self.frontend.state is FrontendLifecycleState.WAITING:
             # Clients still use what the previous balancer has told them.
             return ("has not checked all locations since its start",) * len(questions)
         protocols = PublishedLocations(
             is_in_xds=None if self.xds is None else self.xds.is_published,
-            has_dns_address=None if self._dns is None else self._dns.has_address,
+            has_dns_address=None if self._dns_server is None else self._dns_server.has_address,
             non_grpc_servers=self._non_grpc_registrations,
         )
         return tuple(explain_unsafe_replacement(self.view, question, protocols) for question in questions)
@@ -515,7 +520,7 @@ class _BalancerEngine:
         if self.xds is not None:
             self.xds.on_load_report(registration.location, report)
         self._perform_traffic_effects(
-            self.traffic.record_load_report(registration.location, report, now=self._loop.time())
+            self.traffic_tracker.record_load_report(registration.location, report, now=self._loop.time())
         )
         self._apply_event(LoadReported(registration=registration, report=report))
 
@@ -530,9 +535,9 @@ class _BalancerEngine:
         """Apply a failed load request."""
         self._apply_event(LoadRequestFailed(registration=registration, reason=reason))
 
-    def on_location_busy(self, registration: Registration, reason: str) -> None:
+    def on_too_busy_to_report_load(self, registration: Registration, reason: str) -> None:
         """Record that a location is too busy to report its load."""
-        self._apply_event(LoadRequestFailed(registration=registration, reason=reason, is_busy=True))
+        self._apply_event(LoadRequestFailed(registration=registration, reason=reason, is_server_busy=True))
 
     def on_load_refused(self, registration: Registration, reason: str) -> None:
         """Record that a location refuses to report its load.
@@ -540,23 +545,25 @@ class _BalancerEngine:
         If a capacity is configured, the location is ranked by an estimate.
         """
         location = registration.location
-        self.traffic.clear_load_report(location)
+        self.traffic_tracker.clear_load_report(location)
         if self._spec.find_service(build_resource_name(location.scope, location.service_name)).request_capacity is None:
             self._apply_event(LoadRequestFailed(registration=registration, reason=reason, reports_no_load=True))
         else:
-            self._apply_event(LoadReported(registration=registration, report=self.traffic.estimate_load(location)))
+            self._apply_event(
+                LoadReported(registration=registration, report=self.traffic_tracker.estimate_load(location))
+            )
 
     def on_orca_reported(self, registration: Registration, load: OrcaLoad | None) -> None:
         """Record the ORCA load report of a location that does not report its load otherwise."""
-        self.traffic.record_orca_load(registration.location, load)
+        self.traffic_tracker.record_orca_load(registration.location, load)
 
     async def start(self) -> int:
         """Start listening to the other frontends and then to clients, and return the port."""
         if self._hand_out_exchange is not None:
             self._hand_out_exchange.start(self._on_remote_hand_outs, self._apply_client_report)
         port = await self.frontend.start()
-        if self._dns is not None:
-            await self._dns.start()
+        if self._dns_server is not None:
+            await self._dns_server.start()
         if self._spec.xds is not None:
             self.xds = await self._start_xds(self._spec.xds)
         return port
@@ -571,8 +578,8 @@ class _BalancerEngine:
             loop=self._loop,
             view=lambda: self.view,
             record_demand=self._load_watch.record_demand,
-            on_rejection=self._on_notice,
-            traffic=self.traffic,
+            on_rejection=self._event_callback,
+            traffic=self.traffic_tracker,
             on_calls=self._on_client_report,
         )
         await control_plane.start()
@@ -581,7 +588,7 @@ class _BalancerEngine:
     async def drain(self, grace_s: float) -> None:
         """Stop accepting requests, and give the running ones `grace_s` seconds to finish."""
         # Afterwards, so that the clients' next requests are refused.
-        asyncio.get_running_loop().call_later(LONG_POLL_RELEASE_DELAY_S, self._polls.release_all)
+        asyncio.get_running_loop().call_later(ANSWER_LONG_POLLS_AFTER_DRAIN_S, self._polls.release_all)
         await self.frontend.drain(grace_s)
 
     async def close(self) -> None:
@@ -596,8 +603,8 @@ class _BalancerEngine:
             self._flush_timer.cancel()
         if self._hand_out_exchange is not None:
             self._hand_out_exchange.close()
-        if self._dns is not None:
-            self._dns.close()
+        if self._dns_server is not None:
+            self._dns_server.close()
         self._load_watch.close()
         await self._health_watch.close()
 
@@ -614,11 +621,11 @@ class _BalancerEngine:
                 self._load_watch.record_hand_out(registration)
 
     def _on_health_report(self, report: HealthReport[Registration]) -> None:
-        registration, tries = report.key, self._reconnect_counts.pop(report.key, 0)
+        registration, tries = report.key, self._reconnect_attempts_by_location.pop(report.key, 0)
         says_no = report.health is Health.NOT_SERVING and not report.is_unknown
         if says_no and tries < MAX_RECONNECTS_TO_FIND_SUCCESSOR and is_last_usable_location(self.view, registration):
             # The process may be handing its port over. It keeps this connection until its last request has ended.
-            self._reconnect_counts[registration] = tries + 1
+            self._reconnect_attempts_by_location[registration] = tries + 1
             self._load_watch.stop(registration)
             self._health_watch.add(registration, self._build_health_target(registration))
             return
@@ -630,7 +637,11 @@ class _BalancerEngine:
                 is_health_unknown=report.is_unknown,
             )
         )
-        if tries and (entry := self.view.find_entry(registration)) is not None and entry.health is Health.SERVING:
+        if (
+            tries
+            and (entry := self.view.find_live_location(registration)) is not None
+            and entry.health is Health.SERVING
+        ):
             self._perform_effect(StartLoadMonitoring(registration=registration))
 
     def _apply_event(self, event: Event) -> None:
@@ -639,50 +650,52 @@ class _BalancerEngine:
             self.view, effects = decide(before, event, now=self._loop.time())
         for effect in effects:
             self._perform_effect(effect)
-        if isinstance(event, LocationsChanged | LocationsUpdated):
-            self._refresh_clients(_list_affected_services(event, before, self.view))
+        if isinstance(event, LocationListReplaced | LocationsAddedOrRemoved):
+            self._notify_clients_of_changed_services(_list_affected_services(event, before, self.view))
         elif effects or _affects_offered_locations(event, before, self.view):
-            self._update_traffic_tracking(event.registration)
-            self._refresh_clients(_list_affected_services(event, before, self.view))
-        if self.frontend.state is FrontendState.WAITING and self._has_registrations:
+            self._track_or_forget_member_traffic(event.registration)
+            self._notify_clients_of_changed_services(_list_affected_services(event, before, self.view))
+        if self.frontend.state is FrontendLifecycleState.WAITING and self._has_registrations:
             self._serve_if_all_locations_checked(event)
 
-    def _update_traffic_tracking(self, registration: Registration) -> None:
-        entry, now = self.view.find_entry(registration), self._loop.time()
+    def _track_or_forget_member_traffic(self, registration: Registration) -> None:
+        entry, now = self.view.find_live_location(registration), self._loop.time()
         if entry is None:
             return
         if entry.health in {Health.SERVING, Health.BUSY}:
-            is_new = self.frontend.state is not FrontendState.WAITING
-            effects = self.traffic.track_member(registration, is_usable=entry.is_usable, is_new=is_new, now=now)
+            is_new = self.frontend.state is not FrontendLifecycleState.WAITING
+            effects = self.traffic_tracker.track_member(registration, is_usable=entry.is_usable, is_new=is_new, now=now)
         else:
-            effects = self.traffic.forget_member(registration, now=now)
+            effects = self.traffic_tracker.forget_member(registration, now=now)
         self._perform_traffic_effects(effects)
 
     def _serve_if_all_locations_checked(self, event: Event) -> None:
         """Start serving when it is known for every location whether clients can be sent there."""
-        if isinstance(event, LocationsChanged | LocationsUpdated):
+        if isinstance(event, LocationListReplaced | LocationsAddedOrRemoved):
             self._unchecked_registrations = {
                 entry.registration for entry in self.view.iter_entries() if entry.status is OfferStatus.PENDING
             }
-        elif (entry := self.view.find_entry(event.registration)) is None or entry.status is not OfferStatus.PENDING:
+        elif (
+            entry := self.view.find_live_location(event.registration)
+        ) is None or entry.status is not OfferStatus.PENDING:
             self._unchecked_registrations.discard(event.registration)
         if not self._unchecked_registrations:
-            self._on_notice(BalancerServing())
+            self._event_callback(BalancerBecameReady())
             self.frontend.set_serving()
             if self.xds is not None:
                 self.xds.mark_services_complete()
-            if self._dns is not None:
-                self._dns.start_serving()
+            if self._dns_server is not None:
+                self._dns_server.start_serving()
 
     def _perform_effect(self, effect: Effect) -> None:
         match effect:
             case ConnectLocation(registration=registration):
                 self._health_watch.add(registration, self._build_health_target(registration))
             case DisconnectLocation(registration=registration):
-                self._reconnect_counts.pop(registration, None)
+                self._reconnect_attempts_by_location.pop(registration, None)
                 self._load_watch.stop(registration)
                 self._health_watch.remove(registration)
-                self._perform_traffic_effects(self.traffic.forget_member(registration, now=self._loop.time()))
+                self._perform_traffic_effects(self.traffic_tracker.forget_member(registration, now=self._loop.time()))
                 if self.xds is not None:
                     self.xds.forget_member(registration)
             case StartLoadMonitoring(registration=registration):
@@ -690,16 +703,16 @@ class _BalancerEngine:
                 # There is one, because it has just reported the health.
                 assert channel is not None  # noqa: S101
                 self._load_watch.start(
-                    registration, channel, is_watchable=not self._health_watch.is_stream_limited(registration)
+                    registration, channel, is_watchable=not self._health_watch.has_low_stream_limit(registration)
                 )
             case StopLoadMonitoring(registration=registration):
                 self._load_watch.stop(registration)
             case LocationOffered():
-                self._on_notice(effect)
+                self._event_callback(effect)
             case LocationWithheld(registration=registration):
                 if self.xds is not None:
                     self.xds.forget_member(registration)
-                self._on_notice(effect)
+                self._event_callback(effect)
             case _:
                 assert_never(effect)
 
@@ -729,15 +742,15 @@ def _affects_offered_locations(
     """
     if not isinstance(event, LoadRequestFailed):
         return isinstance(event, HealthChanged)
-    return before.find_entry(event.registration) != after.find_entry(event.registration)
+    return before.find_live_location(event.registration) != after.find_live_location(event.registration)
 
 
 def _list_affected_services(event: Event, before: LiveView, after: LiveView) -> set[tuple[str, str]]:
     """Return the scopes and names of the services that an event may have changed."""
     match event:
-        case LocationsChanged():
+        case LocationListReplaced():
             return {*before.services, *after.services}
-        case LocationsUpdated(added_registrations=added, removed_locations=removed):
+        case LocationsAddedOrRemoved(added_registrations=added, removed_locations=removed):
             locations = [*(each.location for each in added), *removed]
         case _:
             locations = [event.registration.location]
@@ -748,11 +761,11 @@ def _build_location_status(
     entry: LiveLocation, xds: XdsControlPlane | None, traffic: TrafficTracker, *, now: float
 ) -> LocationStatus:
     location = entry.registration.location
-    candidate = entry.ranking_candidate or entry.busy_ranking_candidate
+    candidate = entry.ranking_candidate or entry.fallback_candidate_while_busy
     return LocationStatus(
         registration=entry.registration,
         status=entry.status,
-        reason=entry.reason,
+        reason=entry.offer_status_reason,
         report=None if candidate is None else candidate.report,
         load=_compute_load(entry),
         handed_out=0 if candidate is None else candidate.handed_out,
@@ -773,6 +786,6 @@ def _compute_weight(entry: LiveLocation, xds: XdsControlPlane | None) -> float |
 
 
 def _compute_load(entry: LiveLocation) -> float | None:
-    if entry.busy_ranking_candidate is not None:
+    if entry.fallback_candidate_while_busy is not None:
         return 1.0
     return entry.ranking_candidate.load if entry.ranking_candidate is not None and entry.is_offered else None

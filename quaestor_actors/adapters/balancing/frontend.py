@@ -22,8 +22,8 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from quaestor_actors.adapters.balancing.methods import (
     UNDECODABLE_REQUEST_DETAILS,
-    InlineExecutor,
     RpcHandlerFunction,
+    RunOnGrpcThreadExecutor,
     ThreadPerCallExecutor,
     add_rpc_handlers,
     make_safe_decoder,
@@ -31,12 +31,12 @@ from quaestor_actors.adapters.balancing.methods import (
 )
 from quaestor_actors.adapters.connections.listening import listen
 from quaestor_actors.adapters.connections.tls import load_server_certificate
-from quaestor_actors.adapters.records.counter_file import CounterFile
+from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.metrics.counter_files import (
     COUNTERS_PER_RPC_METHOD,
     DISCOVER_LATENCY_BUCKETS,
-    EMPTY_ANSWER_COUNTER_INDEX,
+    NO_LOCATION_ANSWER_COUNTER_INDEX,
 )
 from quaestor_actors.core.spec import BALANCER_SERVICE, BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.names import build_resource_name
@@ -62,7 +62,7 @@ _FULL_SERVICE_NAME = service_discovery_pb2.DESCRIPTOR.services_by_name["ServiceD
 _HEALTH_SERVICE_NAME = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
 
 
-class FrontendState(StrEnum):
+class FrontendLifecycleState(StrEnum):
     """The lifecycle state of the balancer's gRPC server.
 
     Health checks report SERVING in the state of that name, else NOT_SERVING.
@@ -94,7 +94,9 @@ class LocationFinder(Protocol):
         """Return up to `max_count` usable locations with the best first, or all of them if it is 0."""
         ...
 
-    def poll(self, request: service_discovery_pb2.PollServiceRequest, reply: Callable[[bytes], None]) -> None:
+    def handle_long_poll(
+        self, request: service_discovery_pb2.PollServiceRequest, reply: Callable[[bytes], None]
+    ) -> None:
         """Handle a `PollService` request on the event loop, and reply within a few seconds."""
         ...
 
@@ -105,28 +107,30 @@ class Frontend:
     Call all methods on the loop.
     """
 
-    def __init__(self, *, spec: BalancerSpec, discovery: LocationFinder, counter: CounterFile | None = None) -> None:
+    def __init__(
+        self, *, spec: BalancerSpec, discovery: LocationFinder, counter: MetricCounterFile | None = None
+    ) -> None:
         """Store the settings, without listening until `start` is called.
 
         `counter` counts the requests.
         """
         self._spec = spec
-        self._discovery = _DiscoveryService(discovery, counter or CounterFile(None), xds=spec.xds)
-        self._health = _HealthService()
+        self._discovery_service = _DiscoveryService(discovery, counter or MetricCounterFile(None), xds=spec.xds)
+        self._health_service = _HealthService()
         self._server: grpc.Server | None = None
 
     @property
-    def state(self) -> FrontendState:
+    def state(self) -> FrontendLifecycleState:
         """The frontend's lifecycle state, which health checks report.
 
         This is thread-safe.
         """
-        return self._health.state
+        return self._health_service.state
 
     @property
     def requests_answered(self) -> int:
         """The number of discovery requests answered so far. Thread-safe."""
-        return self._discovery.requests_answered
+        return self._discovery_service.requests_answered
 
     async def start(self) -> int:
         """Listen on exactly the spec's host and port, and return the port.
@@ -141,8 +145,8 @@ class Frontend:
         # If two servers shared a port by accident, each would get half of the clients.
         options = (("grpc.so_reuseport", int(is_shared)), ("grpc.max_receive_message_length", MAX_REQUEST_BYTES))
         server = grpc.server(ThreadPerCallExecutor(), options=options)
-        self._discovery.add_to_server(server, asyncio.get_running_loop())
-        self._health.add_to_server(server)
+        self._discovery_service.add_to_server(server, asyncio.get_running_loop())
+        self._health_service.add_to_server(server)
         _ReflectionService().add_to_server(server)
         port = listen(
             server, host_name=self._spec.host_name, port=self._spec.port, certificate=certificate, is_shared=is_shared
@@ -153,9 +157,9 @@ class Frontend:
 
     def set_serving(self) -> None:
         """Report SERVING in health checks from now on, unless the frontend is draining."""
-        if self.state is FrontendState.WAITING:
-            self._health.set_state(FrontendState.SERVING)
-            self._discovery.start_serving()
+        if self.state is FrontendLifecycleState.WAITING:
+            self._health_service.set_state(FrontendLifecycleState.SERVING)
+            self._discovery_service.start_serving()
 
     async def drain(self, grace_s: float) -> None:
         """Report NOT_SERVING, refuse new requests, and return when the running ones are answered.
@@ -163,7 +167,7 @@ class Frontend:
         Args:
             grace_s: After this time, calls that are still open are cancelled.
         """
-        self._health.set_state(FrontendState.DRAINING)
+        self._health_service.set_state(FrontendLifecycleState.DRAINING)
         if self._server is not None:
             server, self._server = self._server, None
             await asyncio.to_thread(server.stop(grace_s).wait)
@@ -193,17 +197,17 @@ class _PendingPoll:
 class _DiscoveryService:
     """Translates between gRPC messages and `LocationFinder`."""
 
-    def __init__(self, discovery: LocationFinder, counter: CounterFile, *, xds: XdsSpec | None) -> None:
+    def __init__(self, discovery: LocationFinder, counter: MetricCounterFile, *, xds: XdsSpec | None) -> None:
         self._discovery = discovery
-        self._counter = counter
-        self._xds = xds
+        self._request_counter_file = counter
+        self._xds_settings = xds
         self._lock = threading.Lock()
         """The lock that protects the request counters.
 
         Requests that waited for the initial checks of all locations are answered on the loop, not on gRPC's thread.
         """
         self._is_serving = False
-        self._waiting_answers: dict[Callable[[], None], asyncio.TimerHandle] = {}
+        self._requests_awaiting_initial_checks: dict[Callable[[], None], asyncio.TimerHandle] = {}
         """The answers that wait until all locations have been checked once, each with its timeout timer."""
         self.requests_answered = 0
 
@@ -212,7 +216,7 @@ class _DiscoveryService:
 
         `loop` is the event loop on which `start_serving` is called.
         """
-        threads = InlineExecutor(partial(self._answer_when_serving, loop))
+        threads = RunOnGrpcThreadExecutor(partial(self._answer_when_serving, loop))
         methods = {"DiscoverServices": self._discovery.discover, "DiscoverTopServices": self._discovery.discover_top}
         handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
             name: grpc.unary_unary_rpc_method_handler(
@@ -224,13 +228,13 @@ class _DiscoveryService:
             for number, (name, discover) in enumerate(methods.items())
         }
         handlers["FindXds"] = grpc.unary_unary_rpc_method_handler(
-            RpcHandlerFunction(self._find_xds, InlineExecutor()),
+            RpcHandlerFunction(self._answer_find_xds_request, RunOnGrpcThreadExecutor()),
             request_deserializer=make_safe_decoder(service_discovery_pb2.FindXdsRequest.FromString),
             response_serializer=service_discovery_pb2.FindXdsResponse.SerializeToString,
         )
         handlers["PollService"] = grpc.unary_unary_rpc_method_handler(
             RpcHandlerFunction(
-                partial(self._answer_poll, loop), InlineExecutor(partial(self._answer_poll_when_ready, loop))
+                partial(self._answer_poll, loop), RunOnGrpcThreadExecutor(partial(self._answer_poll_when_ready, loop))
             ),
             request_deserializer=_parse_poll_request,
         )
@@ -239,8 +243,8 @@ class _DiscoveryService:
     def start_serving(self) -> None:
         """Answer the requests that have been waiting, and answer new requests at once from now on."""
         self._is_serving = True
-        for answer in list(self._waiting_answers):
-            self._send_waiting_answer(answer)
+        for answer in list(self._requests_awaiting_initial_checks):
+            self._answer_delayed_request(answer)
 
     def _answer_when_serving(
         self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object
@@ -258,12 +262,12 @@ class _DiscoveryService:
         if self._is_serving:
             answer()
         else:
-            self._waiting_answers[answer] = asyncio.get_running_loop().call_later(
-                INITIAL_CHECKS_TIMEOUT_S, self._send_waiting_answer, answer
+            self._requests_awaiting_initial_checks[answer] = asyncio.get_running_loop().call_later(
+                INITIAL_CHECKS_TIMEOUT_S, self._answer_delayed_request, answer
             )
 
-    def _send_waiting_answer(self, answer: Callable[[], None]) -> None:
-        self._waiting_answers.pop(answer).cancel()
+    def _answer_delayed_request(self, answer: Callable[[], None]) -> None:
+        self._requests_awaiting_initial_checks.pop(answer).cancel()
         answer()
 
     def _answer_poll_when_ready(
@@ -280,7 +284,7 @@ class _DiscoveryService:
 
         def forward() -> None:
             if self._is_serving:
-                self._discovery.poll(poll.request, response.set_result)
+                self._discovery.handle_long_poll(poll.request, response.set_result)
             else:
                 # The client would drop the locations that are not checked yet.
                 response.set_result(None)
@@ -302,12 +306,14 @@ class _DiscoveryService:
             )
         return response
 
-    def _find_xds(self, request: Any, context: grpc.ServicerContext) -> service_discovery_pb2.FindXdsResponse:
+    def _answer_find_xds_request(
+        self, request: Any, context: grpc.ServicerContext
+    ) -> service_discovery_pb2.FindXdsResponse:
         refuse_undecodable_request(request, context)
-        if self._xds is None:
+        if self._xds_settings is None:
             return service_discovery_pb2.FindXdsResponse()
         name = build_resource_name(request.scope, request.service_name)
-        return service_discovery_pb2.FindXdsResponse(port=self._xds.port, name=name)
+        return service_discovery_pb2.FindXdsResponse(port=self._xds_settings.port, name=name)
 
     def _answer_discovery(
         self,
@@ -328,8 +334,10 @@ class _DiscoveryService:
         with self._lock:
             self.requests_answered += 1
             if not locations:
-                self._counter.add(base + EMPTY_ANSWER_COUNTER_INDEX)
-            self._counter.observe(DISCOVER_LATENCY_BUCKETS, time.monotonic() - arrived_at, base=base)
+                self._request_counter_file.add(base + NO_LOCATION_ANSWER_COUNTER_INDEX)
+            self._request_counter_file.record_duration_in_histogram(
+                DISCOVER_LATENCY_BUCKETS, time.monotonic() - arrived_at, base=base
+            )
         return response
 
 
@@ -386,13 +394,13 @@ class _HealthService:
     """
 
     def __init__(self) -> None:
-        self.state = FrontendState.WAITING
+        self.state = FrontendLifecycleState.WAITING
         self._watchers: set[_HealthStream] = set()
         self._threads = ThreadPerCallExecutor()
 
     def add_to_server(self, server: grpc.Server) -> None:
         """Register the health-check RPC handlers with a gRPC server."""
-        threads = InlineExecutor()
+        threads = RunOnGrpcThreadExecutor()
         codecs: Any = {
             "request_deserializer": make_safe_decoder(health_pb2.HealthCheckRequest.FromString),
             "response_serializer": health_pb2.HealthCheckResponse.SerializeToString,
@@ -405,7 +413,7 @@ class _HealthService:
         }
         add_rpc_handlers(server, _HEALTH_SERVICE_NAME, handlers)
 
-    def set_state(self, state: FrontendState) -> None:
+    def set_state(self, state: FrontendLifecycleState) -> None:
         """Change the state and notify all streams."""
         self.state = state
         for watcher in list(self._watchers):
@@ -431,7 +439,7 @@ class _HealthService:
         """Return a service's current health as a `ServingStatus` number of the gRPC health protocol."""
         if service not in {"", BALANCER_SERVICE, _FULL_SERVICE_NAME}:
             name = "SERVICE_UNKNOWN"
-        elif self.state is FrontendState.SERVING:
+        elif self.state is FrontendLifecycleState.SERVING:
             name = "SERVING"
         else:
             name = "NOT_SERVING"
@@ -442,9 +450,9 @@ class _HealthStream:
     """One client's `Watch` stream of the gRPC health service."""
 
     def __init__(self, health: _HealthService, service: str, send: Callable[[Any], None]) -> None:
-        self._health = health
+        self._health_service = health
         self._service = service
-        self._send = send
+        self._send_response = send
         self._last_sent_status: int | None = None
         self._has_ended = False
         self._lock = threading.Lock()
@@ -457,13 +465,13 @@ class _HealthStream:
         with self._lock:
             if self._has_ended:
                 return
-            self._has_ended = self._health.state is FrontendState.DRAINING
-            status = self._health.get_status(self._service)
+            self._has_ended = self._health_service.state is FrontendLifecycleState.DRAINING
+            status = self._health_service.get_status(self._service)
             if status != self._last_sent_status:
                 self._last_sent_status = status
-                self._send(health_pb2.HealthCheckResponse(status=status))
+                self._send_response(health_pb2.HealthCheckResponse(status=status))
             if self._has_ended:
-                self._send(None)
+                self._send_response(None)
 
 
 class _ReflectionService:

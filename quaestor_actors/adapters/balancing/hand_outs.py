@@ -80,8 +80,8 @@ class HandOutExchange:
         self._directory = directory
         self._frontend_number = number
         self._other_frontends = [other for other in range(1, count + 1) if other != number]
-        self._listener: HandOutListener = lambda _: None
-        self._on_report: Callable[[ClientReport], None] = lambda _: None
+        self._on_remote_hand_outs: HandOutListener = lambda _: None
+        self._on_forwarded_client_report: Callable[[ClientReport], None] = lambda _: None
         self._socket: socket.socket | None = None
         self._directory_fd = -1
         self._socket_check_timer: asyncio.TimerHandle | None = None
@@ -89,7 +89,7 @@ class HandOutExchange:
 
     def start(self, listener: HandOutListener, on_report: Callable[[ClientReport], None]) -> None:
         """Create the socket, and pass the other frontends' hand-outs and client reports to the callbacks."""
-        self._listener, self._on_report = listener, on_report
+        self._on_remote_hand_outs, self._on_forwarded_client_report = listener, on_report
         self._ensure_socket()
 
     def _ensure_socket(self) -> None:
@@ -119,7 +119,7 @@ class HandOutExchange:
         try:
             in_ours, in_named = (
                 Path(self._build_socket_path(self._frontend_number)).stat(),
-                (self._directory / _format_socket_name(self._frontend_number)).stat(),
+                (self._directory / _format_frontend_socket_file_name(self._frontend_number)).stat(),
             )
         except OSError:
             return False
@@ -129,9 +129,9 @@ class HandOutExchange:
         # Through a descriptor of the directory, because the path of a socket must be short.
         self._directory_fd = os.open(self._directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
-        (self._directory / _format_socket_name(self._frontend_number)).unlink(missing_ok=True)
+        (self._directory / _format_frontend_socket_file_name(self._frontend_number)).unlink(missing_ok=True)
         self._socket.bind(self._build_socket_path(self._frontend_number))
-        asyncio.get_running_loop().add_reader(self._socket, self._receive, self._listener)
+        asyncio.get_running_loop().add_reader(self._socket, self._receive, self._on_remote_hand_outs)
 
     def broadcast_hand_outs(self, locations: Sequence[Location]) -> None:
         """Send the other frontends the locations that this one has just given to clients.
@@ -174,7 +174,7 @@ class HandOutExchange:
             self._directory_fd = -1
 
     def _build_socket_path(self, number: int) -> str:
-        return f"/proc/self/fd/{self._directory_fd}/{_format_socket_name(number)}"
+        return f"/proc/self/fd/{self._directory_fd}/{_format_frontend_socket_file_name(number)}"
 
     def _receive(self, listener: HandOutListener) -> None:
         for _ in range(_MAX_DATAGRAMS_PER_READ):
@@ -186,12 +186,12 @@ class HandOutExchange:
                 return
             content: _ReportJson | _HandOutsJson = json.loads(datagram)
             if isinstance(content, dict):
-                self._on_report(_decode_report(content))
+                self._on_forwarded_client_report(_decode_report(content))
             else:
                 listener(_decode_hand_outs(content))
 
 
-def _format_socket_name(number: int) -> str:
+def _format_frontend_socket_file_name(number: int) -> str:
     return f"frontend-{number}.sock"
 
 
@@ -224,7 +224,7 @@ def _encode_report(report: ClientReport) -> Iterator[bytes]:
             "client": f"{report.client} {start}",
             "service": report.service,
             "places": places[start : start + _LOCATIONS_PER_DATAGRAM],
-            "has_caller_errors": report.counts_caller_errors,
+            "has_caller_errors": report.counts_caller_errors_as_failures,
         }
         yield json.dumps(content, separators=(",", ":")).encode()
 

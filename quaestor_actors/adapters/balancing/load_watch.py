@@ -27,7 +27,7 @@ from quaestor_actors.core.balancing.load_schedule import (
     LoadSchedule,
     MarkLoadUnknown,
     PollLoad,
-    WakeUp,
+    SetWakeUpTimer,
     WatchEndReason,
     WatchLoad,
 )
@@ -51,7 +51,7 @@ A server may have a longer minimum: 30 s in gRPC for Go.
 
 ORCA_RETRY_S = 5.0
 
-_WATCH_END_REASON_BY_STATUS = {
+_STREAM_END_REASON_BY_GRPC_CODE = {
     grpc.StatusCode.UNIMPLEMENTED: WatchEndReason.UNKNOWN,
     grpc.StatusCode.RESOURCE_EXHAUSTED: WatchEndReason.CROWDED,
     grpc.StatusCode.OUT_OF_RANGE: WatchEndReason.UNMONITORED,
@@ -76,7 +76,7 @@ class LoadListener(Protocol):
     def on_load_failed(self, registration: Registration, reason: str) -> None:
         """Handle a call of `ReportLoad` that failed or was not answered in time."""
 
-    def on_location_busy(self, registration: Registration, reason: str) -> None:
+    def on_too_busy_to_report_load(self, registration: Registration, reason: str) -> None:
         """Handle a failed call of `ReportLoad` to a server that is alive, and only too busy to answer."""
 
     def on_load_refused(self, registration: Registration, reason: str) -> None:
@@ -99,11 +99,11 @@ class _LoadConnection:
 
 
 @dataclass(slots=True, kw_only=True)
-class _OpenLoadCalls:
+class _LocationLoadRpcs:
     """The running RPCs with which the balancer gets the load of one location."""
 
     connection: _LoadConnection
-    request: load_reporting_pb2.LoadReportRequest
+    load_report_request: load_reporting_pb2.LoadReportRequest
     watch_task: asyncio.Task[None] | None = None
     report_task: asyncio.Task[None] | None = None
     may_watch_orca: bool = True
@@ -142,11 +142,11 @@ class LoadWatch:
         self._loop = loop
         self._response_timeout_s = response_timeout_s
         self._listener = listener
-        self._is_server_responsive = is_server_responsive or _assume_server_is_hung
-        self._schedule: LoadSchedule[Registration] = LoadSchedule()
-        self._calls_by_registration: dict[Registration, _OpenLoadCalls] = {}
+        self._is_server_responsive = is_server_responsive or _report_server_as_unresponsive
+        self._load_poll_schedule: LoadSchedule[Registration] = LoadSchedule()
+        self._calls_by_registration: dict[Registration, _LocationLoadRpcs] = {}
         self._connections_by_channel: dict[grpc.aio.Channel, _LoadConnection] = {}
-        self._timer: asyncio.TimerHandle | None = None
+        self._schedule_wake_up_timer: asyncio.TimerHandle | None = None
 
     def start(self, registration: Registration, channel: grpc.aio.Channel, *, is_watchable: bool = True) -> None:
         """Get a location's load now, and keep monitoring it.
@@ -159,19 +159,23 @@ class LoadWatch:
             stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)
             server = self._connections_by_channel[channel] = _LoadConnection(channel=channel, stub=stub)
         server.location_count += 1
-        self._calls_by_registration[registration] = _OpenLoadCalls(
+        self._calls_by_registration[registration] = _LocationLoadRpcs(
             connection=server,
-            request=load_reporting_pb2.LoadReportRequest(scope=location.scope, service_name=location.service_name),
+            load_report_request=load_reporting_pb2.LoadReportRequest(
+                scope=location.scope, service_name=location.service_name
+            ),
             may_watch_orca=is_watchable,
         )
-        self._perform_effects(self._schedule.start(registration, is_watchable=is_watchable, now=self._loop.time()))
+        self._perform_effects(
+            self._load_poll_schedule.start(registration, is_watchable=is_watchable, now=self._loop.time())
+        )
 
     def stop(self, registration: Registration) -> None:
         """Stop monitoring a location's load and cancel its open calls, if the location is known."""
         calls = self._calls_by_registration.pop(registration, None)
         if calls is None:
             return
-        self._schedule.stop_monitoring(registration)
+        self._load_poll_schedule.stop_monitoring(registration)
         calls.cancel()
         calls.connection.location_count -= 1
         if not calls.connection.location_count:
@@ -179,19 +183,19 @@ class LoadWatch:
 
     def record_demand(self) -> None:
         """Record that a client has asked for the best locations, so their loads must be fresh from now on."""
-        self._perform_effects(self._schedule.record_demand(now=self._loop.time()))
+        self._perform_effects(self._load_poll_schedule.record_demand(now=self._loop.time()))
 
     def record_hand_out(self, registration: Registration) -> None:
         """Record that a client was sent to this location; no effect if it is unknown."""
-        self._schedule.on_hand_out(registration, now=self._loop.time())
+        self._load_poll_schedule.on_hand_out(registration, now=self._loop.time())
 
     def close(self) -> None:
         """Stop monitoring the load of all locations."""
         for registration in list(self._calls_by_registration):
             self.stop(registration)
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._schedule_wake_up_timer is not None:
+            self._schedule_wake_up_timer.cancel()
+            self._schedule_wake_up_timer = None
 
     def _perform_effects(self, effects: list[Effect[Registration]]) -> None:
         for effect in effects:
@@ -205,7 +209,7 @@ class LoadWatch:
                         self._request_load(key, self._calls_by_registration[key])
                     )
                 case MarkLoadUnknown(key, reason, is_busy=True):
-                    self._listener.on_location_busy(key, reason)
+                    self._listener.on_too_busy_to_report_load(key, reason)
                 case MarkLoadUnknown(key, reason, reports_no_load=True):
                     calls = self._calls_by_registration[key]
                     if calls.may_watch_orca and calls.orca_task is None:
@@ -213,24 +217,26 @@ class LoadWatch:
                     self._listener.on_load_refused(key, reason)
                 case MarkLoadUnknown(key, reason):
                     self._listener.on_load_failed(key, reason)
-                case WakeUp(at):
-                    if self._timer is not None:
-                        self._timer.cancel()
-                    self._timer = self._loop.call_later(at - self._loop.time(), self._on_schedule_timer)
+                case SetWakeUpTimer(at):
+                    if self._schedule_wake_up_timer is not None:
+                        self._schedule_wake_up_timer.cancel()
+                    self._schedule_wake_up_timer = self._loop.call_later(
+                        at - self._loop.time(), self._on_load_schedule_wake_up
+                    )
                 case _:
                     assert_never(effect)
 
-    def _on_schedule_timer(self) -> None:
-        self._timer = None
-        self._perform_effects(self._schedule.on_wake_up(now=self._loop.time()))
+    def _on_load_schedule_wake_up(self) -> None:
+        self._schedule_wake_up_timer = None
+        self._perform_effects(self._load_poll_schedule.on_wake_up(now=self._loop.time()))
 
-    async def _watch_load(self, registration: Registration, calls: _OpenLoadCalls) -> None:
+    async def _watch_load(self, registration: Registration, calls: _LocationLoadRpcs) -> None:
         end, reason = WatchEndReason.BROKEN, "the server ended the watch"
         last, report, read_at = None, None, -MIN_LOAD_STREAM_READ_INTERVAL_S
         try:
-            async for response in calls.connection.stub.WatchLoad(calls.request):
+            async for response in calls.connection.stub.WatchLoad(calls.load_report_request):
                 now = self._loop.time()
-                self._schedule.on_load_reported(registration, now=now)
+                self._load_poll_schedule.on_load_reported(registration, now=now)
                 if report is not None and response == last:
                     self._listener.on_load_reported(registration, report)
                 else:
@@ -240,12 +246,12 @@ class LoadWatch:
                     await asyncio.sleep(MIN_LOAD_STREAM_READ_INTERVAL_S)
                 read_at = now
         except grpc.aio.AioRpcError as error:
-            end = _WATCH_END_REASON_BY_STATUS.get(error.code(), WatchEndReason.BROKEN)
+            end = _STREAM_END_REASON_BY_GRPC_CODE.get(error.code(), WatchEndReason.BROKEN)
             reason = self._describe_rpc_error(registration, calls, error)
-        effects = self._schedule.on_watch_ended(registration, end, reason=reason, now=self._loop.time())
+        effects = self._load_poll_schedule.on_watch_ended(registration, end, reason=reason, now=self._loop.time())
         self._perform_effects(effects)
 
-    async def _watch_orca(self, registration: Registration, calls: _OpenLoadCalls) -> None:
+    async def _watch_orca(self, registration: Registration, calls: _LocationLoadRpcs) -> None:
         request = orca_pb2.OrcaLoadReportRequest()
         request.report_interval.seconds = ORCA_INTERVAL_S
         method: Any = calls.connection.channel.unary_stream(ORCA_METHOD)
@@ -266,7 +272,7 @@ class LoadWatch:
                 self._listener.on_orca_reported(registration, None)
             await asyncio.sleep(ORCA_RETRY_S)
 
-    async def _request_load(self, registration: Registration, calls: _OpenLoadCalls) -> None:
+    async def _request_load(self, registration: Registration, calls: _LocationLoadRpcs) -> None:
         self._listener.on_load_requested(registration)
         answer, reason, is_busy = LoadPollResult.REPORT, "", False
         liveness_checks: list[asyncio.Task[bool]] = []
@@ -296,16 +302,16 @@ class LoadWatch:
             timer.cancel()
             for liveness_check in liveness_checks:
                 liveness_check.cancel()
-        effects = self._schedule.on_poll_ended(
+        effects = self._load_poll_schedule.on_poll_ended(
             registration, answer, reason=reason, is_busy=is_busy, now=self._loop.time()
         )
         self._perform_effects(effects)
 
-    async def _call_report_load(self, calls: _OpenLoadCalls) -> load_reporting_pb2.LoadReportResponse:
-        return await calls.connection.stub.ReportLoad(calls.request, timeout=self._response_timeout_s)
+    async def _call_report_load(self, calls: _LocationLoadRpcs) -> load_reporting_pb2.LoadReportResponse:
+        return await calls.connection.stub.ReportLoad(calls.load_report_request, timeout=self._response_timeout_s)
 
     def _describe_rpc_error(
-        self, registration: Registration, calls: _OpenLoadCalls, error: grpc.aio.AioRpcError
+        self, registration: Registration, calls: _LocationLoadRpcs, error: grpc.aio.AioRpcError
     ) -> str:
         if (cause := explain_connection_failure(calls.connection.channel, error)) is not None:
             return f"no connection to {registration.location.address}: {to_printable_line(cause)}"
@@ -323,7 +329,7 @@ class LoadWatch:
                 return f"ReportLoad failed: {code.name}: {to_printable_line(error.details())}"
 
 
-async def _assume_server_is_hung(_registration: Registration, _timeout_s: float) -> bool:
+async def _report_server_as_unresponsive(_registration: Registration, _timeout_s: float) -> bool:
     return False
 
 

@@ -20,24 +20,24 @@ from google.protobuf.message import DecodeError
 UNDECODABLE_REQUEST_DETAILS: Final = "the request is not a message of this method"
 """The details of the status INVALID_ARGUMENT for a request that cannot be decoded."""
 
-_UNDECODABLE_REQUEST: Final = object()
+_UNDECODABLE_REQUEST_SENTINEL: Final = object()
 """The placeholder for a request that cannot be decoded, until its method refuses it."""
 
 log = logging.getLogger(__name__)
 
-RequestGate = Callable[[Callable[[], None], Any], None]
+RequestDelayCallback = Callable[[Callable[[], None], Any], None]
 """A callback that decides when a gRPC request is answered.
 
 It gets the function that answers, and the request if it is known by then. It runs that function at once, or later on
 any thread, and must not block.
 """
 
-_DONE_FUTURE: Final = Future[None]()
-_DONE_FUTURE.set_result(None)
+_ALREADY_COMPLETED_FUTURE: Final = Future[None]()
+_ALREADY_COMPLETED_FUTURE.set_result(None)
 
 
-class _GrpcInternals(NamedTuple):
-    """The private parts of gRPC's own code that `InlineExecutor` needs."""
+class _GrpcPrivateServerApi(NamedTuple):
+    """The private parts of gRPC's own code that `RunOnGrpcThreadExecutor` needs."""
 
     receive_message: Callable[..., Callable[[Any], Any]]
     is_rpc_active: Callable[[Any], bool]
@@ -45,7 +45,7 @@ class _GrpcInternals(NamedTuple):
     receive_message_operation: Callable[[int], Any]
 
 
-def _load_grpc_internals() -> _GrpcInternals | None:
+def _load_grpc_internals() -> _GrpcPrivateServerApi | None:
     """Return the needed private parts of gRPC, or None if this version of gRPC has different ones."""
     runs = ("rpc_event", "state", "behavior", "argument_thunk", "request_deserializer", "response_serializer")
     expected = {
@@ -61,19 +61,19 @@ def _load_grpc_internals() -> _GrpcInternals | None:
         token, operation = server.__dict__["_RECEIVE_MESSAGE_TOKEN"], server.cygrpc.ReceiveMessageOperation
     except (ImportError, AttributeError, KeyError):
         return None
-    return _GrpcInternals(receive_message, is_active, token, operation) if found == expected else None
+    return _GrpcPrivateServerApi(receive_message, is_active, token, operation) if found == expected else None
 
 
 _GRPC_INTERNALS = _load_grpc_internals()
 
-_GRPC_SUBMIT_ARGUMENT_COUNT = 7
+_EXPECTED_SUBMIT_ARGUMENT_COUNT = 7
 """The number of arguments after `fn` with which known gRPC versions call a thread pool's `submit`.
 
 They are gRPC's private function that runs a handler, and that function's six arguments.
 """
 
 
-class InlineExecutor(ThreadPoolExecutor):
+class RunOnGrpcThreadExecutor(ThreadPoolExecutor):
     """A thread pool for gRPC's server that runs unary RPC handlers directly on gRPC's own thread.
 
     This saves the switch between threads. The handlers must not block, because gRPC receives nothing else meanwhile.
@@ -83,7 +83,7 @@ class InlineExecutor(ThreadPoolExecutor):
     handlers run on the pool's threads as usual: everything works, but each answer takes longer.
     """
 
-    def __init__(self, gate: RequestGate | None = None) -> None:
+    def __init__(self, gate: RequestDelayCallback | None = None) -> None:
         """Create the executor without starting a thread.
 
         `gate` decides when the method of each request runs.
@@ -96,9 +96,9 @@ class InlineExecutor(ThreadPoolExecutor):
 
         gRPC calls this for each RPC. `fn` is its wrapper that calls `args[0]` in the context of that RPC.
         """
-        if (grpc_own := _GRPC_INTERNALS) is None or len(args) != _GRPC_SUBMIT_ARGUMENT_COUNT:
-            self._run_through_gate(lambda: super(InlineExecutor, self).submit(fn, *args, **kwargs), None)
-            return _DONE_FUTURE
+        if (grpc_own := _GRPC_INTERNALS) is None or len(args) != _EXPECTED_SUBMIT_ARGUMENT_COUNT:
+            self._run_through_gate(lambda: super(RunOnGrpcThreadExecutor, self).submit(fn, *args, **kwargs), None)
+            return _ALREADY_COMPLETED_FUTURE
         run, rpc_event, state, behaviour, _, decode, encode = args
         receive = grpc_own.receive_message(state, rpc_event.call, decode)
         message: Any = None
@@ -116,12 +116,12 @@ class InlineExecutor(ThreadPoolExecutor):
                 self._run_through_gate(answer, message)
             elif grpc_own.is_rpc_active(state):
                 # The client ended the call without a message. gRPC knows how to refuse that.
-                super(InlineExecutor, self).submit(fn, *args)
+                super(RunOnGrpcThreadExecutor, self).submit(fn, *args)
             return ended
 
         state.due.add(grpc_own.token)
         rpc_event.call.start_server_batch((grpc_own.receive_message_operation(0),), on_received)
-        return _DONE_FUTURE
+        return _ALREADY_COMPLETED_FUTURE
 
     def _run_through_gate(self, function: Callable[[], Any], request: Any) -> None:
         if self._request_gate is None:
@@ -143,7 +143,7 @@ class ThreadPerCallExecutor(ThreadPoolExecutor):
         except RuntimeError as error:
             # An exception here would end the server.
             log.warning("a client gets no answer: %s", error)
-        return _DONE_FUTURE
+        return _ALREADY_COMPLETED_FUTURE
 
 
 class RpcHandlerFunction:
@@ -182,12 +182,12 @@ def make_safe_decoder(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
         try:
             return decode(raw)
         except DecodeError:
-            return _UNDECODABLE_REQUEST
+            return _UNDECODABLE_REQUEST_SENTINEL
 
     return decode_or_flag
 
 
 def refuse_undecodable_request(request: Any, context: grpc.ServicerContext) -> None:
     """End the call if its request could not be decoded."""
-    if request is _UNDECODABLE_REQUEST:
+    if request is _UNDECODABLE_REQUEST_SENTINEL:
         context.abort(grpc.StatusCode.INVALID_ARGUMENT, UNDECODABLE_REQUEST_DETAILS)

@@ -33,8 +33,8 @@ ENTRY_POINT_GROUP: Final = "quaestor_actors.rankings"
 RANKING_CONFIG_KEY: Final = "loadBalancerConfig.ranking"
 
 LEAST_LOADED_RANKING: Final = "least_loaded"
-ORIGINAL_RANKING: Final = "original"
-BUILT_IN_RANKINGS: Final = (LEAST_LOADED_RANKING, ORIGINAL_RANKING)
+MINI_CLUSTER_COMPATIBLE_RANKING: Final = "original"
+BUILT_IN_RANKINGS: Final = (LEAST_LOADED_RANKING, MINI_CLUSTER_COMPATIBLE_RANKING)
 """The names of the built-in rankings, which entry points cannot use."""
 
 _TEST_CANDIDATES: Final = tuple(
@@ -71,7 +71,7 @@ def load_ranking(name: str, *, recently_used_timeout_s: float, seed: int = 0) ->
     """
     if name == LEAST_LOADED_RANKING:
         return LeastLoaded(recently_used_timeout_s=recently_used_timeout_s, seed=seed)
-    if name == ORIGINAL_RANKING:
+    if name == MINI_CLUSTER_COMPATIBLE_RANKING:
         return OriginalRanking(recently_used_timeout_s=recently_used_timeout_s)
     factory = _load_by_import_path(name) if ":" in name else _load_by_entry_point(name)
     try:

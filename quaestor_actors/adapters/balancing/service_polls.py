@@ -19,7 +19,7 @@ from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, PollServiceResponse
 
 LONG_POLL_TIMEOUT_S = 1.0
-LONG_POLL_NO_LOADS_TIMEOUT_S = 3.0
+QUIET_SERVICE_LONG_POLL_TIMEOUT_S = 3.0
 """The maximum seconds that a long poll is held for a service whose clients need no current load figures.
 
 For other services the maximum is the shorter `LONG_POLL_TIMEOUT_S`. A longer wait saves requests, each of which costs
@@ -39,7 +39,7 @@ class _CachedPollResponse(NamedTuple):
     long_poll_timeout_s: float
 
 
-class ServicePolls:
+class ServiceLongPollHandler:
     """Holds `PollService` requests until their service changes or they time out.
 
     Call all methods on the loop.
@@ -58,41 +58,41 @@ class ServicePolls:
 
         `on_report` gets the report of calls that each request carries.
         """
-        self._spec = spec
-        self._view = view
-        self._traffic = traffic
-        self._on_report = on_report
+        self._balancer_spec = spec
+        self._get_live_view = view
+        self._traffic_tracker = traffic
+        self._on_client_call_report = on_report
         self._has_custom_ranking = has_own_ranking
         self._waiting_replies: dict[ServiceKey, dict[PollReplyCallback, tuple[str, asyncio.TimerHandle]]] = {}
         """The reply callbacks of the waiting long polls, by service.
 
         Each has the version that its client has, and its timer.
         """
-        self._responses: dict[ServiceKey, _CachedPollResponse] = {}
-        self._changed_services: set[ServiceKey] = set()
+        self._cached_responses_by_service: dict[ServiceKey, _CachedPollResponse] = {}
+        self._services_to_recheck: set[ServiceKey] = set()
 
     def handle_poll(self, request: PollServiceRequest, reply: PollReplyCallback) -> None:
         """Pass on the call counts in a long poll, and reply when the service has changed or the poll times out."""
         service = request.scope, request.service_name
         if request.client_id:
-            self._on_report(self._parse_client_report(request))
+            self._on_client_call_report(self._parse_client_report(request))
         if (response := self._get_cached_response(service)).version != request.version:
             reply(response.encoded_message)
             return
         timer = asyncio.get_running_loop().call_later(response.long_poll_timeout_s, self._answer_poll, service, reply)
         self._waiting_replies.setdefault(service, {})[reply] = request.version, timer
 
-    def refresh(self, services: Iterable[ServiceKey]) -> None:
+    def schedule_replies_for_changes(self, services: Iterable[ServiceKey]) -> None:
         """Schedule replies to the long polls for services that may have changed.
 
         The services are checked when the current event has been handled.
         """
         for service in services:
-            self._responses.pop(service, None)
+            self._cached_responses_by_service.pop(service, None)
             if service in self._waiting_replies:
-                if not self._changed_services:
+                if not self._services_to_recheck:
                     asyncio.get_running_loop().call_soon(self._answer_changed_polls)
-                self._changed_services.add(service)
+                self._services_to_recheck.add(service)
 
     def release_all(self) -> None:
         """Reply to all waiting long polls, so that none of them delays a stop."""
@@ -101,7 +101,7 @@ class ServicePolls:
                 self._answer_poll(service, reply)
 
     def _answer_changed_polls(self) -> None:
-        changed, self._changed_services = self._changed_services, set()
+        changed, self._services_to_recheck = self._services_to_recheck, set()
         for service in changed:
             for reply, (version, _) in list(self._waiting_replies.get(service, {}).items()):
                 if version != self._get_cached_response(service).version:
@@ -116,7 +116,7 @@ class ServicePolls:
 
     def _parse_client_report(self, request: PollServiceRequest) -> ClientReport:
         service = request.scope, request.service_name
-        known = self._view().services.get(service, ()) if request.calls else ()
+        known = self._get_live_view().services.get(service, ()) if request.calls else ()
         locations = {(each.host_name, each.port): each for each in known}
         calls: dict[Location, CallCounts] = {}
         running: dict[Location, int] = {}
@@ -126,28 +126,33 @@ class ServicePolls:
         return ClientReport(request.client_id, service, calls, running)
 
     def _get_cached_response(self, service: ServiceKey) -> _CachedPollResponse:
-        if (response := self._responses.get(service)) is None:
-            response = self._responses[service] = self._make_response(service)
-            asyncio.get_running_loop().call_later(RESPONSE_CACHE_S, self._responses.pop, service, None)
+        if (response := self._cached_responses_by_service.get(service)) is None:
+            response = self._cached_responses_by_service[service] = self._make_response(service)
+            asyncio.get_running_loop().call_later(
+                RESPONSE_CACHE_S, self._cached_responses_by_service.pop, service, None
+            )
         return response
 
     def _make_response(self, service: ServiceKey) -> _CachedPollResponse:
-        spec, shares = self._spec.find_service(build_resource_name(*service)), self._traffic.find_shares(service)
+        spec, shares = (
+            self._balancer_spec.find_service(build_resource_name(*service)),
+            self._traffic_tracker.find_shares(service),
+        )
         message = PollServiceResponse(
             affinity_key=spec.affinity_key or "",
             same_host_first=spec.same_host_first,
             has_own_ranking=self._has_custom_ranking,
         )
-        entries = list_usable_entries(self._view(), scope=service[0], service_name=service[1])
+        entries = list_usable_entries(self._get_live_view(), scope=service[0], service_name=service[1])
         locations = sorted((each.registration.location for each in entries), key=lambda at: (at.host_name, at.port))
-        loads = [self._traffic.estimate_load(location) for location in locations]
+        loads = [self._traffic_tracker.estimate_load(location) for location in locations]
         for location, load in zip(locations, loads, strict=True):
             message.members.add(
                 host_name=location.host_name,
                 port=location.port,
                 share=shares.get(location),
                 capacity=load.request_capacity,
-                reports_load=self._traffic.find_load_report(location) is not None,
+                reports_load=self._traffic_tracker.find_load_report(location) is not None,
             )
         message.version = blake2b(message.SerializeToString(deterministic=True), digest_size=8).hexdigest()
         for member, load in zip(message.members, loads, strict=True):
@@ -162,5 +167,5 @@ class ServicePolls:
         return _CachedPollResponse(
             message.version,
             message.SerializeToString(),
-            LONG_POLL_NO_LOADS_TIMEOUT_S if is_quiet else LONG_POLL_TIMEOUT_S,
+            QUIET_SERVICE_LONG_POLL_TIMEOUT_S if is_quiet else LONG_POLL_TIMEOUT_S,
         )

@@ -42,18 +42,18 @@ _HostAndPort = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _LookupResult:
+class _HostNameLookupResult:
     """The result of one lookup of a host name."""
 
     address: str = ""
     """The IP address that was found, or empty if there is none."""
     failure: str = ""
     """The reason why the lookup has failed, or empty if it has succeeded."""
-    ended_at: float
+    lookup_finished_at: float
 
     def is_stale(self, now: float) -> bool:
         """Return whether it is time for another lookup."""
-        return now >= self.ended_at + (FAILED_LOOKUP_TTL_S if self.failure else ADDRESS_TTL_S)
+        return now >= self.lookup_finished_at + (FAILED_LOOKUP_TTL_S if self.failure else ADDRESS_TTL_S)
 
 
 class AddressResolver:
@@ -64,9 +64,9 @@ class AddressResolver:
 
     def __init__(self) -> None:
         """Create a resolver with an empty cache."""
-        self._lookup_results: dict[_HostAndPort, _LookupResult] = {}
+        self._lookup_results: dict[_HostAndPort, _HostNameLookupResult] = {}
         """The result of the last lookup of each server, oldest first."""
-        self._lookup_tasks: dict[_HostAndPort, asyncio.Task[_LookupResult]] = {}
+        self._lookup_tasks: dict[_HostAndPort, asyncio.Task[_HostNameLookupResult]] = {}
         self._lookup_semaphore = asyncio.Semaphore(MAX_CONCURRENT_LOOKUPS)
 
     async def resolve(self, host_name: str, port: int) -> str:
@@ -110,16 +110,18 @@ class AddressResolver:
         self._lookup_results.pop((host_name, port), None)
         self._lookup_tasks.pop((host_name, port), None)
 
-    async def _look_up(self, server: _HostAndPort, previous: _LookupResult | None) -> _LookupResult:
+    async def _look_up(self, server: _HostAndPort, previous: _HostNameLookupResult | None) -> _HostNameLookupResult:
         loop, (host_name, port) = asyncio.get_running_loop(), server
         try:
             async with self._lookup_semaphore:
-                result = _LookupResult(address=await _find_accepting_address(host_name, port), ended_at=loop.time())
+                result = _HostNameLookupResult(
+                    address=await _find_accepting_address(host_name, port), lookup_finished_at=loop.time()
+                )
         except OSError as error:
-            result = _LookupResult(
+            result = _HostNameLookupResult(
                 address="" if previous is None else previous.address,
                 failure=describe_connection_error(error),
-                ended_at=loop.time(),
+                lookup_finished_at=loop.time(),
             )
             if previous is None or previous.failure != result.failure:
                 _log.warning(
@@ -132,11 +134,14 @@ class AddressResolver:
             del self._lookup_tasks[server]
             self._lookup_results.pop(server, None)
             self._lookup_results[server] = result
-            self._forget_unused_addresses(result.ended_at)
+            self._forget_unused_addresses(result.lookup_finished_at)
         return result
 
     def _forget_unused_addresses(self, now: float) -> None:
-        while self._lookup_results[oldest := next(iter(self._lookup_results))].ended_at < now - UNUSED_ADDRESS_EXPIRY_S:
+        while (
+            self._lookup_results[oldest := next(iter(self._lookup_results))].lookup_finished_at
+            < now - UNUSED_ADDRESS_EXPIRY_S
+        ):
             del self._lookup_results[oldest]
 
 

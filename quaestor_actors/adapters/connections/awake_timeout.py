@@ -50,10 +50,10 @@ class AwakeTimeout:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """End the timeout."""
-        self.end()
+        self.cancel()
         await self._timeout.__aexit__(kind, error, trace)
 
-    def end(self) -> None:
+    def cancel(self) -> None:
         """Cancel the timeout, so that the rest of the block may take any time."""
         if self._countdown_task is not None:
             self._countdown_task.cancel()

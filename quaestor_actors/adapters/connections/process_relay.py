@@ -107,7 +107,7 @@ class ProcessRelay:
         if self._tasks:
             await asyncio.wait(self._tasks)
 
-    def replace_relay_port(self, text: str) -> str:
+    def replace_relay_port_in_message(self, text: str) -> str:
         """Replace the relay's port by the shared port in a message for users."""
         return text.replace(str(self.port), str(self._shared_port))
 

@@ -165,7 +165,7 @@ class ConcurrentConnectLimiter:
         self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()
         self._pacing_lock = asyncio.Lock()
 
-    async def wait_for_own_loop_iteration(self) -> None:
+    async def throttle_to_one_per_loop_iteration(self) -> None:
         """Let one caller through per iteration of the event loop, so that other ready tasks run in between."""
         async with self._pacing_lock:
             await asyncio.sleep(0)

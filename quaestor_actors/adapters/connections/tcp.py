@@ -107,16 +107,16 @@ class _HostNameCache:
     def __init__(self) -> None:
         self.addresses: list[tuple[int, str]] = []
         self.lookup_started_at = 0.0
-        self._lookup: Future[None] | None = None
+        self._latest_lookup_future: Future[None] | None = None
 
     def look_up(self, host_name: str) -> Future[None]:
         """Return the future of the host name's running lookup, after starting one if none is running."""
-        if self._lookup is None or self._lookup.done():
-            self._lookup, self.lookup_started_at = Future(), time.monotonic()
-            self._lookup.set_running_or_notify_cancel()
+        if self._latest_lookup_future is None or self._latest_lookup_future.done():
+            self._latest_lookup_future, self.lookup_started_at = Future(), time.monotonic()
+            self._latest_lookup_future.set_running_or_notify_cancel()
             # A lookup may block for many seconds, and asyncio's own threads would keep the process alive.
-            threading.Thread(target=self._run_lookup, args=(host_name, self._lookup), daemon=True).start()
-        return self._lookup
+            threading.Thread(target=self._run_lookup, args=(host_name, self._latest_lookup_future), daemon=True).start()
+        return self._latest_lookup_future
 
     def _run_lookup(self, host_name: str, lookup: Future[None]) -> None:
         try:

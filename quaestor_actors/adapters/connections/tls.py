@@ -26,8 +26,8 @@ from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.secret_file import (
+    ALLOW_ALL_FLAWS_RULES,
     PRIVATE_KEY_FILE_RULES,
-    UNCHECKED_FILE_RULES,
     RefusedFileError,
     SecretFileRules,
     load_secret,
@@ -80,7 +80,7 @@ class _TlsFiles:
     ca_file: str | None = None
     """The file with the trusted root certificates, or None for the roots that gRPC itself trusts."""
 
-    def read_signature(self) -> tuple[FileSignature, ...]:
+    def read_change_fingerprint(self) -> tuple[FileSignature, ...]:
         """Return a fingerprint of the TLS files that differs after each change to them."""
         return tuple(
             read_file_signature(Path(path)) for path in (self.certificate, self.key, self.ca_file) if path is not None
@@ -95,7 +95,7 @@ class _UnusableTlsFileError(Exception):
         super().__init__(f"{file} {message}")
         self.file = file
         self.message = message
-        self.setting_index = setting_index
+        self.config_key_index = setting_index
 
 
 def load_server_certificate(
@@ -153,7 +153,7 @@ def load_channel_credentials(
         OperationError: A file is missing or unusable, or there is a key without a certificate.
     """
     files = _collect_client_files(ca_certificate_file, client_certificate, client_private_key_file)
-    return _build_channel_credentials(files, files.read_signature())
+    return _build_channel_credentials(files, files.read_change_fingerprint())
 
 
 def load_client_context(
@@ -170,7 +170,7 @@ def load_client_context(
         OperationError: As in `load_channel_credentials`.
     """
     files = _collect_client_files(ca_certificate_file, client_certificate, client_private_key_file)
-    return _build_client_context(files, files.read_signature())
+    return _build_client_context(files, files.read_change_fingerprint())
 
 
 def load_server_context(certificate: str, key: str) -> ssl.SSLContext:
@@ -186,11 +186,11 @@ def load_server_context(certificate: str, key: str) -> ssl.SSLContext:
         OperationError: A file is missing or unusable.
     """
     files = _TlsFiles(certificate=certificate, key=key)
-    context = _build_server_context(files, files.read_signature())
+    context = _build_server_context(files, files.read_change_fingerprint())
 
     def renew(connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
         try:
-            connection.context = _build_server_context(files, files.read_signature())
+            connection.context = _build_server_context(files, files.read_change_fingerprint())
         except OperationError as error:
             _log.error("the previous certificate stays in use: %s", error)
 
@@ -219,22 +219,22 @@ class ServerCertificate:
             ConfigError: A file is unusable.
         """
         self._certificate = certificate
-        self._files = _TlsFiles(certificate=certificate, key=key, ca_file=roots)
+        self._tls_file_paths = _TlsFiles(certificate=certificate, key=key, ca_file=roots)
         self._clock = clock
         self._lock = threading.Lock()
         self._checked_at = clock()
         # Taken before the files are read, so that the next check finds a change in between.
-        self._file_signature = self._files.read_signature()
+        self._file_signature = self._tls_file_paths.read_change_fingerprint()
         try:
             self._current_configuration = self._load_configuration()
         except _UnusableTlsFileError as error:
             raise _build_config_error(
-                error.file, _SERVER_TLS_CONFIG_KEYS[error.setting_index], error.message
+                error.file, _SERVER_TLS_CONFIG_KEYS[error.config_key_index], error.message
             ) from error
 
     def __str__(self) -> str:
         """Return a description of the certificate and key files for users."""
-        return f"the certificate in {self._certificate} with the key in {self._files.key}"
+        return f"the certificate in {self._certificate} with the key in {self._tls_file_paths.key}"
 
     def create_port_credentials(self) -> grpc.ServerCredentials:
         """Return new gRPC server credentials for one listening port.
@@ -245,9 +245,9 @@ class ServerCertificate:
 
         port = _PortCertificateFetcher(self)
         return grpc.dynamic_ssl_server_credentials(
-            port.configuration_in_use,
+            port.certificate_config_in_use,
             port,  # type: ignore[arg-type] # gRPC accepts None for "unchanged"; its types do not
-            self._files.ca_file is not None,
+            self._tls_file_paths.ca_file is not None,
         )
 
     def get_latest_configuration(self) -> grpc.ServerCertificateConfiguration:
@@ -263,7 +263,7 @@ class ServerCertificate:
             return self._current_configuration
 
     def _reload_if_changed(self) -> None:
-        signature = self._files.read_signature()
+        signature = self._tls_file_paths.read_change_fingerprint()
         if signature == self._file_signature:
             return
         self._file_signature = signature
@@ -280,8 +280,8 @@ class ServerCertificate:
     def _load_configuration(self) -> grpc.ServerCertificateConfiguration:
         import grpc  # noqa: PLC0415
 
-        pair = _read_key_and_chain(self._certificate, self._files.key)
-        roots = None if self._files.ca_file is None else _read_root_certificates(self._files.ca_file)
+        pair = _read_key_and_chain(self._certificate, self._tls_file_paths.key)
+        roots = None if self._tls_file_paths.ca_file is None else _read_root_certificates(self._tls_file_paths.ca_file)
         return grpc.ssl_server_certificate_configuration([pair], root_certificates=roots)
 
 
@@ -297,7 +297,7 @@ class _PortCertificateFetcher:
 
     def __init__(self, certificate: ServerCertificate) -> None:
         self._certificate = certificate
-        self.configuration_in_use = certificate.get_latest_configuration()
+        self.certificate_config_in_use = certificate.get_latest_configuration()
 
     def __call__(self) -> grpc.ServerCertificateConfiguration | None:
         """Return the certificate configuration if it has changed since the last call, else None.
@@ -305,11 +305,11 @@ class _PortCertificateFetcher:
         This does not raise.
         """
         latest = self._certificate.get_latest_configuration()
-        if latest is self.configuration_in_use:
+        if latest is self.certificate_config_in_use:
             return None
         # gRPC starts no other call of this object meanwhile, so no new connection begins during the delay.
         time.sleep(CERTIFICATE_SWAP_DELAY_S)
-        self.configuration_in_use = latest
+        self.certificate_config_in_use = latest
         return latest
 
 
@@ -382,7 +382,7 @@ def _read_key_and_chain(file: str, key_file: str | None) -> tuple[bytes, bytes]:
     """
     from quaestor_actors.util.pem import UnusablePemError, parse_certificate_with_key  # noqa: PLC0415
 
-    chain = _read_tls_file(file, PRIVATE_KEY_FILE_RULES if key_file is None else UNCHECKED_FILE_RULES, setting_index=0)
+    chain = _read_tls_file(file, PRIVATE_KEY_FILE_RULES if key_file is None else ALLOW_ALL_FLAWS_RULES, setting_index=0)
     key = chain if key_file is None else _read_tls_file(key_file, PRIVATE_KEY_FILE_RULES, setting_index=1)
     try:
         identity = parse_certificate_with_key(chain, key)
@@ -429,7 +429,7 @@ def _read_root_certificates(file: str) -> bytes:
     from quaestor_actors.util.pem import parse_ca_bundle  # noqa: PLC0415
 
     try:
-        return parse_ca_bundle(_read_tls_file(file, UNCHECKED_FILE_RULES, setting_index=2)).pem
+        return parse_ca_bundle(_read_tls_file(file, ALLOW_ALL_FLAWS_RULES, setting_index=2)).pem
     except ValueError as error:
         raise _UnusableTlsFileError(
             file, "is unusable: it holds no certificates in PEM form", setting_index=2

@@ -31,7 +31,7 @@ from quaestor_actors.adapters.connections.addresses import AddressResolver
 from quaestor_actors.core.balancing.live_view import LiveView
 from quaestor_actors.core.dns.choice import WeightedLocation, choose_locations
 from quaestor_actors.core.dns.names import (
-    NoRecordsReason,
+    NoDnsRecordsReason,
     ResolvedServiceName,
     format_dns_name_for_ip,
     format_srv_target,
@@ -173,9 +173,9 @@ class DnsResponder:
                 return
             name = ".".join(label.decode("latin-1") for label in labels)
             match resolve_name(name, self._discovery.view.services):
-                case NoRecordsReason.NAME:
+                case NoDnsRecordsReason.NAME:
                     response.set_rcode(dns.rcode.NXDOMAIN)
-                case NoRecordsReason.DATA:
+                case NoDnsRecordsReason.DATA:
                     pass
                 case ResolvedServiceName() as found:
                     await self._add_service_records(response, question, found)

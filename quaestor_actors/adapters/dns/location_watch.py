@@ -33,13 +33,13 @@ _NO_GRPC_DETAIL = "accepts connections, but speaks no gRPC: only DNS names it"
 
 
 @dataclass(slots=True, kw_only=True)
-class _UnconfirmedLocation:
+class _PossiblyNonGrpcLocation:
     """A registered location that has not answered by gRPC yet, and so may use another protocol."""
 
     target: HealthTarget
     report: HealthReport[Registration] | None = None
     """The health report from the current attempt to reach the location by gRPC."""
-    report_arrived: asyncio.Event = field(default_factory=asyncio.Event)
+    health_report_arrived_event: asyncio.Event = field(default_factory=asyncio.Event)
     """The event that is set whenever a gRPC health report for the location arrives."""
     tcp_check_task: asyncio.Task[None] | None = None
 
@@ -56,22 +56,22 @@ class LocationWatch:
         """Create a health watch without locations, from the same arguments as `HealthWatch`."""
         self._loop = loop
         self._health_timing = timing
-        self._on_report = on_report
+        self._on_health_report = on_report
         self._grpc_watch: HealthWatch[Registration] = HealthWatch(
             loop=loop, timing=timing, on_report=self._on_grpc_report
         )
         self.get_channel = self._grpc_watch.get_channel
-        self.is_stream_limited = self._grpc_watch.is_stream_limited
+        self.has_low_stream_limit = self._grpc_watch.has_low_stream_limit
         self.is_server_responsive = self._grpc_watch.is_server_responsive
         self.non_grpc_servers: set[Registration] = set()
         """The registrations of the healthy servers that use another protocol than gRPC."""
-        self._unconfirmed_locations: dict[Registration, _UnconfirmedLocation] = {}
+        self._unconfirmed_locations: dict[Registration, _PossiblyNonGrpcLocation] = {}
 
     def add(self, key: Registration, target: HealthTarget) -> None:
         """Watch a location."""
         self.remove(key)
         if not key.is_static:
-            self._unconfirmed_locations[key] = _UnconfirmedLocation(target=target)
+            self._unconfirmed_locations[key] = _PossiblyNonGrpcLocation(target=target)
         self._grpc_watch.add(key, target)
 
     def remove(self, key: Registration) -> None:
@@ -90,13 +90,13 @@ class LocationWatch:
             self._stop_tcp_checks(report.key)
         server = self._unconfirmed_locations.get(report.key)
         if server is None:
-            self._on_report(report)
+            self._on_health_report(report)
             return
         if report.health is Health.TIMEOUT:
             # The first view waits for it, and a check by TCP may take as long again.
-            self._on_report(report)
+            self._on_health_report(report)
         server.report = report
-        server.report_arrived.set()
+        server.health_report_arrived_event.set()
         if server.tcp_check_task is None:
             server.tcp_check_task = self._loop.spawn(self._check_by_tcp(report.key, server))
 
@@ -106,21 +106,23 @@ class LocationWatch:
         if server is not None and server.tcp_check_task is not None:
             server.tcp_check_task.cancel()
 
-    async def _check_by_tcp(self, key: Registration, server: _UnconfirmedLocation) -> None:
+    async def _check_by_tcp(self, key: Registration, server: _PossiblyNonGrpcLocation) -> None:
         """Check a server by TCP repeatedly, until an answer by gRPC cancels this task."""
         delay_s, max_delay_s = GRPC_RETRY_DELAYS_S
         grpc_at = math.inf
         while True:
-            server.report_arrived.clear()
+            server.health_report_arrived_event.clear()
             accepts = await self._accepts_tcp_connections(key)
             report = server.report
             if not accepts:
                 self.non_grpc_servers.discard(key)
                 if report is not None:
-                    self._on_report(report)
+                    self._on_health_report(report)
             elif key not in self.non_grpc_servers:
                 self.non_grpc_servers.add(key)
-                self._on_report(HealthReport(key=key, health=Health.UNREACHABLE, detail=_NO_GRPC_DETAIL, services=()))
+                self._on_health_report(
+                    HealthReport(key=key, health=Health.UNREACHABLE, detail=_NO_GRPC_DETAIL, services=())
+                )
             # A silent one may be a gRPC server that hangs, and has to be found as soon as it answers.
             if accepts and report is not None and report.health is not Health.TIMEOUT:
                 self._grpc_watch.remove(key)
@@ -134,7 +136,7 @@ class LocationWatch:
             with suppress(TimeoutError):
                 # While the server is away, gRPC finds its return.
                 async with asyncio.timeout(TCP_CHECK_INTERVAL_S if accepts else None):
-                    await server.report_arrived.wait()
+                    await server.health_report_arrived_event.wait()
 
     async def _accepts_tcp_connections(self, key: Registration) -> bool:
         location, timeout_s = key.location, self._health_timing.response_timeout_s

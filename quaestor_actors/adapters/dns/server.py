@@ -122,7 +122,7 @@ class _DnsUdpListener:
         self._socket = udp
         self._responder = responder
         self._loop = loop
-        self._pending_query_count = 0
+        self._unanswered_query_count = 0
         udp.settimeout(0)
         if udp.family == socket.AF_INET:
             udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
@@ -141,22 +141,24 @@ class _DnsUdpListener:
         except OSError:
             # Such as a datagram with a wrong checksum.
             return
-        if self._pending_query_count < MAX_PENDING_UDP_QUERIES:
-            self._pending_query_count += 1
-            self._loop.spawn(self._answer(question, client, [_to_source_address(*each) for each in destination]))
+        if self._unanswered_query_count < MAX_PENDING_UDP_QUERIES:
+            self._unanswered_query_count += 1
+            self._loop.spawn(
+                self._answer(question, client, [_build_reply_source_ancillary_data(*each) for each in destination])
+            )
 
     async def _answer(self, question: bytes, client: tuple[str, int], source: list[_AncillaryData]) -> None:
         try:
             answer = await self._responder.answer(question, is_udp=True)
         finally:
-            self._pending_query_count -= 1
+            self._unanswered_query_count -= 1
         if answer is not None:
             # The server may have been closed meanwhile, or its buffer be full. The client asks again.
             with suppress(OSError):
                 self._socket.sendmsg([answer], source, 0, client)
 
 
-def _to_source_address(level: int, kind: int, destination: bytes) -> _AncillaryData:
+def _build_reply_source_ancillary_data(level: int, kind: int, destination: bytes) -> _AncillaryData:
     """Return the ancillary data that sends a UDP answer from the address at which the query arrived.
 
     See ip(7) and ipv6(7).

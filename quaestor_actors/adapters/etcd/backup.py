@@ -17,7 +17,7 @@ from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.agreement_text import parse_agreement
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import GroupState
-from quaestor_actors.core.peers.keys import ValueName
+from quaestor_actors.core.peers.keys import GroupDataKey
 from quaestor_actors.core.revision_offset import parse_revision_offset
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import (
@@ -47,18 +47,18 @@ class EtcdSnapshot:
     highest_revision: int
     """An upper bound of all fencing tokens and revisions that etcd has issued."""
     groups: Mapping[str, GroupState]
-    values: Mapping[ValueName, str]
+    values: Mapping[GroupDataKey, str]
     job_records: Mapping[str, str]
     """The stored records of floating jobs, by agent name."""
     steps: Mapping[str, str]
     """The stored records of one-off steps, by agent name."""
     running_one_off_steps: frozenset[str]
     """The one-off steps that a host runs now."""
-    claimed_floating_members: frozenset[Slot]
+    floating_members_held_by_hosts: frozenset[Slot]
     """The floating members that a host has claimed."""
     hosts: frozenset[str]
     """The hosts that the cluster's agreement lists, or an empty set if there is no agreement."""
-    backup_source_ids: Mapping[str, str]
+    data_set_ids_by_key: Mapping[str, str]
     """The random identifiers that tell which etcd data a backup was taken from, by etcd key.
 
     `keys.build_backup_source_key` builds the keys.
@@ -113,7 +113,7 @@ async def read_snapshot(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
 
 
 async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
-    revision = (await etcd.get(keys.REVISION_OFFSET_KEY)).revision
+    revision = (await etcd.get(keys.FENCING_TOKEN_OFFSET_KEY)).revision
 
     async def read(prefix: str) -> AsyncIterator[KeyValue]:
         async with aclosing(etcd.iter_pages(prefix, page_bytes=PAGE_BYTES, revision=revision)) as pages:
@@ -121,12 +121,12 @@ async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
                 for entry in page.entries:
                     yield entry
 
-    entries = {each.key: each async for each in read(keys.PREFIX)}
+    entries = {each.key: each async for each in read(keys.GROUP_KEYS_PREFIX)}
     if cluster:
         entries |= {each.key: each async for each in read(cluster_keys.build_cluster_prefix(cluster))}
     offsets = (
         parse_revision_offset(entries.get(key))
-        for key in (keys.REVISION_OFFSET_KEY, cluster_keys.build_token_offset_key(cluster))
+        for key in (keys.FENCING_TOKEN_OFFSET_KEY, cluster_keys.build_fencing_token_offset_key(cluster))
     )
     slots = {key: slot for key in entries if (slot := cluster_keys.parse_member_from_key(key))}
     agreement = entries.get(cluster_keys.build_agreement_key(cluster))
@@ -134,7 +134,9 @@ async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
         highest_revision=revision + max(offsets),
         groups=list_groups(entries.values()),
         values={
-            name: each.value async for each in read(keys.VALUES_PREFIX) if (name := keys.parse_value_key(each.key))
+            name: each.value
+            async for each in read(keys.GROUP_DATA_PREFIX)
+            if (name := keys.parse_group_data_key(each.key))
         },
         job_records={
             s.agent: entries[key].value
@@ -147,11 +149,11 @@ async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
             if key == cluster_keys.build_one_off_step_key(cluster, s)
         },
         running_one_off_steps=frozenset(s.agent for s in slots.values() if _is_step_running(entries, cluster, s)),
-        claimed_floating_members=frozenset(
+        floating_members_held_by_hosts=frozenset(
             s for key, s in slots.items() if key == cluster_keys.build_claim_key(cluster, s)
         ),
         hosts=frozenset() if agreement is None else parse_agreement(agreement.value).hosts,
-        backup_source_ids={each.key: each.value async for each in read(keys.BACKUP_SOURCES_PREFIX)},
+        data_set_ids_by_key={each.key: each.value async for each in read(keys.BACKUP_SOURCES_PREFIX)},
     )
 
 

@@ -21,7 +21,7 @@ from quaestor_actors.core.etcd.space import (
     BUILT_IN_ETCD_REMEDY,
     DATABASE_FULL_MESSAGE,
     MANAGED_ETCD_REMEDY,
-    REFUSED_DELETE_REMEDY,
+    REMEDY_IF_ETCD_REFUSES_DELETES,
 )
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX
 from quaestor_actors.core.spec import StoreSpec
@@ -403,7 +403,7 @@ def to_store_error(error: grpc.aio.AioRpcError, *, address: str, timeout_s: floa
         case grpc.StatusCode.RESOURCE_EXHAUSTED if details == _NO_SPACE_TEXT:
             other = f"; unless quaestor keeps this etcd, also compact and defragment it, then {ALARM_REMEDY}"
             remedy = BUILT_IN_ETCD_REMEDY if address.startswith(UNIX_SOCKET_PREFIX) else MANAGED_ETCD_REMEDY + other
-            return StoreFullError(f"{address} {DATABASE_FULL_MESSAGE}: {remedy}; {REFUSED_DELETE_REMEDY}")
+            return StoreFullError(f"{address} {DATABASE_FULL_MESSAGE}: {remedy}; {REMEDY_IF_ETCD_REFUSES_DELETES}")
         case grpc.StatusCode.DATA_LOSS:
             remedy = "replace the one whose hash is alone (`etcdctl endpoint hashkv`), then run `etcdctl alarm disarm`"
             if address.startswith(UNIX_SOCKET_PREFIX):

@@ -52,7 +52,9 @@ async def probe_unprotected_addresses(spec: StoreSpec, environ: Mapping[str, str
 
 
 async def _list_members(spec: StoreSpec, address: str, environ: Mapping[str, str]) -> Any:
-    return await _call_once(spec, address, environ, lambda each: each.cluster.MemberList, etcdrpc.MemberListRequest())
+    return await _call_etcd_on_temporary_connection(
+        spec, address, environ, lambda each: each.cluster.MemberList, etcdrpc.MemberListRequest()
+    )
 
 
 def _parse_urls(texts: list[str], host: str | None) -> list[EtcdUrl]:
@@ -72,7 +74,10 @@ async def _probe_client_port(spec: StoreSpec, url: EtcdUrl) -> str | None:
     anonymous = replace(spec, use_tls=url.use_tls, tls=ca_only_tls, user=None, password_file=None)
     request = etcdrpc.RangeRequest(key=b"quaestor/", count_only=True, serializable=True)
     return (
-        None if await _call_once(anonymous, url.address, {}, lambda each: each.kv.Range, request) is None else address
+        None
+        if await _call_etcd_on_temporary_connection(anonymous, url.address, {}, lambda each: each.kv.Range, request)
+        is None
+        else address
     )
 
 
@@ -103,7 +108,9 @@ def _find_external_address(url: EtcdUrl) -> str | None:
     return join_address(wide[0], url.port) if wide else None
 
 
-async def _call_once(spec: StoreSpec, address: str, environ: Mapping[str, str], find_rpc: Any, request: Any) -> Any:
+async def _call_etcd_on_temporary_connection(
+    spec: StoreSpec, address: str, environ: Mapping[str, str], find_rpc: Any, request: Any
+) -> Any:
     """Make one etcd call on a new connection, and return the answer, or None if it is refused or missing."""
     try:
         connection = EtcdConnection(

@@ -13,7 +13,7 @@ from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor
 from quaestor_actors.core.store import Store
 from quaestor_actors.core.store_requests import StoreRequest
 
-LOOP_ITERATIONS_PER_REQUEST = 8
+LOOP_ITERATIONS_TO_FINISH_REQUEST = 8
 """The number of event loop iterations that are run after each store request, so that its tasks finish.
 
 The request is answered in the first iteration, and a watch reports the change two iterations later.
@@ -37,7 +37,7 @@ class InlineStoreRunner:
             on_event: Called with the answers to requests.
             on_crash: Called with an unexpected error.
         """
-        self._performer = StoreRequestExecutor([store], prefix=prefix, owner=None, on_event=on_event)
+        self._request_executor = StoreRequestExecutor([store], prefix=prefix, owner=None, on_event=on_event)
         self._on_crash = on_crash
         self._loop: asyncio.AbstractEventLoop | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -48,8 +48,8 @@ class InlineStoreRunner:
 
     def perform(self, request: StoreRequest) -> None:
         """Perform a store request, and return when its answers have been given."""
-        self._performer.start_request(self, request)
-        self._run(_yield_to_loop())
+        self._request_executor.start_request(self, request)
+        self._run_until_complete(_let_pending_tasks_run())
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Schedule a coroutine as a task, which runs during this request and later ones."""
@@ -61,11 +61,11 @@ class InlineStoreRunner:
     def stop(self) -> None:
         """Close the store and the loop. A second call does nothing."""
         if self._loop is not None:
-            self._run(self._performer.close())
+            self._run_until_complete(self._request_executor.close())
             for task in self._tasks:
                 task.cancel()
-            self._run(_yield_to_loop())
-            self._run(self._loop.shutdown_asyncgens())
+            self._run_until_complete(_let_pending_tasks_run())
+            self._run_until_complete(self._loop.shutdown_asyncgens())
             self._loop.close()
             self._loop = None
 
@@ -74,7 +74,7 @@ class InlineStoreRunner:
             raise RuntimeError("the store was not started")
         return self._loop
 
-    def _run(self, coroutine: Coroutine[Any, Any, None]) -> None:
+    def _run_until_complete(self, coroutine: Coroutine[Any, Any, None]) -> None:
         self._require_loop().run_until_complete(coroutine)
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
@@ -83,6 +83,6 @@ class InlineStoreRunner:
             self._on_crash(error)
 
 
-async def _yield_to_loop() -> None:
-    for _ in range(LOOP_ITERATIONS_PER_REQUEST):
+async def _let_pending_tasks_run() -> None:
+    for _ in range(LOOP_ITERATIONS_TO_FINISH_REQUEST):
         await asyncio.sleep(0)

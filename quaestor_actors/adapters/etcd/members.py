@@ -20,10 +20,10 @@ ADMIN_CHANGE_TIMEOUT_S: Final = 5.0
 etcd refuses to change its members until all have been connected for 5 s.
 """
 DEFRAGMENT_TIMEOUT_S: Final = 300.0
-CONCURRENT_EMPTY_WRITES: Final = 20
+MAX_CONCURRENT_NO_OP_WRITES: Final = 20
 """The number of empty log entries that are written concurrently, so that they share one disk sync."""
 
-_UNUSED_KEY: Final = b"quaestor/etcd/none"
+_NONEXISTENT_ETCD_KEY: Final = b"quaestor/etcd/none"
 _NO_SPACE_ALARM: Final = 1
 _CORRUPT_ALARM: Final = 2
 """etcd's number for the alarm CORRUPT."""
@@ -43,7 +43,7 @@ class EtcdAdminClient(EtcdStore):
         async with self._use_connection() as connection:
             if is_linearizable:
                 # The list itself is that of one server, which may be behind. It is up to date after this read.
-                first = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
+                first = etcdrpc.RangeRequest(key=self._key_for_test_reads, keys_only=True)
                 await connection.call_unary(connection.kv.Range, first)
             found = await connection.call_unary(connection.cluster.MemberList, etcdrpc.MemberListRequest())
         return tuple(map(_to_listed_member, found.members))
@@ -107,7 +107,7 @@ class EtcdAdminClient(EtcdStore):
     async def wait_for_defragmentation(self) -> None:
         """Wait until the etcd server has finished any running defragmentation, by sending it a read."""
         async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
-            request = etcdrpc.RangeRequest(key=_UNUSED_KEY, serializable=True)
+            request = etcdrpc.RangeRequest(key=_NONEXISTENT_ETCD_KEY, serializable=True)
             await connection.call_unary(connection.kv.Range, request, timeout_s=DEFRAGMENT_TIMEOUT_S)
 
     async def defragment(self) -> None:
@@ -120,16 +120,18 @@ class EtcdAdminClient(EtcdStore):
                 connection.maintenance.Defragment, etcdrpc.DefragmentRequest(), timeout_s=DEFRAGMENT_TIMEOUT_S
             )
 
-    async def write_empty_entries(self, count: int) -> None:
+    async def append_no_op_raft_log_entries(self, count: int) -> None:
         """Lengthen etcd's Raft log by `count` entries that change no data, by deleting a key that does not exist."""
-        request, left = etcdrpc.DeleteRangeRequest(key=_UNUSED_KEY), iter(range(count))
+        request, left = etcdrpc.DeleteRangeRequest(key=_NONEXISTENT_ETCD_KEY), iter(range(count))
 
         async def write() -> None:
             for _ in left:
                 async with self._use_connection(ADMIN_CHANGE_TIMEOUT_S) as connection:
                     await connection.call_unary(connection.kv.DeleteRange, request, timeout_s=ADMIN_CHANGE_TIMEOUT_S)
 
-        for result in await asyncio.gather(*(write() for _ in range(CONCURRENT_EMPTY_WRITES)), return_exceptions=True):
+        for result in await asyncio.gather(
+            *(write() for _ in range(MAX_CONCURRENT_NO_OP_WRITES)), return_exceptions=True
+        ):
             if result is not None:
                 raise result
 

@@ -34,7 +34,7 @@ _LAST_START_FILE: Final = "last-start.json"
 _SCRIPT_DETECTION_BYTES: Final = 4096
 
 
-def choose_etcd(
+def select_and_record_etcd_program(
     directory: Path, *, search_path: str, named: str | None = None, joins: Version = (), log: Path | None = None
 ) -> EtcdProgram:
     """Choose the etcd program to start in a data directory, and record the choice there.
@@ -53,14 +53,14 @@ def choose_etcd(
     # Also before a refusal, whose remedy is a file in it.
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     data = inspect_data_directory(directory, joins=joins, log=log)
-    program = select_etcd(data, search_path=search_path, named=named)
+    program = select_etcd_program(data, search_path=search_path, named=named)
     if (start := build_start_record(program, data, configured_path=named)) != data.last_start:
         write_atomically(directory / _LAST_START_FILE, json.dumps(_serialize_last_start(start)), is_synced=True)
     return program
 
 
-def select_etcd(data: EtcdDataDirectory, *, search_path: str, named: str | None = None) -> EtcdProgram:
-    """Return the etcd program that `choose_etcd` would choose, without recording the choice.
+def select_etcd_program(data: EtcdDataDirectory, *, search_path: str, named: str | None = None) -> EtcdProgram:
+    """Return the etcd program that `select_and_record_etcd_program` would choose, without recording the choice.
 
     Raises:
         NoEtcdError: no etcd may open the data.
@@ -116,7 +116,7 @@ def _list_unpackaged_etcd_programs(search_path: str, packaged: EtcdProgram) -> I
 def inspect_data_directory(directory: Path, *, joins: Version = (), log: Path | None = None) -> EtcdDataDirectory:
     """Return the etcd version, the approved versions and the last start of an etcd data directory.
 
-    The directory need not exist. `choose_etcd` describes the arguments.
+    The directory need not exist. `select_and_record_etcd_program` describes the arguments.
 
     Raises:
         OSError: it cannot be read.
@@ -131,12 +131,12 @@ def inspect_data_directory(directory: Path, *, joins: Version = (), log: Path | 
     last = _read_last_start(directory / _LAST_START_FILE)
     if last is not None and last.configured_path is None and not member.exists():
         # That choice has opened no data, so it gives no right to the data of a cluster.
-        last = replace(last, allowed_minor_version=())
+        last = replace(last, version_allowed_without_consent=())
     return EtcdDataDirectory(
         directory=str(directory.absolute()),
         minor_version=max(stored, joins[:2]),
-        is_from_other_hosts=bool(joins) and not stored,
-        approved_minor_versions=frozenset(parse_version(each)[:2] for each in consents),
+        will_get_data_from_other_hosts=bool(joins) and not stored,
+        user_approved_upgrade_versions=frozenset(parse_version(each)[:2] for each in consents),
         last_start=last,
     )
 
@@ -144,33 +144,33 @@ def inspect_data_directory(directory: Path, *, joins: Version = (), log: Path | 
 if TYPE_CHECKING:
     from quaestor_actors.core.etcd.known_bugs import Version
 
-    class _LastStartJson(TypedDict):
+    class _LastEtcdStartJson(TypedDict):
         named: str | None
         minor: Version
-        program: _ProgramJson
+        program: _EtcdProgramJson
 
-    class _ProgramJson(TypedDict):
+    class _EtcdProgramJson(TypedDict):
         path: str
         version: Version
         is_packaged: bool
 
 
-def _serialize_last_start(start: LastEtcdStart) -> _LastStartJson:
+def _serialize_last_start(start: LastEtcdStart) -> _LastEtcdStartJson:
     program = start.program
     return {
         "named": start.configured_path,
-        "minor": start.allowed_minor_version,
+        "minor": start.version_allowed_without_consent,
         "program": {"path": program.path, "version": program.version, "is_packaged": program.is_packaged},
     }
 
 
 def _read_last_start(file: Path) -> LastEtcdStart | None:
     try:
-        found: _LastStartJson = json.loads(file.read_bytes())
+        found: _LastEtcdStartJson = json.loads(file.read_bytes())
         found["program"]["version"] = tuple(found["program"]["version"])
         program = EtcdProgram(**found["program"])
         return LastEtcdStart(
-            configured_path=found["named"], allowed_minor_version=tuple(found["minor"]), program=program
+            configured_path=found["named"], version_allowed_without_consent=tuple(found["minor"]), program=program
         )
     except (FileNotFoundError, ValueError, LookupError, TypeError):
         # The next start writes it anew.

@@ -74,12 +74,12 @@ class BackupRestorer:
             await self._acquire_leadership()
             current = await read_snapshot(self._etcd, "")
             for batch in changes.split_into_batches(changes.list_restore_operations(self._backup, current.values)):
-                await self._write(batch)
+                await self._write_under_restore_lock(batch)
             if cluster:
                 await self._write_job_and_step_records(cluster, jobs)
             if source := self._backup.source_id:
                 # Only now may the next backup replace this one.
-                await self._write(
+                await self._write_under_restore_lock(
                     [Put(key=keys.build_backup_source_key(self._backup.cluster, self._backup.only_group), value=source)]
                 )
             await self._release_leadership()
@@ -103,7 +103,7 @@ class BackupRestorer:
         """
         give_up_at = time.monotonic() + LEADERSHIP_TAKEOVER_TIMEOUT_S
         while True:
-            listing = await call_with_retries(partial(self._etcd.range, keys.PREFIX))
+            listing = await call_with_retries(partial(self._etcd.range, keys.GROUP_KEYS_PREFIX))
             entries = {entry.key: entry for entry in listing.entries}
             restoring, groups = entries.get(keys.RESTORING_KEY), elections.list_groups(listing.entries)
             if restoring is not None and restoring.lease == self._lease:
@@ -117,8 +117,8 @@ class BackupRestorer:
             elif restoring is None and not leaders:
                 self.has_begun_writing = True
                 own = Put(key=keys.RESTORING_KEY, value=self._requester, lease=self._lease)
-                await self._write_and_raise_revision_offset(
-                    [own], keys.REVISION_OFFSET_KEY, HasRevision(key=own.key, mod_revision=0)
+                await self._write_and_increase_token_offset(
+                    [own], keys.FENCING_TOKEN_OFFSET_KEY, HasRevision(key=own.key, mod_revision=0)
                 )
                 continue
             if time.monotonic() > give_up_at:
@@ -142,13 +142,13 @@ class BackupRestorer:
             for agent, each in self._backup.steps.items()
         }
         for batch in changes.split_into_batches(Put(key=key, value=value) for key, value in records.items()):
-            while not await self._write_and_raise_revision_offset(
-                batch, cluster_keys.build_token_offset_key(cluster), self._restore_key_condition
+            while not await self._write_and_increase_token_offset(
+                batch, cluster_keys.build_fencing_token_offset_key(cluster), self._holds_restore_lock_condition
             ):
                 # The batch may have been written without an answer. This raises an error if the cause is another one.
-                await self._write([])
+                await self._write_under_restore_lock([])
 
-    async def _write_and_raise_revision_offset(
+    async def _write_and_increase_token_offset(
         self, operations: Sequence[Operation], key: str, condition: Condition
     ) -> bool:
         """Perform some operations, and increase the fencing-token offset stored at `key`, in one transaction.
@@ -164,21 +164,23 @@ class BackupRestorer:
             await call_with_retries(partial(self._etcd.transact, [*operations, put], conditions=conditions))
         ).succeeded
 
-    async def _write(self, operations: Sequence[Operation]) -> None:
+    async def _write_under_restore_lock(self, operations: Sequence[Operation]) -> None:
         if not (
-            await call_with_retries(partial(self._etcd.transact, operations, conditions=[self._restore_key_condition]))
+            await call_with_retries(
+                partial(self._etcd.transact, operations, conditions=[self._holds_restore_lock_condition])
+            )
         ).succeeded:
             raise OperationError("the restore has lost its lease in etcd")
 
     @property
-    def _restore_key_condition(self) -> Condition:
+    def _holds_restore_lock_condition(self) -> Condition:
         return HasLease(key=keys.RESTORING_KEY, lease=self._lease)
 
     async def _release_leadership(self) -> None:
         await call_with_retries(partial(self._etcd.delete, keys.RESTORING_KEY))
-        listing = await call_with_retries(partial(self._etcd.range, keys.PREFIX))
+        listing = await call_with_retries(partial(self._etcd.range, keys.GROUP_KEYS_PREFIX))
         for name, group in elections.list_groups(listing.entries).items():
             if group.members and group.leader is not None and group.leader.lease == self._lease:
                 await call_with_retries(
-                    partial(self._etcd.transact, elections.build_resignation_operations(name, self._lease))
+                    partial(self._etcd.transact, elections.build_operations_to_resign_as_leader(name, self._lease))
                 )

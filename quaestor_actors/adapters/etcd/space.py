@@ -28,8 +28,8 @@ from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import StoreDeniedError, StoreError
 from quaestor_actors.errors import OperationError
 
-READ_INTERVAL_S = 10.0
-INITIAL_READ_INTERVAL_S = 2.0
+DATABASE_SIZE_READ_INTERVAL_S = 10.0
+FIRST_SIZE_READ_RETRY_INTERVAL_S = 2.0
 """The seconds between attempts to read etcd's database size, until it answers for the first time.
 
 etcd may start together with its reader.
@@ -39,7 +39,7 @@ QUOTA_READ_INTERVAL_S = 600.0
 
 The quota changes only with a restart, and costs far more to read than the sizes.
 """
-TIMEOUT_S = 2.0
+SIZE_REQUEST_TIMEOUT_S = 2.0
 
 _QUOTA_METRIC = b"etcd_server_quota_backend_bytes"
 _SIZE_METRIC = b"etcd_mvcc_db_total_size_in_bytes"
@@ -57,7 +57,7 @@ class DatabaseSizeReader:
 
         `environ` has the user and the password of a store that names none.
         """
-        self._rules = rules
+        self._quota_settings = rules
         self._stores = [
             [_ServerDatabaseSizeReader(store, join_address(*endpoint), rules, environ) for endpoint in store.endpoints]
             for store in stores
@@ -69,7 +69,10 @@ class DatabaseSizeReader:
             if found := [each for each in await asyncio.gather(*(server.read() for server in servers)) if each]:
                 return max(
                     found,
-                    key=lambda each: (each.has_alarm, compute_quota_usage(each, is_managed=self._rules.is_managed)),
+                    key=lambda each: (
+                        each.has_alarm,
+                        compute_quota_usage(each, is_managed=self._quota_settings.is_managed),
+                    ),
                 )
         return None
 
@@ -80,7 +83,7 @@ class DatabaseSizeReader:
             while True:
                 if (space := await self.read()) is not None and space != last:
                     report(last := space)
-                await asyncio.sleep(INITIAL_READ_INTERVAL_S if last is None else READ_INTERVAL_S)
+                await asyncio.sleep(FIRST_SIZE_READ_RETRY_INTERVAL_S if last is None else DATABASE_SIZE_READ_INTERVAL_S)
 
     async def aclose(self) -> None:
         """Close all connections."""
@@ -98,12 +101,12 @@ class _ServerDatabaseSizeReader:
     def __init__(self, spec: StoreSpec, address: str, rules: EtcdQuotaSettings, environ: Mapping[str, str]) -> None:
         self._spec = spec
         self._address = address
-        self._rules = rules
+        self._quota_settings = rules
         self._environ = environ
         self._connection: EtcdConnection | None = None
         self._quota_bytes = rules.quota_bytes
         self._quota_due_at = 0.0
-        self._raft_term = 0
+        self._raft_term_at_last_quota_read = 0
         self._log = logging.getLogger("etcd")
 
     async def read(self) -> DatabaseSpace | None:
@@ -132,7 +135,7 @@ class _ServerDatabaseSizeReader:
                 address=self._address,
                 channel=open_channel(self._spec, self._address),
                 login=find_login(self._spec, self._environ),
-                timeout_s=TIMEOUT_S,
+                timeout_s=SIZE_REQUEST_TIMEOUT_S,
                 log=self._log,
             )
         try:
@@ -153,9 +156,12 @@ class _ServerDatabaseSizeReader:
             has_alarm=found.is_full,
         )
         # A restart often brings a new term. After a warning, somebody is likely to raise the quota.
-        is_short = describe_space_warning(space, is_managed=self._rules.is_managed) is not None
-        if is_short or status.raftTerm != self._raft_term or time.monotonic() >= self._quota_due_at:
-            self._raft_term, self._quota_due_at = status.raftTerm, time.monotonic() + QUOTA_READ_INTERVAL_S
+        is_short = describe_space_warning(space, is_managed=self._quota_settings.is_managed) is not None
+        if is_short or status.raftTerm != self._raft_term_at_last_quota_read or time.monotonic() >= self._quota_due_at:
+            self._raft_term_at_last_quota_read, self._quota_due_at = (
+                status.raftTerm,
+                time.monotonic() + QUOTA_READ_INTERVAL_S,
+            )
             await self._read_metrics()
         return replace(space, quota_bytes=self._quota_bytes)
 
@@ -165,7 +171,12 @@ class _ServerDatabaseSizeReader:
         The quota is remembered.
         """
         try:
-            page = await fetch_page(self._address, "/metrics", tls=self._make_tls_context(), timeout_s=TIMEOUT_S) or b""
+            page = (
+                await fetch_page(
+                    self._address, "/metrics", tls=self._make_tls_context(), timeout_s=SIZE_REQUEST_TIMEOUT_S
+                )
+                or b""
+            )
         except (OSError, OperationError) as error:
             self._log.debug("%s does not tell its quota: %r", self._address, error)
             return None

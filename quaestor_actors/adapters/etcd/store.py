@@ -76,7 +76,7 @@ It is short because a write that went to a failed etcd leader is never answered,
 and the retry take more time after it.
 """
 
-LEASE_CONFIRMATION_TTL_DIVISOR = 3
+TTL_TO_CONFIRMATION_TIMEOUT_RATIO = 3
 """The number by which a lease's TTL is divided to get the minimum timeout for confirming a renewal.
 
 The confirmation is a read that most etcd servers must agree on. With less time, a slow disk could cause a failover.
@@ -90,7 +90,7 @@ An attempt fails if etcd changes its leader between the renewal and the confirma
 
 MAX_PAGE_KEYS = 5_000
 """The maximum number of keys that one range request to etcd returns."""
-FIRST_PAGE_KEYS = 20
+FIRST_PAGE_KEY_LIMIT = 20
 """The number of keys in the first page of a listing, before the size of the values is known."""
 
 _REQUIRE_LEADER_METADATA = ("hasleader", "true")
@@ -120,7 +120,7 @@ class EtcdStore:
         log: logging.Logger,
         response_timeout_s: float = RESPONSE_TIMEOUT_S,
         keep_alive_timeout_s: float | None = None,
-        readable_key: str = location_key.PREFIX,
+        readable_key: str = location_key.LOCATION_KEY_PREFIX,
     ) -> None:
         """Store the settings, without connecting to etcd before the first call.
 
@@ -138,7 +138,7 @@ class EtcdStore:
         self._timeout_s = response_timeout_s
         self._write_timeout_s = min(response_timeout_s, WRITE_TIMEOUT_S)
         self._keep_alive_timeout_s = keep_alive_timeout_s or response_timeout_s
-        self._readable_key = readable_key.encode()
+        self._key_for_test_reads = readable_key.encode()
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
         self._failover_count = 0
         """The number of times that the store has failed over to the next etcd endpoint."""
@@ -149,7 +149,7 @@ class EtcdStore:
         self._has_other_members = False
         """Whether the current endpoint is known to belong to an etcd cluster with several members."""
         self._is_closed = False
-        self._has_safe_versions = False
+        self._are_server_versions_known_safe = False
         """Whether all etcd servers that answered run versions without known data-loss bugs."""
 
     @property
@@ -177,7 +177,7 @@ class EtcdStore:
         The keys are as of `revision`, or of the newest revision if that is 0.
         """
         first, end = _compute_prefix_range(prefix)
-        key_limit = FIRST_PAGE_KEYS
+        key_limit = FIRST_PAGE_KEY_LIMIT
         while True:
             page = await self._read_page(first, end, revision, key_limit)
             revision = revision or page.header.revision
@@ -269,16 +269,16 @@ class EtcdStore:
     async def keep_alive(self, lease: int) -> float:
         """Renew a lease for its full time to live, and return that time in seconds.
 
-        Only one server answers a renewal, and it may be a former leader. Before 3.5.13 and 3.4.31, a leader whose disk
-        hangs keeps confirming leases that the others have ended under a new leader. So the store then asks a majority
-        whether the leader is still the same. Only then does the answer count, be it yes or no.
+        Only one server answers a renewal, and it may no longer be the leader. Before 3.5.13 and 3.4.31, a leader whose
+        disk hangs keeps confirming leases that the others have ended under a new leader. So the store then asks a
+        majority whether the leader is still the same. Only then does the answer count, be it yes or no.
 
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
         for _ in range(MAX_LEASE_CONFIRMATION_ATTEMPTS):
             kept = await self._renew_lease(lease)
-            confirmation_timeout_s = max(self._keep_alive_timeout_s, kept.TTL / LEASE_CONFIRMATION_TTL_DIVISOR)
+            confirmation_timeout_s = max(self._keep_alive_timeout_s, kept.TTL / TTL_TO_CONFIRMATION_TIMEOUT_RATIO)
             # The first answer has the term from before the lease was renewed.
             if await self._read_leader_term(confirmation_timeout_s) != kept.header.raft_term:
                 continue
@@ -316,7 +316,7 @@ class EtcdStore:
         if connection is not None:
             await connection.close(f"the connection to {connection.address} was closed")
 
-    async def redirect(self, spec: StoreSpec, *, keep_alive_timeout_s: float | None = None) -> None:
+    async def switch_endpoints(self, spec: StoreSpec, *, keep_alive_timeout_s: float | None = None) -> None:
         """Switch to other etcd endpoints or credentials.
 
         Calls under way and watches fail, as after an outage.
@@ -324,18 +324,18 @@ class EtcdStore:
         self._spec = spec
         self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
         self._keep_alive_timeout_s = keep_alive_timeout_s or self._timeout_s
-        self._failover_count, self._has_safe_versions = 0, False
+        self._failover_count, self._are_server_versions_known_safe = 0, False
         connection, self._connection = self._connection, None
         if connection is not None:
             await connection.close(f"the settings for {connection.address} have changed")
 
     async def explain_data_loss_risk(self) -> str:
         """Return why this etcd's version may lose data, with the remedy, or an empty text if no risk is known."""
-        if not self._has_safe_versions:
+        if not self._are_server_versions_known_safe:
             for address in self._addresses:
                 if reason := describe_etcd_data_loss_risk(await self._fetch_version_at(address), where=address):
                     return reason
-            self._has_safe_versions = True
+            self._are_server_versions_known_safe = True
         # A server that did not answer then may be in use now.
         async with self._use_connection() as connection:
             return describe_etcd_data_loss_risk(await self._get_cached_version(connection), where=connection.address)
@@ -381,7 +381,7 @@ class EtcdStore:
             version not in self._known_versions
             and (found := check_etcd_version(version, where=connection.address)) is not None
         ):
-            self._log.warning("%s: %s. Remedy: %s", found.where, found.what, found.remedy)
+            self._log.warning("%s: %s. Remedy: %s", found.problem_place, found.problem_description, found.remedy)
         self._known_versions.add(version)
 
     async def _renew_lease(self, lease: int) -> Any:
@@ -394,11 +394,11 @@ class EtcdStore:
 
     async def _read_leader_term(self, timeout_s: float) -> int | None:
         """Return the Raft term of the leader that a majority confirms, or None during a change of leader."""
-        if (term := await self._read_sole_member_term()) is not None:
+        if (term := await self._read_raft_term_if_single_server()) is not None:
             return term
         async with self._use_connection(timeout_s) as connection:
             # This read is linearizable: the leader answers only after a majority has confirmed it.
-            request = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
+            request = etcdrpc.RangeRequest(key=self._key_for_test_reads, keys_only=True)
             try:
                 return int(
                     (await connection.call_unary(connection.kv.Range, request, timeout_s=timeout_s)).header.raft_term
@@ -408,7 +408,7 @@ class EtcdStore:
                     return None
                 raise
 
-    async def _read_sole_member_term(self) -> int | None:
+    async def _read_raft_term_if_single_server(self) -> int | None:
         """Return etcd's Raft term if this server is the only one in its etcd cluster, else None.
 
         The result is also None if the server does not list its members. A single server cannot lose the leadership,
@@ -439,11 +439,13 @@ class EtcdStore:
                 is_old = known_bugs.has_bug(
                     known_bugs.EARLY_ACK_BUG, known_bugs.parse_version(await self._get_cached_version(connection))
                 )
-                connection.confirms_writes_before_fsync = is_old and await self._read_sole_member_term() is not None
+                connection.confirms_writes_before_fsync = (
+                    is_old and await self._read_raft_term_if_single_server() is not None
+                )
             answer = await connection.call_unary(rpc(connection), request, timeout_s=timeout_s)
             if connection.confirms_writes_before_fsync:
                 # It answers this read only when the change is on its disk.
-                read = etcdrpc.RangeRequest(key=self._readable_key, keys_only=True)
+                read = etcdrpc.RangeRequest(key=self._key_for_test_reads, keys_only=True)
                 await connection.call_unary(connection.kv.Range, read, timeout_s=timeout_s)
             return answer
 

@@ -32,14 +32,14 @@ from quaestor_actors.core.store_requests import (
     KeepLeaseAlive,
     KeyChangesReceived,
     KeysListed,
-    KeysListedForCheck,
+    KeysListedForConsistencyCheck,
     KeyWriteFailed,
     KeyWriteSucceeded,
     LeaseConfirmed,
     LeaseGone,
     LeaseRequestFailed,
     ListAllKeys,
-    ListKeysForCheck,
+    ListKeysForConsistencyCheck,
     ListOrWatchFailed,
     RevokeLease,
     StoreRequest,
@@ -75,7 +75,7 @@ class StoreThread:
             on_crash: Called on the store's thread with an unexpected error.
         """
         self._loop = LoopThread(name="store", on_crash=on_crash)
-        self._performer = StoreRequestExecutor(stores, prefix=prefix, owner=owner, on_event=on_event)
+        self._request_executor = StoreRequestExecutor(stores, prefix=prefix, owner=owner, on_event=on_event)
 
     def start(self) -> None:
         """Start the thread."""
@@ -83,7 +83,7 @@ class StoreThread:
 
     def perform(self, request: StoreRequest) -> None:
         """Start a store request, whose answers are passed to `on_event`."""
-        self._loop.post(lambda: self._performer.start_request(self._loop, request))
+        self._loop.post(lambda: self._request_executor.start_request(self._loop, request))
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run another gRPC coroutine on the store's event loop until `stop`.
@@ -91,15 +91,15 @@ class StoreThread:
         A process can use gRPC on only one loop.
         """
 
-        def begin() -> None:
+        def spawn_on_loop() -> None:
             self._loop.spawn(work())
 
-        self._loop.post(begin)
+        self._loop.post(spawn_on_loop)
 
     def stop(self) -> None:
         """Close the stores and end the thread, without waiting for requests. A second call does nothing."""
         if self._loop.is_running:
-            self._loop.call(self._performer.close()).result()
+            self._loop.call(self._request_executor.close()).result()
             self._loop.stop()
 
 
@@ -116,7 +116,7 @@ class StoreRequestExecutor:
     def __init__(
         self, stores: Sequence[Store], *, prefix: str, owner: LeaseOwner | None, on_event: Callable[[Any], None]
     ) -> None:
-        self._stores = list(stores)
+        self._candidate_stores = list(stores)
         self._has_store_answered = False
         self._prefix = prefix
         self._encoded_lease_owner = None if owner is None else owner_record.encode_owner(owner)
@@ -128,7 +128,7 @@ class StoreRequestExecutor:
     @property
     def store(self) -> Store:
         """The store that requests currently go to."""
-        return self._stores[0]
+        return self._candidate_stores[0]
 
     def start_request(self, loop: TaskSpawner, request: StoreRequest) -> None:
         """Start a task for a store request.
@@ -140,7 +140,7 @@ class StoreRequestExecutor:
                 self._cancel_watch_tasks()
                 following = self._list_keys(request) if isinstance(request, ListAllKeys) else self._watch_keys(request)
                 self._watch_tasks = [loop.spawn(following)]
-            case ListKeysForCheck():
+            case ListKeysForConsistencyCheck():
                 self._watch_tasks[1:] = [loop.spawn(self._check_keys(request))]
             case GrantLease():
                 loop.spawn(self._grant_lease(request))
@@ -151,14 +151,14 @@ class StoreRequestExecutor:
             case WriteKeys():
                 loop.spawn(self._write(request))
             case ChangeStore():
-                loop.spawn(self._change_store(request))
+                loop.spawn(self._run_transaction(request))
             case _:
                 assert_never(request)
 
     async def close(self) -> None:
         """Cancel any running listing or watch, and close all stores."""
         self._cancel_watch_tasks()
-        for store in self._stores:
+        for store in self._candidate_stores:
             await store.close()
 
     def _cancel_watch_tasks(self) -> None:
@@ -173,7 +173,7 @@ class StoreRequestExecutor:
             if self._encoded_lease_owner is not None:
                 await self._write_owner_record(store, granted.lease, self._encoded_lease_owner)
         except StoreError as error:
-            self._try_next_store(store)
+            self._switch_store_if_none_has_answered(store)
             self._send_event(LeaseRequestFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
         else:
             self._send_event(LeaseConfirmed(lease=granted.lease, ttl_s=granted.ttl_s))
@@ -192,7 +192,7 @@ class StoreRequestExecutor:
         except LeaseNotFoundError:
             self._send_event(LeaseGone(lease=request.lease))
         except StoreError as error:
-            self._try_next_store(store)
+            self._switch_store_if_none_has_answered(store)
             self._send_event(LeaseRequestFailed(reason=str(error), is_refused=isinstance(error, StoreDeniedError)))
         else:
             self._record_answer(store)
@@ -208,7 +208,7 @@ class StoreRequestExecutor:
         try:
             listing = await store.range(self._prefix)
         except StoreError as error:
-            self._try_next_store(store)
+            self._switch_store_if_none_has_answered(store)
             self._send_event(build_watch_failure_event(request.number, error))
         else:
             self._record_answer(store)
@@ -224,15 +224,15 @@ class StoreRequestExecutor:
         else:
             self._send_event(ListOrWatchFailed(number=request.number, reason="the watch has ended"))
 
-    async def _check_keys(self, request: ListKeysForCheck) -> None:
+    async def _check_keys(self, request: ListKeysForConsistencyCheck) -> None:
         try:
             # No key begins like this, so the answer has only the revision.
-            is_unchanged = (await self.store.range(self._prefix + "\0")).revision == request.skip_if_at_revision
+            is_unchanged = (await self.store.range(self._prefix + "\0")).revision == request.last_checked_etcd_revision
             listing = None if is_unchanged else await self.store.range(self._prefix)
         except StoreError as error:
             self._send_event(build_watch_failure_event(request.number, error))
         else:
-            self._send_event(KeysListedForCheck(number=request.number, listing=listing))
+            self._send_event(KeysListedForConsistencyCheck(number=request.number, listing=listing))
 
     async def _write(self, request: WriteKeys) -> None:
         put = tuple(key for key, _ in request.puts)
@@ -253,7 +253,7 @@ class StoreRequestExecutor:
                 KeyWriteSucceeded(lease=request.lease, put_keys=put, revision=revision, removed_keys=removed)
             )
 
-    async def _change_store(self, request: ChangeStore) -> None:
+    async def _run_transaction(self, request: ChangeStore) -> None:
         try:
             outcome = await self.store.transact(request.operations, conditions=request.conditions)
         except StoreError as error:
@@ -278,10 +278,10 @@ class StoreRequestExecutor:
         if not self._has_store_answered and store is self.store:
             self._has_store_answered = True
 
-    def _try_next_store(self, store: Store) -> None:
+    def _switch_store_if_none_has_answered(self, store: Store) -> None:
         """Switch to the next configured store, unless a store has already answered once."""
         if not self._has_store_answered and store is self.store:
-            self._stores.append(self._stores.pop(0))
+            self._candidate_stores.append(self._candidate_stores.pop(0))
 
 
 def build_watch_failure_event(number: int, error: StoreError) -> ListOrWatchFailed:

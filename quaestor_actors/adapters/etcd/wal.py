@@ -85,7 +85,9 @@ def has_had_leader(directory: Path) -> bool:
     try:
         oldest = min(directory.glob("*.wal"))
         # The first file is called SEQUENCE-INDEX.wal, with zeros.
-        return bool(oldest.stem.strip("0-")) or any(map(_is_written_under_leader, _iter_records(_read_head(oldest))))
+        return bool(oldest.stem.strip("0-")) or any(
+            map(_is_record_from_after_first_election, _iter_records(_read_head(oldest)))
+        )
     except (OSError, ValueError, struct.error, IndexError):
         return True
 
@@ -105,7 +107,7 @@ def is_log_blank(directory: Path) -> bool:
         return [_parse_protobuf_fields(each).get(1) for each in records[1:]] == [
             _IDENTITY_RECORD_TYPE,
             _SNAPSHOT_RECORD_TYPE,
-        ] and not _is_written_under_leader(records[2])
+        ] and not _is_record_from_after_first_election(records[2])
     except (ValueError, struct.error, IndexError):
         return False
 
@@ -166,7 +168,7 @@ def _iter_records(head: bytes | mmap.mmap) -> Iterator[bytes]:
         at += 8 + (length + 7) // 8 * 8
 
 
-def _is_written_under_leader(record: bytes) -> bool:
+def _is_record_from_after_first_election(record: bytes) -> bool:
     match _parse_protobuf_fields(record):
         case {1: kind, 3: bytes() as entry} if kind == _ENTRY_RECORD_TYPE:
             return int(_parse_protobuf_fields(entry).get(2, 0)) > _INITIAL_RAFT_TERM

@@ -1,7 +1,7 @@
 """Health checks of gRPC servers by the standard protocol `grpc.health.v1`.
 
 `HealthWatch` watches any number of targets. Targets at the same server share connections, and each connection has a
-`HealthLink`.
+`HealthCheckConnection`.
 
 `Health.Watch` pushes changes, and its stream breaks the moment the process dies. A process that is busy or hangs only
 stays silent, so a regular `Check` finds it. A server without `Watch` is polled by `Check`. After a loss, the link
@@ -89,7 +89,7 @@ MAX_RECONNECTS_PER_S = 100
 One reconnect takes about 1 ms of CPU time.
 """
 
-MIN_LOST_SERVERS_FOR_TCP_CHECK = 50
+LOST_SERVER_COUNT_FOR_TCP_PRECHECK = 50
 """The number of lost servers from which each gRPC reconnect is preceded by a plain TCP connect.
 
 That takes a twentieth of the time.
@@ -222,7 +222,7 @@ class HealthReport(Generic[Key]):
 class _SharedConnection(Generic[Key]):
     """One gRPC connection for health checks, with its task and the monitored targets that use it."""
 
-    link: HealthLink
+    link: HealthCheckConnection
     task: asyncio.Task[None]
     keys_by_service: dict[str, dict[Key, None]] = field(default_factory=dict)
     """The keys of the targets that watch each service, in the order in which they were added."""
@@ -265,12 +265,12 @@ class HealthWatch(Generic[Key]):
         """
         self._loop = loop
         self._health_timing = timing
-        self._on_report = on_report
-        self._on_check = on_check
-        self._may_use_other_protocol = may_use_other_protocol
+        self._on_health_report = on_report
+        self._on_check_duration = on_check
+        self._may_be_non_grpc_server = may_use_other_protocol
         self._connect_limit = ConcurrentConnectLimiter(MAX_CONNECTING_SERVICES)
         self._watched_targets: dict[Key, _WatchedTarget[Key]] = {}
-        self._shareable_connections: dict[ServerTarget, _SharedConnection[Key]] = {}
+        self._reusable_connections_by_server: dict[ServerTarget, _SharedConnection[Key]] = {}
         """The connections that new targets may share."""
         self._lost_connections: set[_SharedConnection[Key]] = set()
         self._last_reports: dict[Key, HealthReport[Key]] = {}
@@ -302,10 +302,10 @@ class HealthWatch(Generic[Key]):
                 del shared.keys_by_service[name]
                 shared.link.forget_service(name)
         # If the target is added again, it may be another process, which needs a new connection.
-        self._stop_sharing(watched.server, shared)
+        self._stop_reusing_connection(watched.server, shared)
         if not shared.keys_by_service:
             self._lost_connections.discard(shared)
-            shared.link.drop()
+            shared.link.mark_unused()
             shared.task.cancel()
 
     def get_channel(self, key: Key) -> grpc.aio.Channel | None:
@@ -316,10 +316,10 @@ class HealthWatch(Generic[Key]):
         watched = self._watched_targets.get(key)
         return None if watched is None else watched.shared_connection.link.channel
 
-    def is_stream_limited(self, key: Key) -> bool:
+    def has_low_stream_limit(self, key: Key) -> bool:
         """Return whether a target's server allows so few concurrent streams that none may be kept open."""
         watched = self._watched_targets.get(key)
-        return watched is not None and watched.shared_connection.link.is_stream_limited
+        return watched is not None and watched.shared_connection.link.has_low_stream_limit
 
     async def is_server_responsive(self, key: Key, timeout_s: float) -> bool:
         """Return whether a target's server answers a new connection, however busy it is.
@@ -341,21 +341,21 @@ class HealthWatch(Generic[Key]):
 
     def _find_or_open_connection(self, key: Key, target: HealthTarget, size: int) -> _SharedConnection[Key]:
         server = target.server
-        shared = None if target.process is not None else self._shareable_connections.get(server)
+        shared = None if target.process is not None else self._reusable_connections_by_server.get(server)
         if (
             shared is not None
             and shared.link.is_healthy
             and len(shared.keys_by_service) + size <= MAX_SERVICES_PER_CONNECTION
         ):
             return shared
-        link = HealthLink(
+        link = HealthCheckConnection(
             server=server,
             process=target.process,
             timing=self._health_timing,
             connect_limit=self._connect_limit,
             compute_reconnect_delay=partial(
                 self._compute_reconnect_delay,
-                may_use_other_protocol=self._may_use_other_protocol(key),
+                may_use_other_protocol=self._may_be_non_grpc_server(key),
                 has_tls=target.credentials is not None,
             ),
             explain_unreachable=partial(self._explain_unreachable, server[0]),
@@ -364,12 +364,12 @@ class HealthWatch(Generic[Key]):
         )
         newest = _SharedConnection[Key](link=link, task=self._loop.spawn(link.run()))
         if target.process is None:
-            self._shareable_connections[server] = newest
+            self._reusable_connections_by_server[server] = newest
         return newest
 
-    def _stop_sharing(self, server: ServerTarget, shared: _SharedConnection[Key]) -> None:
-        if self._shareable_connections.get(server) is shared:
-            del self._shareable_connections[server]
+    def _stop_reusing_connection(self, server: ServerTarget, shared: _SharedConnection[Key]) -> None:
+        if self._reusable_connections_by_server.get(server) is shared:
+            del self._reusable_connections_by_server[server]
 
     def _compute_reconnect_delay(
         self, away_s: float, failure: str | None, *, may_use_other_protocol: bool, has_tls: bool
@@ -389,7 +389,7 @@ class HealthWatch(Generic[Key]):
 
     async def _explain_unreachable(self, address: str) -> str | None:
         """Return why a quick TCP connect to a server fails, or None if a gRPC connection may succeed."""
-        if len(self._lost_connections) < MIN_LOST_SERVERS_FOR_TCP_CHECK:
+        if len(self._lost_connections) < LOST_SERVER_COUNT_FOR_TCP_PRECHECK:
             return None
         host, _, port = address.rpartition(":")
         try:
@@ -402,8 +402,8 @@ class HealthWatch(Generic[Key]):
 
     def _report_check_duration(self, shared: _SharedConnection[Key], duration_s: float) -> None:
         key = next((key for keys in shared.keys_by_service.values() for key in keys), None)
-        if self._on_check is not None and key is not None:
-            self._on_check(key, duration_s)
+        if self._on_check_duration is not None and key is not None:
+            self._on_check_duration(key, duration_s)
 
     def _on_link_changed(self, shared: _SharedConnection[Key], names: Collection[str]) -> None:
         if not shared.keys_by_service:
@@ -430,7 +430,7 @@ class HealthWatch(Generic[Key]):
         )
         if report != self._last_reports.get(key):
             self._last_reports[key] = report
-            self._on_report(report)
+            self._on_health_report(report)
 
 
 class _HealthSessionEnded(Exception):  # noqa: N818 - it ends a session, which is no error
@@ -440,7 +440,7 @@ class _HealthSessionEnded(Exception):  # noqa: N818 - it ends a session, which i
     """
 
 
-class HealthLink:
+class HealthCheckConnection:
     """Keeps a connection to one gRPC server, and tracks the latest health of its services.
 
     It belongs to one asyncio loop.
@@ -476,30 +476,30 @@ class HealthLink:
         self.server = server
         """The server to which the link connects."""
         self._address = server[0]
-        self._process = process
+        self._target_process = process
         self._health_timing = timing
         self._connect_limit = connect_limit
-        self._held_connect_permits: int = 0
+        self._services_counted_as_connecting: int = 0
         """The number of services that this link currently counts against the limit of concurrent connects."""
         self._compute_reconnect_delay = compute_reconnect_delay
-        self._explain_unreachable = explain_unreachable
-        self._on_change = on_change
-        self._on_check = on_check
+        self._explain_unreachable_callback = explain_unreachable
+        self._on_health_changed = on_change
+        self._on_check_duration = on_check
         self._tasks_by_service: dict[str, asyncio.Task[None] | None] = {}
         """The task that watches the health of each service, or None while there is no connection."""
         self._polling_tasks: dict[str, asyncio.Task[None]] = {}
         """The tasks that poll each service while its `Watch` stream has sent nothing yet."""
         self._health_by_service: dict[str, ServiceHealth] = {}
-        self._session_tasks: asyncio.TaskGroup | None = None
+        self._current_connection_task_group: asyncio.TaskGroup | None = None
         self._stub: Any = None
         self._loss_reason: str | None = None
         self._lost_at: float | None = None
-        self._unresponsive_status: tuple[Health, str] | None = None
+        self._health_while_unresponsive: tuple[Health, str] | None = None
         """The health and the reason to report while the server does not answer in time, else None."""
         self._answered_at = -math.inf
-        self._has_answered_only_new_connection = False
+        self._has_needed_new_connection_to_answer = False
         """Whether the server has answered a health check over a new connection, but not over this link's."""
-        self.is_stream_limited = False
+        self.has_low_stream_limit = False
         """Whether the server allows so few concurrent streams that none may be kept open."""
         self._is_dropped = False
 
@@ -516,14 +516,14 @@ class HealthLink:
         if task is not None:
             task.cancel()
 
-    def drop(self) -> None:
+    def mark_unused(self) -> None:
         """Mark the link as unused, so that `run` ends at its next step.
 
         The caller then cancels its task.
         """
         self._is_dropped = True
         # A timer that fires now must not start a task.
-        self._session_tasks = None
+        self._current_connection_task_group = None
 
     @property
     def is_lost(self) -> bool:
@@ -536,45 +536,47 @@ class HealthLink:
     @property
     def is_healthy(self) -> bool:
         """Whether the server is neither known to be unreachable nor late with an answer."""
-        return self._loss_reason is None and self._unresponsive_status is None
+        return self._loss_reason is None and self._health_while_unresponsive is None
 
     def get_service_health(self, name: str) -> ServiceHealth | None:
         """Return the latest health of a watched service, or None if it is not known yet."""
         if self._loss_reason is not None:
             # A server that listens again and answers nothing says more than the end of the last connection.
-            detail = self._loss_reason if self._unresponsive_status is None else self._unresponsive_status[1]
+            detail = (
+                self._loss_reason if self._health_while_unresponsive is None else self._health_while_unresponsive[1]
+            )
             return ServiceHealth(service_name=name, health=Health.UNREACHABLE, detail=detail)
-        if self._unresponsive_status is not None:
-            health, detail = self._unresponsive_status
+        if self._health_while_unresponsive is not None:
+            health, detail = self._health_while_unresponsive
             return ServiceHealth(service_name=name, health=health, detail=detail)
         return self._health_by_service.get(name)
 
     async def run(self) -> None:
         """Connect and watch the services' health, and reconnect after each loss, until dropped and cancelled."""
-        if self._process is None:
+        if self._target_process is None:
             await self._stay_connected()
             return
         host, _, port = self._address.rpartition(":")
-        async with ProcessRelay(self._process, host.strip("[]"), int(port)) as relay:
+        async with ProcessRelay(self._target_process, host.strip("[]"), int(port)) as relay:
             self.server = f"{host}:{relay.port}", self.server[1]
-            self._explain_unreachable = relay.explain_unreachable
+            self._explain_unreachable_callback = relay.explain_unreachable
             await self._stay_connected()
 
     async def _stay_connected(self) -> None:
         loop = asyncio.get_running_loop()
         size = len(self._tasks_by_service)
         await self._connect_limit.acquire(size)
-        self._held_connect_permits = size
+        self._services_counted_as_connecting = size
         limit_timer = loop.call_later(CONNECT_PERMIT_TIMEOUT_S, self._release_connect_permits)
         try:
             # The flag is needed because a task group that is cancelled while one of its tasks fails loses the
             # cancellation.
             while not self._is_dropped:
                 # A connection takes a millisecond of the loop. With thousands at once, nothing else would run.
-                await self._connect_limit.wait_for_own_loop_iteration()
-                if (obstacle := await self._explain_unreachable()) is None:
-                    await self._run_session()
-                elif self._loss_reason is None or self._process is not None:
+                await self._connect_limit.throttle_to_one_per_loop_iteration()
+                if (obstacle := await self._explain_unreachable_callback()) is None:
+                    await self._watch_until_connection_lost()
+                elif self._loss_reason is None or self._target_process is not None:
                     self._report_server_unreachable(obstacle)
                 if self._lost_at is None:
                     self._lost_at = loop.time()
@@ -586,13 +588,13 @@ class HealthLink:
 
     def _release_connect_permits(self) -> None:
         """Stop counting against the limit of concurrent connects, so that other links can connect."""
-        size, self._held_connect_permits = self._held_connect_permits, 0
+        size, self._services_counted_as_connecting = self._services_counted_as_connecting, 0
         if size:
             self._connect_limit.release(size)
 
-    async def _run_session(self) -> None:
+    async def _watch_until_connection_lost(self) -> None:
         self._health_by_service.clear()
-        self._unresponsive_status = None
+        self._health_while_unresponsive = None
         try:
             channel = connect(self.server)
         except OperationError as error:
@@ -602,7 +604,7 @@ class HealthLink:
         self._stub = health_pb2_grpc.HealthStub(channel)
         try:
             async with asyncio.TaskGroup() as tasks:
-                self._session_tasks = tasks
+                self._current_connection_task_group = tasks
                 for name in self._tasks_by_service:
                     self._start_watching_service(name)
                 tasks.create_task(self._send_heartbeat_checks(self._stub))
@@ -614,18 +616,20 @@ class HealthLink:
             for end in ends.exceptions:
                 end.__traceback__ = end.__cause__ = end.__context__ = None
         finally:
-            self._session_tasks = self._stub = None
+            self._current_connection_task_group = self._stub = None
             self._tasks_by_service = dict.fromkeys(self._tasks_by_service)
             self.channel = None
             await channel.close()
 
     def _start_watching_service(self, name: str) -> None:
-        if self._session_tasks is not None:
-            self._tasks_by_service[name] = self._session_tasks.create_task(self._watch_or_poll(self._stub, name))
+        if self._current_connection_task_group is not None:
+            self._tasks_by_service[name] = self._current_connection_task_group.create_task(
+                self._watch_or_poll(self._stub, name)
+            )
 
     async def _watch_or_poll(self, stub: Any, name: str) -> None:
         loop, (delay_s, longest_s) = asyncio.get_running_loop(), WATCH_RETRY_DELAYS_S
-        while not self.is_stream_limited:
+        while not self.has_low_stream_limit:
             began = loop.time()
             has_answered, status = await self._read_watch_stream(stub, name)
             if has_answered:
@@ -665,8 +669,10 @@ class HealthLink:
 
         A server with one thread for each watch may have none left.
         """
-        if self._session_tasks is not None:
-            self._polling_tasks[name] = self._session_tasks.create_task(self._poll_service_health(stub, name))
+        if self._current_connection_task_group is not None:
+            self._polling_tasks[name] = self._current_connection_task_group.create_task(
+                self._poll_service_health(stub, name)
+            )
 
     def _stop_polling(self, name: str) -> None:
         if (polling_task := self._polling_tasks.pop(name, None)) is not None:
@@ -709,7 +715,7 @@ class HealthLink:
             response = await call
         finally:
             timer.cancel()
-            self._on_check(time.monotonic() - began)
+            self._on_check_duration(time.monotonic() - began)
         return _convert_status_to_health(name, response.status)
 
     def _end_session_if_unreachable(self, error: grpc.aio.AioRpcError) -> None:
@@ -718,8 +724,8 @@ class HealthLink:
             raise self._report_lost_connection(cause) from error
 
     def _start_diagnosing_slow_check(self, call: Any) -> None:
-        if self._session_tasks is not None:
-            self._session_tasks.create_task(self._diagnose_slow_check(call))
+        if self._current_connection_task_group is not None:
+            self._current_connection_task_group.create_task(self._diagnose_slow_check(call))
 
     async def _diagnose_slow_check(self, call: Any) -> None:
         """Report the server as busy or hung for as long as it leaves a health check unanswered.
@@ -740,14 +746,14 @@ class HealthLink:
                 self._report_unresponsive_server(
                     Health.BUSY, f"accepts connections, but answered no health check {within}"
                 )
-                if await self._answers_on_new_connection(delay_s):
+                if await self._is_answering_on_new_connection(delay_s):
                     # If the server has just become free, it answers this call next.
                     await sleep_awake(delay_s)
                     if not call.done():
                         # The second time is no accident: the link's own open streams block the call.
-                        self._has_answered_only_new_connection, self.is_stream_limited = (
+                        self._has_needed_new_connection_to_answer, self.has_low_stream_limit = (
                             True,
-                            self._has_answered_only_new_connection,
+                            self._has_needed_new_connection_to_answer,
                         )
                         raise self._report_lost_connection(
                             f"answered health checks {within} only over a new connection"
@@ -756,7 +762,7 @@ class HealthLink:
                 self._report_unresponsive_server(Health.TIMEOUT, f"no answer {within}")
             await sleep_awake(max(delay_s, self._health_timing.heartbeat_interval_s))
 
-    async def _answers_on_new_connection(self, timeout_s: float) -> bool:
+    async def _is_answering_on_new_connection(self, timeout_s: float) -> bool:
         """Return whether the server answers a check over another connection, whatever the answer."""
         try:
             channel = connect(self.server)
@@ -777,8 +783,8 @@ class HealthLink:
         while await wait_for_connection_state(channel) is not grpc.ChannelConnectivity.READY:
             # The calls that wait for a connection fail now and end the session.
             await channel.wait_for_state_change(grpc.ChannelConnectivity.TRANSIENT_FAILURE)
-        if self._loss_reason is not None and self._session_tasks is not None:
-            self._session_tasks.create_task(self._await_first_answer())
+        if self._loss_reason is not None and self._current_connection_task_group is not None:
+            self._current_connection_task_group.create_task(self._await_first_answer())
         while True:
             await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
             try:
@@ -801,23 +807,23 @@ class HealthLink:
     def _record_health(self, verdict: ServiceHealth) -> None:
         self._health_by_service[verdict.service_name] = verdict
         self._record_answer(verdict.service_name)
-        if self._held_connect_permits and len(self._health_by_service) == len(self._tasks_by_service):
+        if self._services_counted_as_connecting and len(self._health_by_service) == len(self._tasks_by_service):
             self._release_connect_permits()
 
     def _record_answer(self, *names: str) -> None:
         """Record that the server is responsive, and report a possible change in the named services' health."""
         was_well = self.is_healthy
         self._answered_at = asyncio.get_running_loop().time()
-        self._unresponsive_status = None
+        self._health_while_unresponsive = None
         self._loss_reason = None
         self._lost_at = None
         if names or not was_well:
-            self._on_change(names if was_well else tuple(self._tasks_by_service))
+            self._on_health_changed(names if was_well else tuple(self._tasks_by_service))
 
     def _report_unresponsive_server(self, health: Health, detail: str) -> None:
         self._release_connect_permits()
-        self._unresponsive_status = health, detail
-        self._on_change(tuple(self._tasks_by_service))
+        self._health_while_unresponsive = health, detail
+        self._on_health_changed(tuple(self._tasks_by_service))
 
     def _report_lost_connection(self, cause: str) -> _HealthSessionEnded:
         self._report_server_unreachable(cause)
@@ -826,10 +832,10 @@ class HealthLink:
     def _report_server_unreachable(self, cause: str) -> None:
         self._release_connect_permits()
         # The ending session takes no more tasks. Services that are added now are followed from the next session on.
-        self._session_tasks = None
-        self._unresponsive_status = None
+        self._current_connection_task_group = None
+        self._health_while_unresponsive = None
         self._loss_reason = f"{to_printable_line(cause).rstrip('.')} (connection to {self._address})"
-        self._on_change(tuple(self._tasks_by_service))
+        self._on_health_changed(tuple(self._tasks_by_service))
 
 
 def is_non_http2_error(detail: str) -> bool:

@@ -29,10 +29,10 @@ from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 REPORT_LOAD_TIMEOUT_S = 1.0
 """The timeout of one `ReportLoad` call, which asks a server for its load."""
 
-FAST_POLL_PERIOD_S = 2.0
+FAST_POLL_PHASE_DURATION_S = 2.0
 FAST_POLL_INTERVAL_S = 0.1
 SLOW_POLL_INTERVAL_S = 0.5
-"""The seconds between two load polls of a server that is still busy after `FAST_POLL_PERIOD_S`.
+"""The seconds between two load polls of a server that is still busy after `FAST_POLL_PHASE_DURATION_S`.
 
 Until then, `FAST_POLL_INTERVAL_S` applies.
 """
@@ -40,7 +40,7 @@ Until then, `FAST_POLL_INTERVAL_S` applies.
 MAX_POLLS_PER_S = 500
 """The maximum polls per second of all servers together. With more servers, the intervals grow."""
 
-Key = TypeVar("Key", bound=Hashable)
+TargetKeyT = TypeVar("TargetKeyT", bound=Hashable)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,31 +57,31 @@ class IdlenessTarget:
     """The credentials for the connection, or None for plain text."""
 
     @property
-    def server(self) -> ServerTarget:
+    def address_and_credentials(self) -> ServerTarget:
         """The server's address and credentials."""
         return self.address, self.credentials
 
 
-class IdlenessPoller(Generic[Key]):
+class IdlenessPoller(Generic[TargetKeyT]):
     """Polls any number of servers, and reports each of them once, when it is idle.
 
     Call all methods on the loop (`LoopThread.post`). `on_idle` runs there, never before `add` has returned. It gets the
     key and a line for users, and the key is then removed. It is never called for a target that was removed.
     """
 
-    def __init__(self, *, loop: LoopThread, on_idle: Callable[[Key, str], None]) -> None:
+    def __init__(self, *, loop: LoopThread, on_idle: Callable[[TargetKeyT, str], None]) -> None:
         """Create a poller that has no servers yet."""
         self._loop = loop
         self._on_idle = on_idle
-        self._tasks: dict[Key, asyncio.Task[None]] = {}
+        self._tasks: dict[TargetKeyT, asyncio.Task[None]] = {}
         self._cancelled_tasks: set[asyncio.Task[None]] = set()
 
-    def add(self, key: Key, target: IdlenessTarget) -> None:
+    def add(self, key: TargetKeyT, target: IdlenessTarget) -> None:
         """Start polling a server under the caller's key, replacing any previous server with that key."""
         self.remove(key)
         self._tasks[key] = self._loop.spawn(self._report_when_idle(key, target))
 
-    def remove(self, key: Key) -> None:
+    def remove(self, key: TargetKeyT) -> None:
         """Stop polling the server with this key, if there is one."""
         task = self._tasks.pop(key, None)
         if task is None:
@@ -97,7 +97,7 @@ class IdlenessPoller(Generic[Key]):
         if self._cancelled_tasks:
             await asyncio.wait(list(self._cancelled_tasks))
 
-    async def _report_when_idle(self, key: Key, target: IdlenessTarget) -> None:
+    async def _report_when_idle(self, key: TargetKeyT, target: IdlenessTarget) -> None:
         try:
             detail = await self._wait_until_idle(target) if target.service_names else "there is no service to ask"
         except OperationError as error:
@@ -107,7 +107,7 @@ class IdlenessPoller(Generic[Key]):
 
     async def _wait_until_idle(self, target: IdlenessTarget) -> str:
         started = self._loop.time()
-        async with connect(target.server) as channel:
+        async with connect(target.address_and_credentials) as channel:
             stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)
             while True:
                 loads = await asyncio.gather(*(_fetch_load(stub, target, name) for name in target.service_names))
@@ -116,13 +116,13 @@ class IdlenessPoller(Generic[Key]):
                         "; ".join(load.unknown_reason for load in loads if load.unknown_reason)
                         or "no request is running"
                     )
-                is_polling_fast = self._loop.time() - started < FAST_POLL_PERIOD_S
+                is_polling_fast = self._loop.time() - started < FAST_POLL_PHASE_DURATION_S
                 interval_s = FAST_POLL_INTERVAL_S if is_polling_fast else SLOW_POLL_INTERVAL_S
                 await asyncio.sleep(max(interval_s, len(self._tasks) / MAX_POLLS_PER_S))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _RunningRequests:
+class _RunningRequestCount:
     current_requests: int = 0
     unknown_reason: str = ""
     """The reason why the number of requests is unknown; empty if it is known."""
@@ -130,22 +130,22 @@ class _RunningRequests:
 
 async def _fetch_load(
     stub: load_reporting_pb2_grpc.LoadReportingGrpcAsyncStub, target: IdlenessTarget, name: str
-) -> _RunningRequests:
+) -> _RunningRequestCount:
     request = load_reporting_pb2.LoadReportRequest(scope=target.scope, service_name=name)
     try:
         response = await call_with_retry(lambda: stub.ReportLoad(request, timeout=REPORT_LOAD_TIMEOUT_S))
     except grpc.aio.AioRpcError as error:
         if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED or await _is_server_busy(target, error):
-            return _RunningRequests(current_requests=1)
-        return _RunningRequests(
+            return _RunningRequestCount(current_requests=1)
+        return _RunningRequestCount(
             unknown_reason=f'service "{name}" does not report its load: {_describe_rpc_error(target, error)}'
         )
-    return _RunningRequests(current_requests=max(0, response.server_stats.current_requests))
+    return _RunningRequestCount(current_requests=max(0, response.server_stats.current_requests))
 
 
 async def _is_server_busy(target: IdlenessTarget, error: grpc.aio.AioRpcError) -> bool:
     is_late = error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
-    return is_late and await is_server_responsive(target.server, timeout_s=REPORT_LOAD_TIMEOUT_S)
+    return is_late and await is_server_responsive(target.address_and_credentials, timeout_s=REPORT_LOAD_TIMEOUT_S)
 
 
 def _describe_rpc_error(target: IdlenessTarget, error: grpc.aio.AioRpcError) -> str:

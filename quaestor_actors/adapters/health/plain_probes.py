@@ -1,7 +1,7 @@
 """Health checks of members that do not speak gRPC: by TCP connection, by HTTP, or by command.
 
-`PlainProbes` has the interface of `HealthWatch`. It checks each target often until the target serves for the first
-time, then at its interval.
+`NonGrpcHealthChecker` has the interface of `HealthWatch`. It checks each target often until the target serves for the
+first time, then at its interval.
 
 - TCP: the server accepts a connection.
 - HTTP: GET is answered with a status from 200 to 399 (RFC 9110, section 15). The code needs only the status line, while
@@ -37,7 +37,10 @@ from quaestor_actors.adapters.connections.tcp import MAX_LINE_BYTES, describe_co
 from quaestor_actors.adapters.connections.tls import load_client_context
 from quaestor_actors.adapters.health.grpc_health import HealthReport
 from quaestor_actors.adapters.machine import spawning
-from quaestor_actors.adapters.members.launching import remove_risky_pwd_variables, remove_secrets
+from quaestor_actors.adapters.members.launching import (
+    remove_pwd_variables_that_may_hang,
+    remove_uninheritable_variables,
+)
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.placeholders import fill_address_placeholders
@@ -47,7 +50,7 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, system_calls
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import find_retargeted_links, substitute_link_targets
+from quaestor_actors.util.directory_names import find_retargeted_links, replace_symlinks_with_targets
 
 MAX_CONCURRENT_CHECKS = 32
 """The maximum number of health checks that run at the same time.
@@ -55,32 +58,32 @@ MAX_CONCURRENT_CHECKS = 32
 Others wait, and their timeouts start after the wait.
 """
 
-MAX_CHECK_SLOT_HOLD_S = 1.0
+MAX_CONCURRENCY_PERMIT_HOLD_S = 1.0
 """The seconds after which a running check no longer counts toward `MAX_CONCURRENT_CHECKS`.
 
 Otherwise the hung members of one agent would delay the checks of all.
 """
 
-STARTUP_MIN_DELAY_S = 0.02
+MIN_STARTUP_CHECK_DELAY_S = 0.02
 
-STARTUP_MAX_DELAY_S = 1.0
+MAX_STARTUP_CHECK_DELAY_S = 1.0
 """The longest delay between two health checks of a target that has not served yet.
 
-The first delay is `STARTUP_MIN_DELAY_S`.
+The first delay is `MIN_STARTUP_CHECK_DELAY_S`.
 
 The delay doubles after each check, and never exceeds the target's interval.
 """
 
-COMMAND_STARTUP_MIN_DELAY_S = 0.1
+MIN_STARTUP_COMMAND_CHECK_DELAY_S = 0.1
 
-COMMAND_STARTUP_MAX_DELAY_S = 2.0
+MAX_STARTUP_COMMAND_CHECK_DELAY_S = 2.0
 """The longest delay between two runs of a probe command while its target is still starting.
 
-The first delay is `COMMAND_STARTUP_MIN_DELAY_S`. Both are longer than for TCP and HTTP checks, because running a
+The first delay is `MIN_STARTUP_COMMAND_CHECK_DELAY_S`. Both are longer than for TCP and HTTP checks, because running a
 command costs more than connecting.
 """
 
-UNREACHABLE_MAX_DELAY_S = 1.0
+MAX_UNREACHABLE_RECHECK_DELAY_S = 1.0
 """The longest delay between checks of an unreachable server. A refused connection costs almost nothing."""
 
 RESPONSE_DISCARD_MAX_BYTES = 65_536
@@ -97,7 +100,7 @@ OUTPUT_TAIL_BYTES = 4_096
 PIPE_CAPACITY_BYTES = 65_536
 """The capacity of a pipe (pipe(7)), so that one read empties it."""
 
-KILL_WAIT_S = 1.0
+KILLED_COMMAND_EXIT_TIMEOUT_S = 1.0
 """The seconds to wait for a probe command to exit after it was killed.
 
 It normally ends within milliseconds, but the kernel may delay it.
@@ -108,7 +111,7 @@ _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-9][0-9]{2})(?: .*)?\r?\n", re.DOTA
 # Characters with a meaning in a request target stay. Everything else, above all line breaks, is percent-encoded.
 _SAFE_URL_CHARACTERS = "/?:@!$&'()*+,;=~%[]"
 
-Key = TypeVar("Key", bound=Hashable)
+TargetKeyT = TypeVar("TargetKeyT", bound=Hashable)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,14 +123,14 @@ class CheckResult:
     """The reason for the health result, as one printable line for users."""
 
 
-Check = Callable[[], Awaitable[CheckResult]]
+HealthCheckFunction = Callable[[], Awaitable[CheckResult]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PlainTarget:
+class NonGrpcProbeTarget:
     """The target of a TCP, HTTP or command probe, with its interval and timeout."""
 
-    spec: ProbeSpec
+    probe_spec: ProbeSpec
     """The configuration of the probe, whose kind is tcp, http or exec.
 
     Its interval and timeout are ignored: `interval_s` and `timeout_s` of this class apply instead.
@@ -161,13 +164,13 @@ class PlainTarget:
         Raises:
             ValueError: The kind is none of the three, or the port is missing.
         """
-        if self.spec.kind not in {ProbeKind.TCP, ProbeKind.HTTP, ProbeKind.EXEC}:
-            raise ValueError(f"probe {self.spec.kind} is not a plain probe: use tcp, http or exec")
-        if self.port is None and self.spec.kind is not ProbeKind.EXEC:
-            raise ValueError(f"probe {self.spec.kind} needs a port")
+        if self.probe_spec.kind not in {ProbeKind.TCP, ProbeKind.HTTP, ProbeKind.EXEC}:
+            raise ValueError(f"probe {self.probe_spec.kind} is not a plain probe: use tcp, http or exec")
+        if self.port is None and self.probe_spec.kind is not ProbeKind.EXEC:
+            raise ValueError(f"probe {self.probe_spec.kind} needs a port")
 
 
-class PlainProbes(Generic[Key]):
+class NonGrpcHealthChecker(Generic[TargetKeyT]):
     """Checks any number of targets and reports every change of their health.
 
     Call all methods on the loop (`LoopThread.post`). `on_report` runs there, after a target's first check and whenever
@@ -178,32 +181,32 @@ class PlainProbes(Generic[Key]):
         self,
         *,
         loop: LoopThread,
-        on_report: Callable[[HealthReport[Key]], None],
-        on_check: Callable[[Key, float], None] | None = None,
+        on_report: Callable[[HealthReport[TargetKeyT]], None],
+        on_check: Callable[[TargetKeyT, float], None] | None = None,
     ) -> None:
         """Create a health checker that has no targets yet.
 
         `on_check` gets the target and the duration of each check, answered or not.
         """
         self._loop = loop
-        self._on_report = on_report
-        self._on_check = on_check
-        self._tasks: dict[Key, asyncio.Task[None]] = {}
+        self._on_health_changed = on_report
+        self._on_check_duration = on_check
+        self._tasks: dict[TargetKeyT, asyncio.Task[None]] = {}
         self._cancelled_tasks: set[asyncio.Task[None]] = set()
-        self._last_reports: dict[Key, HealthReport[Key]] = {}
-        self._check_slots = asyncio.Semaphore(MAX_CONCURRENT_CHECKS)
+        self._last_health_reports: dict[TargetKeyT, HealthReport[TargetKeyT]] = {}
+        self._concurrent_check_semaphore = asyncio.Semaphore(MAX_CONCURRENT_CHECKS)
 
-    def add(self, key: Key, target: PlainTarget) -> None:
+    def add(self, key: TargetKeyT, target: NonGrpcProbeTarget) -> None:
         """Start checking a target under the caller's key, replacing any previous target with that key."""
         self.remove(key)
         self._tasks[key] = self._loop.spawn(self._probe_target(key, target))
 
-    def remove(self, key: Key) -> None:
+    def remove(self, key: TargetKeyT) -> None:
         """Stop checking a target, and kill its running command; no effect if the key is unknown."""
         task = self._tasks.pop(key, None)
         if task is None:
             return
-        self._last_reports.pop(key, None)
+        self._last_health_reports.pop(key, None)
         task.cancel()
         self._cancelled_tasks.add(task)
         task.add_done_callback(self._cancelled_tasks.discard)
@@ -215,27 +218,29 @@ class PlainProbes(Generic[Key]):
         if self._cancelled_tasks:
             await asyncio.wait(list(self._cancelled_tasks))
 
-    async def _probe_target(self, key: Key, target: PlainTarget) -> None:
+    async def _probe_target(self, key: TargetKeyT, target: NonGrpcProbeTarget) -> None:
         if target.process is None:
             await self._check_periodically(key, target, self._build_check(target))
             return
         async with ProcessRelay(target.process, target.host_name, target.port or 0) as relay:
             check = self._build_check(replace(target, port=relay.port))
-            await self._check_periodically(key, target, partial(_check_through_relay, relay, target, check))
+            await self._check_periodically(key, target, partial(_check_process_on_shared_port, relay, target, check))
 
-    async def _check_periodically(self, key: Key, target: PlainTarget, check: Check) -> None:
-        probe = PlainProbe(
+    async def _check_periodically(
+        self, key: TargetKeyT, target: NonGrpcProbeTarget, check: HealthCheckFunction
+    ) -> None:
+        probe = PeriodicHealthCheck(
             target=target,
-            check=partial(self._run_check_in_slot, key, check),
-            phase_offset=_compute_phase_offset(key),
-            on_result=partial(self._report_if_changed, key),
+            check=partial(self._run_check_with_concurrency_limit, key, check),
+            phase_offset=_compute_stagger_fraction(key),
+            on_result=partial(self._report_health_if_changed, key),
         )
         await probe.run()
 
-    def _build_check(self, target: PlainTarget) -> Check:
-        if target.spec.kind is ProbeKind.EXEC:
+    def _build_check(self, target: NonGrpcProbeTarget) -> HealthCheckFunction:
+        if target.probe_spec.kind is ProbeKind.EXEC:
             command = CommandProbe(
-                target.spec.command,
+                target.probe_spec.command,
                 host_name=target.host_name,
                 port=target.port,
                 environment=target.environment,
@@ -245,41 +250,46 @@ class PlainProbes(Generic[Key]):
             return partial(command.run_check, timeout_s=target.timeout_s)
         # PlainTarget ensures that there is a port.
         port = target.port or 0
-        if target.spec.kind is ProbeKind.TCP:
+        if target.probe_spec.kind is ProbeKind.TCP:
             return partial(check_tcp_connect, target.host_name, port, timeout_s=target.timeout_s)
         return partial(_check_http_target, target, port)
 
-    async def _run_check_in_slot(self, key: Key, check: Check) -> CheckResult:
-        await self._check_slots.acquire()
+    async def _run_check_with_concurrency_limit(self, key: TargetKeyT, check: HealthCheckFunction) -> CheckResult:
+        await self._concurrent_check_semaphore.acquire()
         began, holds_slot = time.monotonic(), True
 
-        def release_slot() -> None:
+        def release_semaphore() -> None:
             nonlocal holds_slot
             if holds_slot:
                 holds_slot = False
-                self._check_slots.release()
+                self._concurrent_check_semaphore.release()
 
-        timer = asyncio.get_running_loop().call_later(MAX_CHECK_SLOT_HOLD_S, release_slot)
+        timer = asyncio.get_running_loop().call_later(MAX_CONCURRENCY_PERMIT_HOLD_S, release_semaphore)
         try:
             return await check()
         finally:
             timer.cancel()
-            release_slot()
-            if self._on_check is not None:
-                self._on_check(key, time.monotonic() - began)
+            release_semaphore()
+            if self._on_check_duration is not None:
+                self._on_check_duration(key, time.monotonic() - began)
 
-    def _report_if_changed(self, key: Key, verdict: CheckResult) -> None:
+    def _report_health_if_changed(self, key: TargetKeyT, verdict: CheckResult) -> None:
         report = HealthReport(key=key, health=verdict.health, detail=verdict.detail, services=())
-        if report != self._last_reports.get(key):
-            self._last_reports[key] = report
-            self._on_report(report)
+        if report != self._last_health_reports.get(key):
+            self._last_health_reports[key] = report
+            self._on_health_changed(report)
 
 
-class PlainProbe:
+class PeriodicHealthCheck:
     """Checks the health of one target periodically, on one asyncio loop."""
 
     def __init__(
-        self, *, target: PlainTarget, check: Check, phase_offset: float, on_result: Callable[[CheckResult], None]
+        self,
+        *,
+        target: NonGrpcProbeTarget,
+        check: HealthCheckFunction,
+        phase_offset: float,
+        on_result: Callable[[CheckResult], None],
     ) -> None:
         """Store the target and the callbacks, without checking anything until `run` is called.
 
@@ -291,22 +301,24 @@ class PlainProbe:
         """
         self._target = target
         self._check = check
-        self._phase_offset = phase_offset
+        self._stagger_fraction = phase_offset
         self._on_result = on_result
 
     async def run(self) -> None:
         """Check often until the target serves for the first time, then at its interval."""
         await self._check_until_serving()
-        await asyncio.sleep(self._target.interval_s * self._phase_offset)
+        await asyncio.sleep(self._target.interval_s * self._stagger_fraction)
         while True:
             verdict = await self._check()
             self._on_result(verdict)
             await asyncio.sleep(self._choose_next_delay(verdict))
 
     async def _check_until_serving(self) -> None:
-        is_command = self._target.spec.kind is ProbeKind.EXEC
-        delay_s = COMMAND_STARTUP_MIN_DELAY_S if is_command else STARTUP_MIN_DELAY_S
-        max_delay_s = min(COMMAND_STARTUP_MAX_DELAY_S if is_command else STARTUP_MAX_DELAY_S, self._target.interval_s)
+        is_command = self._target.probe_spec.kind is ProbeKind.EXEC
+        delay_s = MIN_STARTUP_COMMAND_CHECK_DELAY_S if is_command else MIN_STARTUP_CHECK_DELAY_S
+        max_delay_s = min(
+            MAX_STARTUP_COMMAND_CHECK_DELAY_S if is_command else MAX_STARTUP_CHECK_DELAY_S, self._target.interval_s
+        )
         while True:
             verdict = await self._check()
             self._on_result(verdict)
@@ -317,11 +329,13 @@ class PlainProbe:
 
     def _choose_next_delay(self, verdict: CheckResult) -> float:
         if verdict.health is Health.UNREACHABLE:
-            return min(self._target.interval_s, UNREACHABLE_MAX_DELAY_S)
+            return min(self._target.interval_s, MAX_UNREACHABLE_RECHECK_DELAY_S)
         return self._target.interval_s
 
 
-async def _check_through_relay(relay: ProcessRelay, target: PlainTarget, check: Check) -> CheckResult:
+async def _check_process_on_shared_port(
+    relay: ProcessRelay, target: NonGrpcProbeTarget, check: HealthCheckFunction
+) -> CheckResult:
     """Check the health of one particular process among several that listen on the same port.
 
     The check connects through a relay, which forwards the connection to that process.
@@ -330,19 +344,19 @@ async def _check_through_relay(relay: ProcessRelay, target: PlainTarget, check: 
         where = join_address(target.host_name, target.port or 0)
         return CheckResult(health=Health.UNREACHABLE, detail=f"{obstacle} (connection to {where})")
     verdict = await check()
-    return replace(verdict, detail=relay.replace_relay_port(verdict.detail))
+    return replace(verdict, detail=relay.replace_relay_port_in_message(verdict.detail))
 
 
-async def _check_http_target(target: PlainTarget, port: int) -> CheckResult:
+async def _check_http_target(target: NonGrpcProbeTarget, port: int) -> CheckResult:
     try:
         # Read each time, because the files may change.
         tls = load_client_context(**asdict(target.tls)) if target.use_tls else None
     except OperationError as error:
         return CheckResult(health=Health.UNREACHABLE, detail=to_printable_line(str(error)))
-    return await check_http_get(target.host_name, port, target.spec.path, timeout_s=target.timeout_s, tls=tls)
+    return await check_http_get(target.host_name, port, target.probe_spec.path, timeout_s=target.timeout_s, tls=tls)
 
 
-def _compute_phase_offset(key: Hashable) -> float:
+def _compute_stagger_fraction(key: Hashable) -> float:
     """Return a number from 0 to 1, derived from a target's key, that staggers the health checks.
 
     Unlike `hash`, it is the same in every process.
@@ -393,7 +407,7 @@ async def check_http_get(
         ):
             writer.write(_build_http_request(host_name, port, path))
             line = await _read_status_line(reader)
-            timeout.end()
+            timeout.cancel()
             if line.endswith(b"\n"):
                 await _discard_rest_of_response(reader)
     except TimeoutError:
@@ -446,7 +460,7 @@ def _evaluate_http_status_line(path: str, line: bytes) -> CheckResult:
     return CheckResult(health=health, detail=to_printable_line(f"GET {path} is answered with status {status}"))
 
 
-_abandoned_command_starts: dict[
+_hanging_probe_command_starts: dict[
     tuple[str, str | None], tuple[bounded.BackgroundCall[subprocess.Popen[bytes]], str]
 ] = {}
 """The attempts to start a probe command that still hung when their health check ended.
@@ -477,16 +491,16 @@ class CommandProbe:
             port: Replaces `{Port}`; None: the placeholder becomes empty.
             environment: Added to the environment of this process, without its secrets.
             working_directory: None: that of this process.
-            links: as in `PlainTarget`.
+            links: as in `NonGrpcProbeTarget`.
         """
         self._command = command
-        self._fill_placeholders = partial(fill_address_placeholders, host_name=host_name, port=port)
-        self._environment = {name: self._fill_placeholders(value) for name, value in environment.items()}
+        self._fill_host_and_port_placeholders = partial(fill_address_placeholders, host_name=host_name, port=port)
+        self._environment = {name: self._fill_host_and_port_placeholders(value) for name, value in environment.items()}
         self._working_directory = working_directory
-        self._links = links
+        self._pinned_symlink_targets = links
         self._running_command: _RunningCommand | None = None
         self._is_starting = False
-        self._last_accessed_path = ""
+        self._last_path_accessed_for_start = ""
         """The last path that was accessed to start the command. It is named if the start hangs."""
 
     async def run_check(self, *, timeout_s: float) -> CheckResult:
@@ -500,7 +514,8 @@ class CommandProbe:
         except TimeoutError:
             if self._is_starting:
                 return CheckResult(
-                    health=Health.TIMEOUT, detail=to_printable_line(str(UnresponsiveError(self._last_accessed_path)))
+                    health=Health.TIMEOUT,
+                    detail=to_printable_line(str(UnresponsiveError(self._last_path_accessed_for_start))),
                 )
             return CheckResult(health=Health.TIMEOUT, detail=f"the command did not end within {timeout_s:g} s")
         except (OSError, ValueError) as error:
@@ -518,37 +533,40 @@ class CommandProbe:
         A start left from an earlier check is awaited first, so that none pile up.
         """
         key, self._is_starting = (self._command, self._working_directory), True
-        if (late := _abandoned_command_starts.get(key)) is not None:
-            self._last_accessed_path = late[1]
+        if (late := _hanging_probe_command_starts.get(key)) is not None:
+            self._last_path_accessed_for_start = late[1]
             await _wait_for_background_call(late[0])
-            _abandoned_command_starts.pop(key, None)
+            _hanging_probe_command_starts.pop(key, None)
         call = bounded.BackgroundCall(self._spawn_command)
         try:
             await _wait_for_background_call(call)
         except asyncio.CancelledError:
-            call.abandon(_kill_abandoned_process)
-            _abandoned_command_starts[key] = call, self._last_accessed_path
+            call.abandon_and_clean_up_result(_kill_abandoned_process)
+            _hanging_probe_command_starts[key] = call, self._last_path_accessed_for_start
             # The command may run already, and must have ended when the probes are closed.
             with suppress(TimeoutError):
-                async with asyncio.timeout(KILL_WAIT_S):
+                async with asyncio.timeout(KILLED_COMMAND_EXIT_TIMEOUT_S):
                     await _wait_for_background_call(call)
             raise
         self._is_starting = False
         return call.get_result()
 
     def _spawn_command(self) -> subprocess.Popen[bytes]:
-        self._last_accessed_path = next((link for link, _ in self._links), self._command)
-        moved = find_retargeted_links(self._links)
+        self._last_path_accessed_for_start = next((link for link, _ in self._pinned_symlink_targets), self._command)
+        moved = find_retargeted_links(self._pinned_symlink_targets)
         arguments = [
-            substitute_link_targets(self._fill_placeholders(argument), moved) for argument in shlex.split(self._command)
+            replace_symlinks_with_targets(self._fill_host_and_port_placeholders(argument), moved)
+            for argument in shlex.split(self._command)
         ]
         if not arguments:
             raise ValueError("it is empty")
-        directory = None if self._working_directory is None else substitute_link_targets(self._working_directory, moved)
+        directory = (
+            None if self._working_directory is None else replace_symlinks_with_targets(self._working_directory, moved)
+        )
         for path in filter(None, (directory, arguments[0])):
-            self._last_accessed_path = path
+            self._last_path_accessed_for_start = path
             if spawning.POPEN_BLOCKS_THREADS or path is directory:
-                bounded.probe_file_system(shutil.which(path) or path)
+                bounded.wait_for_file_system_response(shutil.which(path) or path)
         return subprocess.Popen(
             arguments,
             stdin=subprocess.DEVNULL,
@@ -556,8 +574,8 @@ class CommandProbe:
             stderr=subprocess.STDOUT,
             bufsize=0,
             env={
-                **remove_risky_pwd_variables(remove_secrets(os.environ), directory),
-                **{name: substitute_link_targets(value, moved) for name, value in self._environment.items()},
+                **remove_pwd_variables_that_may_hang(remove_uninheritable_variables(os.environ), directory),
+                **{name: replace_symlinks_with_targets(value, moved) for name, value in self._environment.items()},
             },
             cwd=directory,
             start_new_session=True,
@@ -569,7 +587,7 @@ class CommandProbe:
         self._running_command.kill()
         # If it takes longer, it is reaped when it ends, and before the next one starts.
         with suppress(TimeoutError):
-            async with asyncio.timeout(KILL_WAIT_S):
+            async with asyncio.timeout(KILLED_COMMAND_EXIT_TIMEOUT_S):
                 await self._running_command.exit_event.wait()
 
 

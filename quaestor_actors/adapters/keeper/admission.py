@@ -8,18 +8,18 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.keeper.hosts import (
+    EtcdJoinParameters,
     LocalEtcd,
-    NewMembership,
     OtherHostsClient,
     fetch_host_reports,
     is_host_serving,
 )
 from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_members
-from quaestor_actors.core.etcd.founding import EtcdHost
+from quaestor_actors.core.etcd.founding import EtcdMemberHost
 from quaestor_actors.core.etcd.membership import (
-    AdmissionStep,
     CannotJoinError,
     ListedEtcdMember,
+    NextStepToAdmitHost,
     format_initial_cluster,
     plan_admission,
 )
@@ -43,12 +43,17 @@ class EtcdMemberAdmitter:
     """
 
     def __init__(
-        self, server: EtcdHost, store: EtcdAdminClient, local_etcd: LocalEtcd, others: OtherHostsClient
+        self, server: EtcdMemberHost, store: EtcdAdminClient, local_etcd: LocalEtcd, others: OtherHostsClient
     ) -> None:
         """Store the admitting server, a client for it, this host's etcd, and the client for the other hosts."""
-        self._server, self._store, self._local_etcd, self._other_hosts = server, store, local_etcd, others
+        self._admitting_server, self._etcd_client, self._local_etcd, self._other_hosts = (
+            server,
+            store,
+            local_etcd,
+            others,
+        )
 
-    async def admit(self, newcomer: EtcdHost, ticket: str, urls: Collection[str]) -> NewMembership:
+    async def admit(self, newcomer: EtcdMemberHost, ticket: str, urls: Collection[str]) -> EtcdJoinParameters:
         """Add a host to the members of etcd.
 
         Args:
@@ -60,40 +65,43 @@ class EtcdMemberAdmitter:
             CannotJoinError: it may not join.
             StoreError: etcd refuses the change, or does not answer.
         """
-        files, key = self._local_etcd.files, build_admission_key(newcomer, self._server, self._local_etcd.this_host)
+        files, key = (
+            self._local_etcd.files,
+            build_admission_key(newcomer, self._admitting_server, self._local_etcd.this_host),
+        )
         end = asyncio.get_running_loop().time() + MEMBER_CHANGE_TIMEOUT_S
         while True:
-            is_expected = files.admitted_tickets.get(key) == ticket
+            is_expected = files.tickets_of_admitted_hosts.get(key) == ticket
             # There may be no majority without the newcomer.
-            members = await (self._list_members_without_quorum() if is_expected else self._store.list_members())
+            members = await (self._fetch_members_from_peer_port() if is_expected else self._etcd_client.list_members())
             unnamed = [each for each in members if each.name and not each.has_peer_url(*urls)]
             reports = await fetch_host_reports(self._other_hosts, (each.host for each in unnamed))
             serving = [each.member_id for each in unnamed if is_host_serving(reports[each.name])]
             change = plan_admission(members, newcomer.url, urls, is_expected=is_expected, serving_ids=serving)
-            if change == AdmissionStep():
+            if change == NextStepToAdmitHost():
                 return build_new_membership(members, newcomer)
             try:
-                if change.member_to_remove:
-                    await self._store.remove_member(change.member_to_remove)
+                if change.member_id_to_remove_first:
+                    await self._etcd_client.remove_member(change.member_id_to_remove_first)
                     text = "%s takes the place of the member %s of etcd"
-                    logging.getLogger("etcd").warning(text, newcomer.address, change.member_to_remove)
+                    logging.getLogger("etcd").warning(text, newcomer.address, change.member_id_to_remove_first)
                 else:
                     # The answer may be lost, and the host asks again then.
                     files.record_admitted_ticket(key, ticket)
-                    await self._store.add_member(newcomer.url)
+                    await self._etcd_client.add_member(newcomer.url)
             except StoreUnavailableError:
                 if asyncio.get_running_loop().time() > end:
                     raise
                 await asyncio.sleep(MEMBER_CHANGE_RETRY_DELAY_S)
 
-    async def _list_members_without_quorum(self) -> Sequence[ListedEtcdMember]:
-        found = await fetch_members(self._server.url, self._local_etcd.tls)
+    async def _fetch_members_from_peer_port(self) -> Sequence[ListedEtcdMember]:
+        found = await fetch_members(self._admitting_server.url, self._local_etcd.tls)
         if not isinstance(found, EtcdClusterView):
-            raise StoreUnavailableError(f"its etcd does not answer at {self._server.url}")
+            raise StoreUnavailableError(f"its etcd does not answer at {self._admitting_server.url}")
         return found.members
 
 
-def build_admission_key(newcomer: EtcdHost, server: EtcdHost, this: EtcdHost) -> str:
+def build_admission_key(newcomer: EtcdMemberHost, server: EtcdMemberHost, this: EtcdMemberHost) -> str:
     """Return the key under which a new host's join ticket is saved when one etcd server admits it.
 
     Each admitting server has its own key, because another server may still list the host's previous etcd member.
@@ -101,12 +109,12 @@ def build_admission_key(newcomer: EtcdHost, server: EtcdHost, this: EtcdHost) ->
     return newcomer.url if server == this else f"{newcomer.url} at {server.url}"
 
 
-def build_new_membership(members: Sequence[ListedEtcdMember], newcomer: EtcdHost) -> NewMembership:
+def build_new_membership(members: Sequence[ListedEtcdMember], newcomer: EtcdMemberHost) -> EtcdJoinParameters:
     """Return etcd's `--initial-cluster` value and the member id for a newly added host."""
     (own,) = (each for each in members if each.has_peer_url(newcomer.url))
-    return NewMembership(format_initial_cluster(members, newcomer.url, newcomer.address), own.member_id)
+    return EtcdJoinParameters(format_initial_cluster(members, newcomer.url, newcomer.address), own.member_id)
 
 
-def explain_refused_admission(server: EtcdHost, error: StoreError | CannotJoinError) -> str:
+def explain_refused_admission(server: EtcdMemberHost, error: StoreError | CannotJoinError) -> str:
     """Return the message that says why an etcd server has not added this host as a member."""
     return f"{server.address} cannot take this host in: {error}"

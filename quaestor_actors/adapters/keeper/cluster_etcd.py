@@ -9,9 +9,9 @@ from pathlib import Path
 from quaestor_actors.adapters.keeper.data import EtcdFiles
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.peer_port import EtcdPeerTlsFiles
-from quaestor_actors.core.etcd.founding import EtcdHost
+from quaestor_actors.core.etcd.founding import EtcdMemberHost
 from quaestor_actors.core.etcd.space import read_quota
-from quaestor_actors.core.etcd.upkeep import MAX_HISTORY_REVISIONS, UpkeepRules
+from quaestor_actors.core.etcd.upkeep import MAX_HISTORY_REVISIONS, EtcdMaintenanceSettings
 
 
 def parse_local_etcd(flags: Mapping[str, str], *, directory: Path, owner: tuple[int, int] | None) -> LocalEtcd:
@@ -26,13 +26,13 @@ def parse_local_etcd(flags: Mapping[str, str], *, directory: Path, owner: tuple[
     def resolve_path(flag: str) -> str | None:
         return str(directory / flags[flag]) if flags.get(flag) else None
 
-    this = EtcdHost(flags["name"], flags["initial-advertise-peer-urls"].partition(",")[0])
+    this = EtcdMemberHost(flags["name"], flags["initial-advertise-peer-urls"].partition(",")[0])
     pairs = (pair.partition("=") for pair in reversed(flags["initial-cluster"].split(",")))
     urls = {address: url for address, _, url in pairs} | {this.address: this.url}
     data, log = directory / flags["data-dir"], resolve_path("wal-dir")
     return LocalEtcd(
         this_host=this,
-        hosts=tuple(EtcdHost(*each) for each in sorted(urls.items())),
+        hosts=tuple(EtcdMemberHost(*each) for each in sorted(urls.items())),
         files=EtcdFiles(data, data=data / "member", etcd=data, log=Path(log) if log else None, owner=owner),
         tls=EtcdPeerTlsFiles(
             resolve_path("peer-trusted-ca-file"), resolve_path("peer-cert-file"), resolve_path("peer-key-file")
@@ -40,10 +40,10 @@ def parse_local_etcd(flags: Mapping[str, str], *, directory: Path, owner: tuple[
     )
 
 
-def parse_upkeep_rules(flags: Mapping[str, str]) -> UpkeepRules:
+def parse_upkeep_rules(flags: Mapping[str, str]) -> EtcdMaintenanceSettings:
     """Return the quota and the retention setting from etcd's flags."""
     retention = flags.get("auto-compaction-mode"), flags.get("auto-compaction-retention")
-    return UpkeepRules(
+    return EtcdMaintenanceSettings(
         quota_bytes=read_quota(flags) or sys.maxsize,
-        has_user_retention=retention != ("revision", str(MAX_HISTORY_REVISIONS)),
+        has_user_set_history_retention=retention != ("revision", str(MAX_HISTORY_REVISIONS)),
     )

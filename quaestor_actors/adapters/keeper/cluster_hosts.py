@@ -20,20 +20,20 @@ from quaestor_actors.adapters.keeper.admission import (
     build_new_membership,
     explain_refused_admission,
 )
-from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership
+from quaestor_actors.adapters.keeper.hosts import EtcdJoinParameters, LocalEtcd
 from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_members
 from quaestor_actors.core.etcd.exposure import parse_url
 from quaestor_actors.core.etcd.founding import (
-    DataStatus,
+    EtcdDataStatus,
     EtcdDiskState,
-    EtcdHost,
-    HostReport,
+    EtcdHostReport,
+    EtcdMemberHost,
     MissingReportReason,
-    build_founding_token,
+    build_initial_cluster_token,
     compute_member_id,
 )
 from quaestor_actors.core.etcd.membership import CannotJoinError, ListedEtcdMember
-from quaestor_actors.core.etcd.upkeep import UpkeepRules
+from quaestor_actors.core.etcd.upkeep import EtcdMaintenanceSettings
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Delete, KeyValue, Put, StoreDeniedError, StoreError
 
@@ -45,7 +45,7 @@ HOSTS_KEY_PREFIX: Final = "quaestor/etcd/hosts/"
 
 The member id follows the prefix.
 """
-RESPONSE_TIMEOUT_S: Final = 1.0
+ETCD_RESPONSE_TIMEOUT_S: Final = 1.0
 _TWO_MEMBER_CLUSTER_SIZE: Final = 2
 
 
@@ -59,7 +59,7 @@ class ClusterEtcdHostsClient:
         self,
         local_etcd: LocalEtcd,
         spec: StoreSpec,
-        rules: UpkeepRules,
+        rules: EtcdMaintenanceSettings,
         *,
         environ: Mapping[str, str],
         has_cookie: bool,
@@ -73,7 +73,7 @@ class ClusterEtcdHostsClient:
             environ: may have the user and the password.
             has_cookie: whether the certificates come from the cookie.
         """
-        self._local_etcd, self._spec, self._rules, self._environ, self._has_cookie = (
+        self._local_etcd, self._etcd_connection_spec, self._upkeep_rules, self._environ, self._has_cookie = (
             local_etcd,
             spec,
             rules,
@@ -82,36 +82,42 @@ class ClusterEtcdHostsClient:
         )
         self._clients_by_endpoint: dict[tuple[str, int], EtcdAdminClient] = {}
 
-    async def fetch_report(self, host: EtcdHost) -> HostReport | MissingReportReason:
+    async def fetch_report(self, host: EtcdMemberHost) -> EtcdHostReport | MissingReportReason:
         """Return the state of a host's etcd, or the reason why the host does not answer."""
         known = await fetch_members(host.url, self._local_etcd.tls)
         if not isinstance(known, EtcdClusterView):
             return MissingReportReason.LOST if known is MissingReportReason.FOREIGN and not self._has_cookie else known
-        own, files = self._local_etcd.files.read_state(), self._local_etcd.files
-        if own.bootstrap_ticket:
-            self._record_own_membership(known, host, own.bootstrap_ticket)
+        own, files = self._local_etcd.files.read_disk_state(), self._local_etcd.files
+        if own.random_bootstrap_id:
+            self._record_if_listed_as_member(known, host, own.random_bootstrap_id)
         certain, named = await self._fetch_members_and_hosts(known, host)
 
-        def is_source_of_copied_data(member: ListedEtcdMember) -> bool:
-            return member.member_id == own.member_id and self._local_etcd.belongs_to_other_host(member)
+        def was_local_data_copied_from(member: ListedEtcdMember) -> bool:
+            return member.member_id == own.member_id and self._local_etcd.is_member_on_other_host(member)
 
         has_served = any(each.client_urls for each in known.members)
-        founder = compute_member_id(self._local_etcd.this_host.url, build_founding_token(own.founder_tickets))
-        return HostReport(
+        founder = compute_member_id(
+            self._local_etcd.this_host.url, build_initial_cluster_token(own.bootstrap_id_by_founding_host)
+        )
+        return EtcdHostReport(
             disk=EtcdDiskState(
-                status=DataStatus.MEMBER if has_served else DataStatus.FOUNDING,
-                founder_tickets=own.founder_tickets if any(each.member_id == founder for each in known.members) else {},
+                status=EtcdDataStatus.MEMBER if has_served else EtcdDataStatus.FOUNDING,
+                bootstrap_id_by_founding_host=own.bootstrap_id_by_founding_host
+                if any(each.member_id == founder for each in known.members)
+                else {},
                 cluster_id=known.cluster_id,
             ),
             hosts=frozenset(named),
             members=None
             if certain is None
-            else frozenset(m.member_id for m in certain if not is_source_of_copied_data(m)),
-            admitted_tickets=frozenset(filter(None, [files.admitted_tickets.get(self._build_own_admission_key(host))])),
-            is_requester_a_member=files.was_listed_as_member,
+            else frozenset(m.member_id for m in certain if not was_local_data_copied_from(m)),
+            bootstrap_ids_of_admitted_hosts=frozenset(
+                filter(None, [files.tickets_of_admitted_hosts.get(self._build_own_admission_key(host))])
+            ),
+            is_requesting_host_an_etcd_member=files.was_host_in_member_list,
         )
 
-    def _record_own_membership(self, known: EtcdClusterView, host: EtcdHost, ticket: str) -> None:
+    def _record_if_listed_as_member(self, known: EtcdClusterView, host: EtcdMemberHost, ticket: str) -> None:
         """Record on disk that another host's etcd lists this host as a member, if it does.
 
         An operator may have added this host with etcdctl. It then counts as a member even if the other hosts'
@@ -119,13 +125,13 @@ class ClusterEtcdHostsClient:
         """
         if (own := known.find_member(self._local_etcd.this_host.url)) is None:
             return
-        self._local_etcd.files.record_listed_as_member()
+        self._local_etcd.files.record_host_in_member_list()
         # Two members have no majority without this one. The other one has every write, so the place is safe to take.
         if len(known.members) == _TWO_MEMBER_CLUSTER_SIZE and not own.name:
             self._local_etcd.files.record_admitted_ticket(self._build_own_admission_key(host), ticket)
 
     async def _fetch_members_and_hosts(
-        self, known: EtcdClusterView, host: EtcdHost
+        self, known: EtcdClusterView, host: EtcdMemberHost
     ) -> tuple[Sequence[ListedEtcdMember] | None, Mapping[str, str]]:
         """Fetch the member list of another host's etcd, and the hosts in that host's configuration.
 
@@ -146,7 +152,7 @@ class ClusterEtcdHostsClient:
         except StoreError:
             return None, named
 
-    async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
+    async def admit(self, host: EtcdMemberHost, ticket: str) -> EtcdJoinParameters | None:
         """Add this host as a member through another host's etcd, or return None if it does not answer.
 
         Raises:
@@ -157,7 +163,7 @@ class ClusterEtcdHostsClient:
         if not isinstance(known, EtcdClusterView) or server is None or (store := self._get_client(server)) is None:
             return None
         urls = list((await self._fetch_members_and_hosts(known, host))[1].values())
-        if this.url not in urls and self._local_etcd.files.was_listed_as_member:
+        if this.url not in urls and self._local_etcd.files.was_host_in_member_list:
             urls = [this.url, *(each.host.url for each in known.members)]
         try:
             return await EtcdMemberAdmitter(host, store, self._local_etcd, self).admit(this, ticket, urls)
@@ -171,7 +177,7 @@ class ClusterEtcdHostsClient:
         except (StoreError, CannotJoinError) as error:
             raise CannotJoinError(explain_refused_admission(host, error)) from error
 
-    async def defragment(self, host: EtcdHost, *, is_quiet: bool) -> bool | None:
+    async def defragment(self, host: EtcdMemberHost, *, is_quiet: bool) -> bool | None:
         """Defragment a host's etcd database if needed, and return whether it then has free space.
 
         The result is None if that is unknown.
@@ -183,7 +189,7 @@ class ClusterEtcdHostsClient:
         if server is None or (store := self._get_client(server)) is None:
             return None
         try:
-            return await defragment(store, self._rules, is_quiet=is_quiet)
+            return await defragment(store, self._upkeep_rules, is_quiet=is_quiet)
         except StoreError as error:
             logging.getLogger("etcd").info("cannot defragment the etcd of %s: %s", host.address, error)
             return None
@@ -212,7 +218,7 @@ class ClusterEtcdHostsClient:
         for store in self._clients_by_endpoint.values():
             await store.close()
 
-    def _build_own_admission_key(self, server: EtcdHost) -> str:
+    def _build_own_admission_key(self, server: EtcdMemberHost) -> str:
         return build_admission_key(self._local_etcd.this_host, server, self._local_etcd.this_host)
 
     def _get_client(self, member: ListedEtcdMember) -> EtcdAdminClient | None:
@@ -225,10 +231,10 @@ class ClusterEtcdHostsClient:
 
         endpoint = url.host, url.port
         if endpoint not in self._clients_by_endpoint:
-            spec = replace(self._spec, endpoints=(endpoint,))
+            spec = replace(self._etcd_connection_spec, endpoints=(endpoint,))
             log = logging.getLogger("keeper.etcd")
             self._clients_by_endpoint[endpoint] = EtcdAdminClient(
-                spec, environ=self._environ, log=log, response_timeout_s=RESPONSE_TIMEOUT_S
+                spec, environ=self._environ, log=log, response_timeout_s=ETCD_RESPONSE_TIMEOUT_S
             )
         return self._clients_by_endpoint[endpoint]
 

@@ -10,13 +10,13 @@ from pathlib import Path
 
 from quaestor_actors.adapters.etcd.first_start import has_lost_write_ahead_log, undo_unfinished_start
 from quaestor_actors.adapters.etcd.wal import has_had_leader, has_write_ahead_log, read_data_owner
-from quaestor_actors.adapters.machine.file_access import access_files_as
+from quaestor_actors.adapters.machine.file_access import access_files_as_user
 from quaestor_actors.core.etcd.flags import START_RECORD_FILE
-from quaestor_actors.core.etcd.founding import DataStatus, EtcdDiskState
+from quaestor_actors.core.etcd.founding import EtcdDataStatus, EtcdDiskState
 from quaestor_actors.util.atomic_file import write_atomically
 
 JOIN_TICKET_BYTES = 16
-_PLAIN_PORT_UNTIL_NEXT_START = "until the next start"
+_PLAINTEXT_UNTIL_RESTART_MARKER = "until the next start"
 
 
 class EtcdFiles:
@@ -37,27 +37,27 @@ class EtcdFiles:
             log: etcd's `--wal-dir`; None: it has none.
             owner: the user and the group that etcd runs as; None: those of this process.
         """
-        self.directory, self.etcd, self.wal_directory = directory, etcd, log
-        self.sole_survivor_file = directory / "alone"
+        self.directory, self.etcd_data_dir, self.wal_directory = directory, etcd, log
+        self.other_hosts_lost_flag_file = directory / "alone"
         """The file with which an operator declares that the other hosts have lost their data for good."""
-        self._data_directory, self._owner = data, owner
-        self._log_directory = log or etcd / "member" / "wal"
+        self._data_and_records_directory, self._owner_uid_and_gid = data, owner
+        self._effective_wal_directory = log or etcd / "member" / "wal"
         self._database_file = etcd / "member" / "snap" / "db"
-        self._ticket_file = data / "ticket"
-        self._founders_file = data / "founders.json"
+        self._join_ticket_file = data / "ticket"
+        self._founding_hosts_file = data / "founders.json"
         self._admitted_tickets_file = data / "invited.json"
         self._damage_flag_file = data / "damaged"
         self._crash_count_file = data / "crashes"
         self._plaintext_peer_port_file = data / "plain-port"
-        self._listed_as_member_file = data / "listed"
-        self._wait_reason_file = directory / "waits"
+        self._membership_flag_file = data / "listed"
+        self._start_delay_reason_file = directory / "waits"
         self._start_id_file = directory / START_RECORD_FILE
 
     def prepare_for_start(self) -> None:
         """Prepare the directory for a start of etcd. Call this only while no etcd runs in it."""
-        with access_files_as(self._owner):
+        with access_files_as_user(self._owner_uid_and_gid):
             if self._database_file.exists():
-                undo_unfinished_start(self.etcd, self.wal_directory)
+                undo_unfinished_start(self.etcd_data_dir, self.wal_directory)
         self.create_directories()
 
     def create_directories(self) -> None:
@@ -65,71 +65,75 @@ class EtcdFiles:
 
         The directories are accessible only to their owner.
         """
-        with access_files_as(self._owner):
-            for each in (self.directory, self._data_directory):
+        with access_files_as_user(self._owner_uid_and_gid):
+            for each in (self.directory, self._data_and_records_directory):
                 each.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if not has_write_ahead_log(self._log_directory) and not self._ticket_file.exists():
-                write_atomically(self._ticket_file, os.urandom(JOIN_TICKET_BYTES).hex(), is_synced=True)
+            if not has_write_ahead_log(self._effective_wal_directory) and not self._join_ticket_file.exists():
+                write_atomically(self._join_ticket_file, os.urandom(JOIN_TICKET_BYTES).hex(), is_synced=True)
 
     @property
-    def has_database_without_log(self) -> bool:
+    def has_database_without_wal(self) -> bool:
         """Whether etcd's database file exists although its write-ahead log (WAL) is missing.
 
         A new etcd member must not start with such a leftover database.
         """
-        with access_files_as(self._owner):
-            return has_lost_write_ahead_log(self.etcd, self.wal_directory)
+        with access_files_as_user(self._owner_uid_and_gid):
+            return has_lost_write_ahead_log(self.etcd_data_dir, self.wal_directory)
 
-    def read_state(self) -> EtcdDiskState:
+    def read_disk_state(self) -> EtcdDiskState:
         """Return the state of this host's etcd data on disk."""
-        founders = json.loads(self._read_file(self._founders_file) or "{}")
-        with access_files_as(self._owner):
-            if not has_write_ahead_log(self._log_directory):
+        founders = json.loads(self._read_file(self._founding_hosts_file) or "{}")
+        with access_files_as_user(self._owner_uid_and_gid):
+            if not has_write_ahead_log(self._effective_wal_directory):
                 return EtcdDiskState(
-                    status=DataStatus.EMPTY,
-                    bootstrap_ticket=self._read_file(self._ticket_file),
-                    founder_tickets=founders,
+                    status=EtcdDataStatus.EMPTY,
+                    random_bootstrap_id=self._read_file(self._join_ticket_file),
+                    bootstrap_id_by_founding_host=founders,
                 )
-            identity = read_data_owner(self._log_directory)
+            identity = read_data_owner(self._effective_wal_directory)
             return EtcdDiskState(
-                status=DataStatus.MEMBER if has_had_leader(self._log_directory) else DataStatus.FOUNDING,
-                founder_tickets=founders,
+                status=EtcdDataStatus.MEMBER
+                if has_had_leader(self._effective_wal_directory)
+                else EtcdDataStatus.FOUNDING,
+                bootstrap_id_by_founding_host=founders,
                 member_id="" if identity is None else identity.member_id,
                 cluster_id="" if identity is None else identity.cluster_id,
-                is_sole_survivor=self.sole_survivor_file.exists(),
-                directory=str(self._data_directory.absolute()),
+                is_declared_last_host_with_data=self.other_hosts_lost_flag_file.exists(),
+                directory=str(self._data_and_records_directory.absolute()),
             )
 
-    def record_founders(self, founders: Mapping[str, str]) -> None:
+    def record_founding_hosts(self, founders: Mapping[str, str]) -> None:
         """Record the hosts with which this host founds an etcd cluster."""
-        self._write_or_remove_file(self._founders_file, json.dumps(dict(founders), sort_keys=True))
+        self._write_or_remove_file(self._founding_hosts_file, json.dumps(dict(founders), sort_keys=True))
 
     @property
-    def admitted_tickets(self) -> dict[str, str]:
+    def tickets_of_admitted_hosts(self) -> dict[str, str]:
         """The join tickets of the hosts that this host has added to etcd, each under a key for the host."""
         found: dict[str, str] = json.loads(self._read_file(self._admitted_tickets_file) or "{}")
         return found
 
     def record_admitted_ticket(self, key: str, ticket: str) -> None:
         """Record the join ticket of a host that is about to be added to etcd."""
-        self._write_or_remove_file(self._admitted_tickets_file, json.dumps(self.admitted_tickets | {key: ticket}))
+        self._write_or_remove_file(
+            self._admitted_tickets_file, json.dumps(self.tickets_of_admitted_hosts | {key: ticket})
+        )
 
     @property
-    def was_listed_as_member(self) -> bool:
+    def was_host_in_member_list(self) -> bool:
         """Whether this host, while it had no etcd data, found itself in etcd's member list.
 
         If so, it keeps its entry in that list.
         """
-        return bool(self._read_file(self._listed_as_member_file))
+        return bool(self._read_file(self._membership_flag_file))
 
-    def record_listed_as_member(self) -> None:
+    def record_host_in_member_list(self) -> None:
         """Record that this host is among the members of etcd."""
-        self._write_or_remove_file(self._listed_as_member_file, "yes")
+        self._write_or_remove_file(self._membership_flag_file, "yes")
 
     @property
     def is_damaged(self) -> bool:
         """Whether this host's data was found to differ from that of the other hosts."""
-        with access_files_as(self._owner):
+        with access_files_as_user(self._owner_uid_and_gid):
             return self._damage_flag_file.exists()
 
     def record_damage(self) -> None:
@@ -146,9 +150,11 @@ class EtcdFiles:
 
         Without `is_ending`, this holds from etcd's next start on. With `is_ending`, it holds only until that start.
         """
-        self._write_or_remove_file(self._plaintext_peer_port_file, _PLAIN_PORT_UNTIL_NEXT_START if is_ending else "yes")
+        self._write_or_remove_file(
+            self._plaintext_peer_port_file, _PLAINTEXT_UNTIL_RESTART_MARKER if is_ending else "yes"
+        )
 
-    def count_crashes(self, *, has_crashed: bool) -> int:
+    def update_crash_count(self, *, has_crashed: bool) -> int:
         """Record whether etcd's last run crashed, and return the number of crashes in a row with this data."""
         crash_dots = self._read_file(self._crash_count_file) + "." if has_crashed else ""
         self._write_or_remove_file(self._crash_count_file, crash_dots)
@@ -157,46 +163,48 @@ class EtcdFiles:
     def record_start(self, *, is_alone: bool) -> None:
         """Record in the state files that etcd starts now.
 
-        If etcd starts without the other hosts, the operator's `sole_survivor_file` is kept for now, because etcd may be
-        killed before it has removed the other members.
+        If etcd starts without the other hosts, the operator's `other_hosts_lost_flag_file` is kept for now, because
+        etcd may be killed before it has removed the other members.
         """
         start = str(os.getpid())
-        self._write_or_remove_file(self.sole_survivor_file, start if is_alone else "")
-        if self._read_file(self._plaintext_peer_port_file) == _PLAIN_PORT_UNTIL_NEXT_START:
+        self._write_or_remove_file(self.other_hosts_lost_flag_file, start if is_alone else "")
+        if self._read_file(self._plaintext_peer_port_file) == _PLAINTEXT_UNTIL_RESTART_MARKER:
             self._write_or_remove_file(self._plaintext_peer_port_file, "")
-        self.wait_reason = ""
+        self.start_delay_reason = ""
         self._write_or_remove_file(self._start_id_file, start)
 
     @property
-    def has_started_as_sole_survivor(self) -> bool:
-        """Whether etcd was last started without the other hosts, because of `sole_survivor_file`.
+    def has_started_without_other_hosts(self) -> bool:
+        """Whether etcd was last started without the other hosts, because of `other_hosts_lost_flag_file`.
 
         It is true only while that file still exists.
         """
-        return self._read_file(self.sole_survivor_file) == self.last_start_id != ""
+        return self._read_file(self.other_hosts_lost_flag_file) == self.last_etcd_start_id != ""
 
-    def record_serving(self) -> None:
+    def record_etcd_is_serving(self) -> None:
         """Record that etcd now serves requests, by removing the files that were only needed for its start.
 
         This host's join ticket is removed, so that it cannot be used again after a loss of the data. The operator's
-        `sole_survivor_file` is removed if etcd was started because of it.
+        `other_hosts_lost_flag_file` is removed if etcd was started because of it.
         """
-        self._write_or_remove_file(self._ticket_file, "")
-        if self.has_started_as_sole_survivor:
-            self._write_or_remove_file(self.sole_survivor_file, "")
-        self.wait_reason = ""
+        self._write_or_remove_file(self._join_ticket_file, "")
+        if self.has_started_without_other_hosts:
+            self._write_or_remove_file(self.other_hosts_lost_flag_file, "")
+        self.start_delay_reason = ""
 
     @property
-    def last_start_id(self) -> str:
+    def last_etcd_start_id(self) -> str:
         """A text that differs after each start of etcd."""
         return self._read_file(self._start_id_file)
 
     def move_data_aside(self) -> Path:
         """Rename the data directory so that etcd starts without it, and return its new path."""
-        with access_files_as(self._owner):
+        with access_files_as_user(self._owner_uid_and_gid):
             # The log goes first, because with a log alone the host would pass for a member.
             for each in (
-                path for path in (self.wal_directory, self._data_directory) if path is not None and path.exists()
+                path
+                for path in (self.wal_directory, self._data_and_records_directory)
+                if path is not None and path.exists()
             ):
                 aside = next(path for number in count(1) if not (path := Path(f"{each}.unused-{number}")).exists())
                 each.rename(aside)
@@ -204,26 +212,26 @@ class EtcdFiles:
         return aside.absolute()
 
     @property
-    def wait_reason(self) -> str:
+    def start_delay_reason(self) -> str:
         """The reason why etcd does not start yet; empty if it is starting or has started."""
-        return self._read_file(self._wait_reason_file)
+        return self._read_file(self._start_delay_reason_file)
 
-    @wait_reason.setter
-    def wait_reason(self, reason: str) -> None:
-        self._write_or_remove_file(self._wait_reason_file, reason)
+    @start_delay_reason.setter
+    def start_delay_reason(self, reason: str) -> None:
+        self._write_or_remove_file(self._start_delay_reason_file, reason)
 
     def _read_file(self, file: Path) -> str:
         """Return the content of a file, or an empty string if it cannot be read."""
         try:
-            with access_files_as(self._owner):
+            with access_files_as_user(self._owner_uid_and_gid):
                 return file.read_text(encoding="utf-8")
         except OSError:
             return ""
 
     def _write_or_remove_file(self, file: Path, text: str) -> None:
         """Write a text to a file, or remove the file if the text is empty."""
-        with access_files_as(self._owner):
+        with access_files_as_user(self._owner_uid_and_gid):
             if not text:
                 file.unlink(missing_ok=True)
             elif text != self._read_file(file):
-                write_atomically(file, text, is_synced=file.parent == self._data_directory)
+                write_atomically(file, text, is_synced=file.parent == self._data_and_records_directory)

@@ -13,7 +13,7 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.program import choose_etcd
+from quaestor_actors.adapters.etcd.program import select_and_record_etcd_program
 from quaestor_actors.adapters.keeper.cluster_etcd import parse_local_etcd, parse_upkeep_rules
 from quaestor_actors.adapters.keeper.cluster_hosts import ClusterEtcdHostsClient
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
@@ -58,8 +58,8 @@ def main(program: str, arguments: list[str]) -> None:
     def choose_program(joins: Version) -> EtcdProgram:
         named = None if options.is_program_found else program
         search_path = os.environ.get("PATH", os.defpath)
-        return choose_etcd(
-            kept.files.etcd, search_path=search_path, named=named, joins=joins, log=kept.files.wal_directory
+        return select_and_record_etcd_program(
+            kept.files.etcd_data_dir, search_path=search_path, named=named, joins=joins, log=kept.files.wal_directory
         )
 
     start = EtcdStartPlan((), checks_corruption=False)
@@ -85,13 +85,13 @@ def _prepare_etcd_client_spec(kept: LocalEtcd, flags: Mapping[str, str], options
 
     The certificates are written again if needed, because they may have been lost with the data.
     """
-    cluster = store_file.read_stores(Path(options.directory)) if options.directory else None
+    cluster = store_file.read_cluster_etcd_settings(Path(options.directory)) if options.directory else None
     if uses_cookie_certificates(flags) and cluster is not None:
         # Imported only where it is needed, as it delays the start.
         from quaestor_actors.adapters.keeper.certificates import write_certificates  # noqa: PLC0415
 
         cookie_file = Path(options.directory, COOKIE_COPY_FILE_NAME) if cluster.has_other_hosts else None
-        write_certificates(kept.files.etcd, host_name=options.host_name, cookie_file=cookie_file)
+        write_certificates(kept.files.etcd_data_dir, host_name=options.host_name, cookie_file=cookie_file)
     if cluster is None or not cluster.stores:
         return StoreSpec(endpoints=(), use_tls=flags["advertise-client-urls"].startswith("https:"))
     return cluster.stores[0]

@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 
 from quaestor_actors.adapters.keeper.data import EtcdFiles
 from quaestor_actors.adapters.keeper.peer_port import EtcdPeerTlsFiles
-from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, MissingReportReason
+from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, MissingReportReason
 from quaestor_actors.core.etcd.membership import ListedEtcdMember
 
 
@@ -17,8 +17,8 @@ from quaestor_actors.core.etcd.membership import ListedEtcdMember
 class LocalEtcd:
     """The etcd member on this host, with its files, its TLS settings and the list of all hosts."""
 
-    this_host: EtcdHost
-    hosts: tuple[EtcdHost, ...]
+    this_host: EtcdMemberHost
+    hosts: tuple[EtcdMemberHost, ...]
     """All hosts of the etcd, including this one."""
     files: EtcdFiles
     tls: EtcdPeerTlsFiles
@@ -29,19 +29,19 @@ class LocalEtcd:
         return frozenset(each.address for each in self.hosts)
 
     @property
-    def other_hosts(self) -> tuple[EtcdHost, ...]:
+    def other_hosts(self) -> tuple[EtcdMemberHost, ...]:
         """All hosts of the etcd except this one."""
         return tuple(each for each in self.hosts if each.address != self.this_host.address)
 
-    def find_host(self, member: ListedEtcdMember) -> EtcdHost:
+    def find_host(self, member: ListedEtcdMember) -> EtcdMemberHost:
         """Return the host on which an etcd member runs.
 
         If the configuration does not name that host, it is built from the member's entry in etcd's member list.
         """
         listed = (each for each in self.hosts if member.has_peer_url(each.url))
-        return next(listed, member.host if member.name else EtcdHost(member.peer_urls[0], member.peer_urls[0]))
+        return next(listed, member.host if member.name else EtcdMemberHost(member.peer_urls[0], member.peer_urls[0]))
 
-    def belongs_to_other_host(self, member: ListedEtcdMember) -> bool:
+    def is_member_on_other_host(self, member: ListedEtcdMember) -> bool:
         """Return whether an etcd member is at the address of another configured host.
 
         If this host has that member's data, the data is a copy.
@@ -49,7 +49,7 @@ class LocalEtcd:
         return member.has_peer_url(*(each.url for each in self.other_hosts))
 
 
-class NewMembership(NamedTuple):
+class EtcdJoinParameters(NamedTuple):
     """What a newly admitted member needs to start: the initial cluster and its id."""
 
     initial_cluster: str
@@ -64,17 +64,17 @@ class OtherHostsClient(Protocol):
     because those hosts have no other port.
     """
 
-    async def fetch_report(self, host: EtcdHost) -> HostReport | MissingReportReason:
+    async def fetch_report(self, host: EtcdMemberHost) -> EtcdHostReport | MissingReportReason:
         """Return the state of a host's etcd, or the reason why the host does not answer."""
 
-    async def admit(self, host: EtcdHost, ticket: str) -> NewMembership | None:
+    async def admit(self, host: EtcdMemberHost, ticket: str) -> EtcdJoinParameters | None:
         """Ask another host to add this host to etcd, and return None if it does not answer.
 
         Raises:
             CannotJoinError: it refuses.
         """
 
-    async def defragment(self, host: EtcdHost, *, is_quiet: bool) -> bool | None:
+    async def defragment(self, host: EtcdMemberHost, *, is_quiet: bool) -> bool | None:
         """Have a host defragment its etcd if needed, and return whether it then has free space.
 
         The result is None if that is unknown.
@@ -89,13 +89,13 @@ class OtherHostsClient(Protocol):
 
 
 async def fetch_host_reports(
-    others: OtherHostsClient, hosts: Iterable[EtcdHost]
-) -> dict[str, HostReport | MissingReportReason]:
+    others: OtherHostsClient, hosts: Iterable[EtcdMemberHost]
+) -> dict[str, EtcdHostReport | MissingReportReason]:
     """Fetch the state of each host's etcd, and return the reports by address."""
     asked = {host.address: host for host in hosts}
     return dict(zip(asked, await asyncio.gather(*map(others.fetch_report, asked.values())), strict=True))
 
 
-def is_host_serving(report: HostReport | MissingReportReason) -> bool:
+def is_host_serving(report: EtcdHostReport | MissingReportReason) -> bool:
     """Return whether a host answers, and its etcd has a majority."""
-    return isinstance(report, HostReport) and report.members is not None
+    return isinstance(report, EtcdHostReport) and report.members is not None

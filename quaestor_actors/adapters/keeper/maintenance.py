@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 from quaestor_actors.core.etcd import upkeep
-from quaestor_actors.core.etcd.upkeep import EtcdStatus, UpkeepRules, UpkeepState
+from quaestor_actors.core.etcd.upkeep import EtcdMaintenanceSettings, EtcdMaintenanceState, EtcdStatus
 from quaestor_actors.core.store import StoreDeniedError, StoreError
 
 if TYPE_CHECKING:
@@ -28,16 +28,16 @@ MIN_MEMBER_CHECK_INTERVAL_S: Final = 0.5
 class EtcdMaintainer:
     """Checks, compacts and defragments one etcd periodically. Call all methods on one event loop."""
 
-    def __init__(self, store: EtcdAdminClient, rules: UpkeepRules) -> None:
+    def __init__(self, store: EtcdAdminClient, rules: EtcdMaintenanceSettings) -> None:
         """Store the client for this host's server, and the server's limits."""
         self.membership_maintainer: MembershipMaintainer | None = None
         """The maintainer of etcd's membership, or None if this will always be the only server."""
-        self._store, self._rules = store, rules
-        self._upkeep_state: UpkeepState | None = None
+        self._etcd_client, self._upkeep_rules = store, rules
+        self._compaction_and_defrag_state: EtcdMaintenanceState | None = None
         """The state of compaction and defragmentation, or None if this server is not etcd's leader."""
-        self._status: EtcdStatus | None = None
+        self._last_etcd_status: EtcdStatus | None = None
         self._status_checked_event = asyncio.Event()
-        self._flush_requested_event = asyncio.Event()
+        self._raft_log_flush_requested_event = asyncio.Event()
         self._last_errors_by_task: dict[str, str] = {}
         self._log = logging.getLogger("etcd")
 
@@ -46,7 +46,7 @@ class EtcdMaintainer:
         async with asyncio.TaskGroup() as tasks:
             # Each of them may wait for seconds, in which the history must not grow.
             tasks.create_task(self._check_members_forever())
-            tasks.create_task(self._flush_log_on_request())
+            tasks.create_task(self._flush_raft_log_on_request())
             while True:
                 delay_s = await self._check_server()
                 await asyncio.sleep(delay_s)
@@ -57,19 +57,23 @@ class EtcdMaintainer:
         If the server is etcd's leader, this also compacts and defragments as needed.
         """
         try:
-            self._status = await self._store.read_status()
+            self._last_etcd_status = await self._etcd_client.read_status()
         except StoreError as error:
             self._log.debug("etcd does not tell its status: %s", error)
-            self._status = None
+            self._last_etcd_status = None
         if (
-            self._status is not None
+            self._last_etcd_status is not None
             and self.membership_maintainer is not None
-            and not self.membership_maintainer.is_own_server(self._status)
+            and not self.membership_maintainer.is_status_from_local_etcd(self._last_etcd_status)
         ):
             # The cluster has adopted another etcd that had the port, such as the service of the distribution.
-            self._status = None
+            self._last_etcd_status = None
         self._status_checked_event.set()
-        status, state, self._upkeep_state = self._status, self._upkeep_state, None
+        status, state, self._compaction_and_defrag_state = (
+            self._last_etcd_status,
+            self._compaction_and_defrag_state,
+            None,
+        )
         if status is None or not status.has_leader:
             return UNHEALTHY_CHECK_INTERVAL_S
         if status.is_leader:
@@ -77,23 +81,27 @@ class EtcdMaintainer:
                 return await self._run_leader_upkeep(state, status)
         return upkeep.UPKEEP_CHECK_INTERVAL_S
 
-    async def _run_leader_upkeep(self, state: UpkeepState | None, status: EtcdStatus) -> float:
+    async def _run_leader_upkeep(self, state: EtcdMaintenanceState | None, status: EtcdStatus) -> float:
         now = time.monotonic()
         if state is None:
-            compacted = await self._store.read_compacted_revision() if self._rules.is_saved_by_daemon else 0
-            state = UpkeepState(
+            compacted = (
+                await self._etcd_client.read_compacted_revision()
+                if self._upkeep_rules.is_db_saved_by_peers_daemon
+                else 0
+            )
+            state = EtcdMaintenanceState(
                 last_status=status,
                 compacted_revision=compacted,
-                written_since_index=status.log_index,
+                log_index_at_last_flush_check=status.log_index,
                 next_defragment_at=now + upkeep.DEFRAGMENT_INTERVAL_S,
             )
-        state, chores = upkeep.decide_upkeep(state, status, now, self._rules)
+        state, chores = upkeep.decide_upkeep(state, status, now, self._upkeep_rules)
         for revision in chores.compaction_revisions:
-            await self._store.compact(revision)
+            await self._etcd_client.compact(revision)
             await asyncio.sleep(COMPACTION_DELAY_S)
-        self._upkeep_state = state
+        self._compaction_and_defrag_state = state
         if chores.should_flush_log:
-            self._flush_requested_event.set()
+            self._raft_log_flush_requested_event.set()
         if chores.should_defragment:
             await self._defragment_all_members(status, is_quiet=chores.is_quiet)
         return chores.next_check_delay_s
@@ -104,13 +112,13 @@ class EtcdMaintainer:
         if (members := self.membership_maintainer) is not None:
             for host in members.local_etcd.other_hosts:
                 free_space_results.append(await members.other_hosts.defragment(host, is_quiet=is_quiet))
-                if free_space_results[-1] is None and not upkeep.can_skip_defragmenting_member(
-                    status, is_quiet=is_quiet, is_running=await members.is_running(host)
+                if free_space_results[-1] is None and not upkeep.can_stop_awaiting_defragmentation(
+                    status, is_quiet=is_quiet, is_running=await members.is_etcd_running_on_host(host)
                 ):
                     return
-        free_space_results.append(await defragment(self._store, self._rules, is_quiet=is_quiet))
+        free_space_results.append(await defragment(self._etcd_client, self._upkeep_rules, is_quiet=is_quiet))
         if status.is_full and False not in free_space_results:
-            await self._store.clear_space_alarm()
+            await self._etcd_client.clear_space_alarm()
             self._log.warning("etcd was full, has room again, and takes changes")
 
     async def _check_members_forever(self) -> None:
@@ -118,14 +126,14 @@ class EtcdMaintainer:
             self._status_checked_event.clear()
             if self.membership_maintainer is not None:
                 with self._catch_and_log_errors("check the members of"):
-                    await self.membership_maintainer.check(self._status)
+                    await self.membership_maintainer.check_membership_and_data(self._last_etcd_status)
             await asyncio.sleep(MIN_MEMBER_CHECK_INTERVAL_S)
 
-    async def _flush_log_on_request(self) -> None:
-        while await self._flush_requested_event.wait():
-            self._flush_requested_event.clear()
+    async def _flush_raft_log_on_request(self) -> None:
+        while await self._raft_log_flush_requested_event.wait():
+            self._raft_log_flush_requested_event.clear()
             with self._catch_and_log_errors("free the memory of"):
-                await self._store.write_empty_entries(upkeep.IN_MEMORY_LOG_ENTRIES)
+                await self._etcd_client.append_no_op_raft_log_entries(upkeep.IN_MEMORY_LOG_ENTRIES)
 
     @contextmanager
     def _catch_and_log_errors(self, task: str) -> Iterator[None]:
@@ -142,7 +150,7 @@ class EtcdMaintainer:
             self._last_errors_by_task[task] = str(error)
 
 
-async def defragment(store: EtcdAdminClient, rules: UpkeepRules, *, is_quiet: bool) -> bool:
+async def defragment(store: EtcdAdminClient, rules: EtcdMaintenanceSettings, *, is_quiet: bool) -> bool:
     """Defragment a server's file if it needs that, and return whether it then has enough free space.
 
     Raises:

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd, OtherHostsClient, fetch_host_reports, is_host_serving
 from quaestor_actors.adapters.keeper.peer_port import EtcdClusterView, fetch_data_digest, fetch_members
-from quaestor_actors.core.etcd.damage import DataVerdict, check_data_consistency
+from quaestor_actors.core.etcd.damage import DataComparisonVerdict, check_data_consistency
 from quaestor_actors.core.etcd.founding import (
-    DataStatus,
-    EtcdHost,
-    HostReport,
+    EtcdDataStatus,
+    EtcdHostReport,
+    EtcdMemberHost,
     MissingReportReason,
     StartupAction,
     decide_startup,
@@ -26,9 +26,9 @@ from quaestor_actors.core.etcd.founding import (
 )
 from quaestor_actors.core.etcd.membership import (
     ListedEtcdMember,
-    find_unconfigured_member,
-    is_next_to_enable_tls,
-    needs_plaintext_peer_port,
+    find_member_of_unconfigured_host,
+    is_next_to_enable_peer_tls,
+    should_keep_peer_port_without_tls,
     should_remove_member,
 )
 from quaestor_actors.core.etcd.upkeep import EtcdStatus
@@ -43,7 +43,7 @@ UNSTARTED_MEMBER_GRACE_S: Final = 600.0
 
 An operator may add the member before its host.
 """
-RESTART_RETRY_S: Final = 60.0
+ETCD_RESTART_RETRY_DELAY_S: Final = 60.0
 """The seconds after which a restart of etcd is requested again if it has not happened."""
 
 
@@ -72,20 +72,20 @@ class MembershipMaintainer:
             report: gets each new reason for which it does not serve; empty: it does, or the reason is unknown.
         """
         self.local_etcd, self.other_hosts = local_etcd, other_hosts
-        self._report_problem = report
-        self._last_problem: str | None = None
-        self.other_host_reports: Mapping[str, HostReport | MissingReportReason] = {}
+        self._report_outage_reason = report
+        self._last_outage_reason: str | None = None
+        self.other_host_reports: Mapping[str, EtcdHostReport | MissingReportReason] = {}
         """The reports of the other hosts by address, while etcd runs but does not serve."""
-        self._store, self._restart_etcd = store, restart
+        self._etcd_client, self._request_etcd_restart = store, restart
         self._member_id = ""
-        self._unstarted_since_by_id: dict[str, float] = {}
+        self._unstarted_member_first_seen_at: dict[str, float] = {}
         """The time at which each etcd member that has never run was first seen, by member id."""
-        self._start_id = ""
+        self._etcd_start_id = ""
         """The id of the latest start of this host's etcd. A new id shows that etcd has restarted.
 
         The data is then compared again, and the delays before the next member check and restart are dropped.
         """
-        self._has_compared_data = False
+        self._has_compared_data_with_other_hosts = False
         self._next_member_check_at = self._next_restart_at = -inf
         self._log = logging.getLogger("etcd")
 
@@ -95,59 +95,64 @@ class MembershipMaintainer:
             self._next_member_check_at = -inf
         self.local_etcd, self.other_hosts = local_etcd, other_hosts
 
-    def is_own_server(self, status: EtcdStatus) -> bool:
+    def is_status_from_local_etcd(self, status: EtcdStatus) -> bool:
         """Return whether a status comes from this host's own etcd, and not from another etcd at its port.
 
         The member id in the status must be the one in this host's data directory.
         """
         if status.member_id != self._member_id:
-            self._member_id = self.local_etcd.files.read_state().member_id
+            self._member_id = self.local_etcd.files.read_disk_state().member_id
         return status.member_id == self._member_id
 
-    async def is_running(self, host: EtcdHost) -> bool:
+    async def is_etcd_running_on_host(self, host: EtcdMemberHost) -> bool:
         """Return whether another host's etcd runs. An etcd lists its members even while it defragments."""
         return isinstance(await fetch_members(host.url, self.local_etcd.tls), EtcdClusterView)
 
-    async def check(self, status: EtcdStatus | None) -> None:
+    async def check_membership_and_data(self, status: EtcdStatus | None) -> None:
         """Run the checks of etcd's membership and data that are due.
 
         `status` is that of this host's etcd, or None if it does not answer.
         """
-        if (start := self.local_etcd.files.last_start_id) != self._start_id:
-            self._start_id, self._has_compared_data, self._next_member_check_at, self._next_restart_at = (
+        if (start := self.local_etcd.files.last_etcd_start_id) != self._etcd_start_id:
+            (
+                self._etcd_start_id,
+                self._has_compared_data_with_other_hosts,
+                self._next_member_check_at,
+                self._next_restart_at,
+            ) = (
                 start,
                 False,
                 -inf,
                 -inf,
             )
         if status is None or not status.has_leader:
-            await self._diagnose_not_serving()
+            await self._diagnose_etcd_outage()
             return
-        self._update_problem("", {})
+        self._update_outage_reason("", {})
         if time.monotonic() >= self._next_member_check_at:
-            self.local_etcd.files.record_serving()
+            self.local_etcd.files.record_etcd_is_serving()
             if await self._reconcile_members(status):
                 self._next_member_check_at = time.monotonic() + MEMBER_CHECK_INTERVAL_S
-        if status.is_damaged or not self._has_compared_data:
-            await self._compare_data_with_others(status)
+        if status.is_damaged or not self._has_compared_data_with_other_hosts:
+            await self._compare_data_with_other_hosts(status)
 
-    def _update_problem(self, problem: str, reports: Mapping[str, HostReport | MissingReportReason]) -> None:
+    def _update_outage_reason(self, problem: str, reports: Mapping[str, EtcdHostReport | MissingReportReason]) -> None:
         self.other_host_reports = reports
-        if problem != self._last_problem:
-            self._last_problem = problem
-            self._report_problem(problem)
+        if problem != self._last_outage_reason:
+            self._last_outage_reason = problem
+            self._report_outage_reason(problem)
 
     def _request_restart(self, reason: str) -> None:
         if time.monotonic() >= self._next_restart_at:
-            self._next_restart_at = time.monotonic() + RESTART_RETRY_S
+            self._next_restart_at = time.monotonic() + ETCD_RESTART_RETRY_DELAY_S
             self._log.warning("etcd restarts: %s", reason)
-            self._restart_etcd(reason)
+            self._request_etcd_restart(reason)
 
-    async def _diagnose_not_serving(self) -> None:
+    async def _diagnose_etcd_outage(self) -> None:
         """Find out why etcd does not serve, and restart it if it cannot use its data as it is."""
-        local_etcd, own = self.local_etcd, self.local_etcd.files.read_state()
-        if (waits := local_etcd.files.wait_reason) or own.status is DataStatus.EMPTY:
-            self._update_problem(waits, {})
+        local_etcd, own = self.local_etcd, self.local_etcd.files.read_disk_state()
+        if (waits := local_etcd.files.start_delay_reason) or own.status is EtcdDataStatus.EMPTY:
+            self._update_outage_reason(waits, {})
             return
         known = await fetch_members(local_etcd.this_host.url, local_etcd.tls)
         members = known.members if isinstance(known, EtcdClusterView) else ()
@@ -155,12 +160,12 @@ class MembershipMaintainer:
         voters = [local_etcd.find_host(each) for each in members if each.member_id != own.member_id]
         reports = await fetch_host_reports(self.other_hosts, (*local_etcd.other_hosts, *voters))
         of_voters = {each.address: reports[each.address] for each in (voters if members else local_etcd.other_hosts)}
-        alone_file = str(local_etcd.files.sole_survivor_file.absolute())
+        alone_file = str(local_etcd.files.other_hosts_lost_flag_file.absolute())
         step = decide_startup(local_etcd.this_host.address, own, local_etcd.addresses, reports).action
         if step is StartupAction.MOVE_ASIDE:
             self._request_restart("its data belongs to no member of the others")
         elif step is StartupAction.CONTINUE_ALONE:
-            if not local_etcd.files.has_started_as_sole_survivor:
+            if not local_etcd.files.has_started_without_other_hosts:
                 self._request_restart("an operator has declared the data of the other hosts lost")
         elif not self._switch_to_plaintext_if_needed(
             next((each for each in members if each.has_peer_url(local_etcd.this_host.url)), None), members
@@ -172,7 +177,7 @@ class MembershipMaintainer:
                 if is_known
                 else ""
             )
-            self._update_problem(problem, reports)
+            self._update_outage_reason(problem, reports)
 
     def _switch_to_plaintext_if_needed(self, own: ListedEtcdMember | None, members: Sequence[ListedEtcdMember]) -> bool:
         """Restart etcd without peer TLS if the other hosts list it without TLS.
@@ -182,7 +187,7 @@ class MembershipMaintainer:
         if (
             own is None
             or self.local_etcd.files.has_plaintext_peer_port
-            or not needs_plaintext_peer_port(own, members, self.local_etcd.this_host.url)
+            or not should_keep_peer_port_without_tls(own, members, self.local_etcd.this_host.url)
         ):
             return False
         self.local_etcd.files.record_plaintext_peer_port(is_ending=False)
@@ -194,11 +199,11 @@ class MembershipMaintainer:
 
         Return whether no change is needed.
         """
-        local_etcd, members = self.local_etcd, await self._store.list_members()
+        local_etcd, members = self.local_etcd, await self._etcd_client.list_members()
         own = next((each for each in members if each.member_id == status.member_id), None)
         if own is None or self._switch_to_plaintext_if_needed(own, members):
             return False
-        if local_etcd.belongs_to_other_host(own):
+        if local_etcd.is_member_on_other_host(own):
             local_etcd.files.record_damage()
             self._request_restart(f"its data is a copy of that of {own.peer_urls[0]}")
             return False
@@ -206,16 +211,22 @@ class MembershipMaintainer:
             await self._switch_to_tls(own, members)
             return False
         if local_etcd.this_host.url not in own.peer_urls:
-            await self._store.update_peer_url(own.member_id, local_etcd.this_host.url)
+            await self._etcd_client.update_peer_url(own.member_id, local_etcd.this_host.url)
             self._log.info("the others now reach this host's etcd at %s", local_etcd.this_host.url)
         now = time.monotonic()
-        self._unstarted_since_by_id = {
-            each.member_id: self._unstarted_since_by_id.get(each.member_id, now) for each in members if not each.name
+        self._unstarted_member_first_seen_at = {
+            each.member_id: self._unstarted_member_first_seen_at.get(each.member_id, now)
+            for each in members
+            if not each.name
         }
-        recent = (each for each, since in self._unstarted_since_by_id.items() if now < since + UNSTARTED_MEMBER_GRACE_S)
+        recent = (
+            each
+            for each, since in self._unstarted_member_first_seen_at.items()
+            if now < since + UNSTARTED_MEMBER_GRACE_S
+        )
         # The list of such a member may be newer than that of this host.
         stay = {own.member_id, *recent, *await self.other_hosts.publish_host_list(own, members)}
-        unnamed = find_unconfigured_member(members, [host.url for host in local_etcd.hosts], stay)
+        unnamed = find_member_of_unconfigured_host(members, [host.url for host in local_etcd.hosts], stay)
         if unnamed is not None:
             await self._remove_member_if_unneeded(unnamed)
         return unnamed is None
@@ -229,9 +240,9 @@ class MembershipMaintainer:
             serving = [
                 each.member_id for each in members if is_host_serving(reports.get(each.name, MissingReportReason.LOST))
             ]
-            if not is_next_to_enable_tls(own, members, serving):
+            if not is_next_to_enable_peer_tls(own, members, serving):
                 return
-            await self._store.update_peer_url(own.member_id, local_etcd.this_host.url)
+            await self._etcd_client.update_peer_url(own.member_id, local_etcd.this_host.url)
         local_etcd.files.record_plaintext_peer_port(is_ending=True)
         self._request_restart("it changes to TLS between the hosts")
 
@@ -239,32 +250,32 @@ class MembershipMaintainer:
         """Remove a member whose host is no longer configured, so that it does not count for the majority."""
         asked = (*self.local_etcd.other_hosts, member.host) if member.name else self.local_etcd.other_hosts
         if should_remove_member(member, self.local_etcd.addresses, await fetch_host_reports(self.other_hosts, asked)):
-            await self._store.remove_member(member.member_id)
+            await self._etcd_client.remove_member(member.member_id)
             self._log.warning(
                 "%s is not among the hosts any more: its member of etcd was removed", member.name or member.peer_urls[0]
             )
 
-    async def _compare_data_with_others(self, status: EtcdStatus) -> None:
+    async def _compare_data_with_other_hosts(self, status: EtcdStatus) -> None:
         """Compare this host's etcd data with that of the other hosts, and discard it if it is damaged.
 
         This runs after each start, and when etcd has found that the data differ.
         """
-        members = await self._store.list_members(is_linearizable=False)
+        members = await self._etcd_client.list_members(is_linearizable=False)
         if len(members) == 1 and not status.is_damaged:
-            self._has_compared_data = True
+            self._has_compared_data_with_other_hosts = True
             return
         asked = await asyncio.gather(
             *(fetch_data_digest(each.host.url, self.local_etcd.tls, status.revision) for each in members)
         )
         found = dict(zip((each.member_id for each in members), asked, strict=True))
         match check_data_consistency(found.pop(status.member_id, None), [*found.values()]):
-            case DataVerdict.DISCARD_DATA:
+            case DataComparisonVerdict.DISCARD_DATA:
                 self.local_etcd.files.record_damage()
                 self._request_restart("the data of this host is damaged, so it takes that of the others")
-            case DataVerdict.CONTINUE:
-                self._has_compared_data = True
+            case DataComparisonVerdict.CONTINUE:
+                self._has_compared_data_with_other_hosts = True
                 if status.is_damaged:
                     self._log.warning("all hosts that answer have the same data again")
-                    await self._store.clear_corruption_alarm()
-            case DataVerdict.WAIT if status.is_damaged:
+                    await self._etcd_client.clear_corruption_alarm()
+            case DataComparisonVerdict.WAIT if status.is_damaged:
                 self._log.error("the data of the hosts differ, and etcd refuses all changes")

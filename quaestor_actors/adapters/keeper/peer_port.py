@@ -13,8 +13,8 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple, NotRequired, TypedDict, cast
 from urllib.parse import urlsplit
 
-from quaestor_actors.core.etcd.damage import DataDigest
-from quaestor_actors.core.etcd.founding import HostReport, MissingReportReason, parse_host_report
+from quaestor_actors.core.etcd.damage import HashAndCompactedRevision
+from quaestor_actors.core.etcd.founding import EtcdHostReport, MissingReportReason, parse_host_report
 from quaestor_actors.core.etcd.known_bugs import Version, parse_version
 from quaestor_actors.core.etcd.membership import ListedEtcdMember
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
         clientURLs: NotRequired[list[str]]
 
 
-RESPONSE_TIMEOUT_S: Final = 2.0
+PEER_PORT_TIMEOUT_S: Final = 2.0
 """The timeout of each socket operation of a request."""
 MEMBERS_URL_PATH: Final = "/members"
 _MAX_RESPONSE_BYTES: Final = 1_000_000
@@ -47,7 +47,7 @@ class EtcdPeerTlsFiles(NamedTuple):
     A field is None if there is no such file.
     """
 
-    authority: str | None
+    ca_certificate: str | None
     certificate: str | None
     key: str | None
 
@@ -64,9 +64,9 @@ class EtcdPeerTlsFiles(NamedTuple):
 
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE if self.authority is None else ssl.CERT_REQUIRED
-        if self.authority is not None:
-            context.load_verify_locations(self.authority)
+        context.verify_mode = ssl.CERT_NONE if self.ca_certificate is None else ssl.CERT_REQUIRED
+        if self.ca_certificate is not None:
+            context.load_verify_locations(self.ca_certificate)
         if self.certificate is not None:
             context.load_cert_chain(self.certificate, self.key)
         return context
@@ -83,11 +83,11 @@ class EtcdClusterView(NamedTuple):
         return next((each for each in self.members if each.has_peer_url(url)), None)
 
 
-async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | HostReport | MissingReportReason:
+async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | EtcdHostReport | MissingReportReason:
     """Fetch the cluster id and the member list from an etcd server's peer port.
 
-    If that host's etcd has not started yet, its keeper answers at the port, and the result is a `HostReport`. If there
-    is no usable answer, the result is the reason.
+    If that host's etcd has not started yet, its keeper answers at the port, and the result is a `EtcdHostReport`. If
+    there is no usable answer, the result is the reason.
     """
     answer = await asyncio.to_thread(_get_json, url, MEMBERS_URL_PATH, tls)
     if isinstance(answer, MissingReportReason):
@@ -114,7 +114,7 @@ async def fetch_cluster_version(url: str, tls: EtcdPeerTlsFiles) -> Version:
     return ()
 
 
-async def fetch_data_digest(url: str, tls: EtcdPeerTlsFiles, revision: int) -> DataDigest | None:
+async def fetch_data_digest(url: str, tls: EtcdPeerTlsFiles, revision: int) -> HashAndCompactedRevision | None:
     """Fetch the hash of an etcd server's data at a revision.
 
     Return None if the server does not answer, or does not have the revision.
@@ -135,9 +135,9 @@ def _get_json(
     parts = urlsplit(url)
     try:
         with closing(
-            HTTPSConnection(parts.netloc, timeout=RESPONSE_TIMEOUT_S, context=tls.build_context(is_server=False))
+            HTTPSConnection(parts.netloc, timeout=PEER_PORT_TIMEOUT_S, context=tls.build_context(is_server=False))
             if parts.scheme == "https"
-            else HTTPConnection(parts.netloc, timeout=RESPONSE_TIMEOUT_S)
+            else HTTPConnection(parts.netloc, timeout=PEER_PORT_TIMEOUT_S)
         ) as connection:
             connection.request("GET", path, body=body)
             answer = connection.getresponse()

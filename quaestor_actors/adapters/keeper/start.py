@@ -10,10 +10,15 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON
-from quaestor_actors.adapters.keeper.hosts import LocalEtcd, NewMembership, OtherHostsClient, fetch_host_reports
+from quaestor_actors.adapters.keeper.hosts import EtcdJoinParameters, LocalEtcd, OtherHostsClient, fetch_host_reports
 from quaestor_actors.adapters.keeper.peer_port import fetch_cluster_version
 from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
-from quaestor_actors.core.etcd.founding import HostReport, StartupAction, build_founding_token, decide_startup
+from quaestor_actors.core.etcd.founding import (
+    EtcdHostReport,
+    StartupAction,
+    build_initial_cluster_token,
+    decide_startup,
+)
 from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.core.etcd.last_run import parse_last_run
 from quaestor_actors.core.etcd.membership import CannotJoinError
@@ -23,7 +28,7 @@ STARTUP_RETRY_DELAY_S: Final = 0.2
 FORCE_NEW_CLUSTER_ARGUMENTS: Final = ("--force-new-cluster",)
 ETCD_START_LOG_LINE: Final = "starts etcd"
 OUTPUT_TAIL_BYTES: Final = 500_000
-_STDERR_PATH: Final = Path("/proc/self/fd/2")
+_OWN_STDERR_PROC_PATH: Final = Path("/proc/self/fd/2")
 
 EtcdVersionCheck = Callable[[Version], object]
 """A function that checks whether an etcd program of this machine can join a cluster's version.
@@ -63,10 +68,10 @@ async def prepare_etcd_start(
         OSError: the data directory cannot be written.
     """
     last = parse_last_run(_read_previous_run_output())
-    is_damaged = last.has_damaged_data(local_etcd.files.count_crashes(has_crashed=last.has_crashed))
+    is_damaged = last.has_damaged_data(local_etcd.files.update_crash_count(has_crashed=last.has_crashed))
     # The data is moved aside only while the others serve without it.
     is_void = is_damaged or local_etcd.files.is_damaged or last.differs_from_majority(len(local_etcd.hosts))
-    if local_etcd.files.has_database_without_log:
+    if local_etcd.files.has_database_without_wal:
         if not local_etcd.other_hosts:
             raise OperationError(f"{LOST_LOG_REASON}; {_format_restore_advice(local_etcd)}")
         log_to_etcd_output(
@@ -77,17 +82,18 @@ async def prepare_etcd_start(
     start = await _create_or_join_cluster(local_etcd, others, check_version, is_void=is_void)
     local_etcd.files.record_start(is_alone=start.arguments == FORCE_NEW_CLUSTER_ARGUMENTS)
     if is_damaged and not local_etcd.other_hosts:
-        local_etcd.files.wait_reason = (
+        local_etcd.files.start_delay_reason = (
             f"etcd crashes at its start, probably because its data is damaged; {_format_restore_advice(local_etcd)}"
         )
     log_to_etcd_output(ETCD_START_LOG_LINE)
     # If it is another member's data that differs, the check would make this etcd exit again.
-    return start._replace(checks_corruption=bool(local_etcd.other_hosts) and not last.differing_members)
+    return start._replace(checks_corruption=bool(local_etcd.other_hosts) and not last.members_with_different_data)
 
 
 def _format_restore_advice(local_etcd: LocalEtcd) -> str:
     return (
-        f"move {local_etcd.files.etcd.absolute() / 'member'} away, start etcd, and run `quaestor restore` with a backup"
+        f"move {local_etcd.files.etcd_data_dir.absolute() / 'member'} away, start etcd, "
+        "and run `quaestor restore` with a backup"
     )
 
 
@@ -99,7 +105,7 @@ async def _create_or_join_cluster(
         # An operator may remove the data meanwhile.
         files.create_directories()
         reports = await fetch_host_reports(others, local_etcd.other_hosts)
-        own = replace(files.read_state(), is_data_rejected=is_void)
+        own = replace(files.read_disk_state(), is_data_rejected=is_void)
         next_ = decide_startup(local_etcd.this_host.address, own, local_etcd.addresses, reports)
         match next_.action:
             case StartupAction.CONTINUE_ALONE:
@@ -108,13 +114,13 @@ async def _create_or_join_cluster(
                 )
                 return EtcdStartPlan(FORCE_NEW_CLUSTER_ARGUMENTS)
             case StartupAction.CONTINUE | StartupAction.FOUND:
-                if next_.founder_tickets:
-                    files.record_founders(next_.founder_tickets)
+                if next_.bootstrap_id_by_founding_host:
+                    files.record_founding_hosts(next_.bootstrap_id_by_founding_host)
                 everybody = ",".join(f"{each.address}={each.url}" for each in local_etcd.hosts)
-                token = f"--initial-cluster-token={build_founding_token(next_.founder_tickets)}"
+                token = f"--initial-cluster-token={build_initial_cluster_token(next_.bootstrap_id_by_founding_host)}"
                 return EtcdStartPlan((f"--initial-cluster={everybody}", "--initial-cluster-state=new", token))
             case StartupAction.RECORD_FOUNDERS:
-                files.record_founders(next_.founder_tickets)
+                files.record_founding_hosts(next_.bootstrap_id_by_founding_host)
                 await _log_wait_reason_and_sleep(local_etcd, "founds etcd together with the other hosts")
             case StartupAction.MOVE_ASIDE:
                 log_to_etcd_output(f"starts again as a new member; its previous data is in {files.move_data_aside()}")
@@ -124,7 +130,7 @@ async def _create_or_join_cluster(
             case StartupAction.ASK_TO_JOIN:
                 try:
                     return await _join_cluster(
-                        local_etcd, others, next_.hosts_to_ask, own.bootstrap_ticket, check_version
+                        local_etcd, others, next_.hosts_to_ask, own.random_bootstrap_id, check_version
                     )
                 except (CannotJoinError, NoSuitableEtcdError) as error:
                     await _log_wait_reason_and_sleep(local_etcd, str(error))
@@ -147,8 +153,8 @@ async def _join_cluster(
         if version := await fetch_cluster_version(host.url, local_etcd.tls):
             check_version(version)
         if (admitted := await others.admit(host, ticket)) is not None:
-            await _require_all_hosts_list_member(local_etcd, others, admitted)
-            local_etcd.files.record_founders({})
+            await _require_member_known_to_all_hosts(local_etcd, others, admitted)
+            local_etcd.files.record_founding_hosts({})
             arguments = f"--initial-cluster={admitted.initial_cluster}", "--initial-cluster-state=existing"
             return EtcdStartPlan(
                 arguments, cluster_version=version or await fetch_cluster_version(host.url, local_etcd.tls)
@@ -156,31 +162,35 @@ async def _join_cluster(
     raise CannotJoinError("no host answers")
 
 
-async def _require_all_hosts_list_member(
-    local_etcd: LocalEtcd, others: OtherHostsClient, admitted: NewMembership
+async def _require_member_known_to_all_hosts(
+    local_etcd: LocalEtcd, others: OtherHostsClient, admitted: EtcdJoinParameters
 ) -> None:
     """Raise `CannotJoinError` unless all serving hosts already list the newly added etcd member.
 
     Otherwise the starting etcd could ask a host with an outdated list, and get the id of the member that it replaces.
     """
     for report in (await fetch_host_reports(others, local_etcd.other_hosts)).values():
-        if isinstance(report, HostReport) and report.members is not None and admitted.member_id not in report.members:
+        if (
+            isinstance(report, EtcdHostReport)
+            and report.members is not None
+            and admitted.member_id not in report.members
+        ):
             raise CannotJoinError("not all hosts know this one yet")
 
 
 async def _log_wait_reason_and_sleep(local_etcd: LocalEtcd, reason: str) -> None:
-    if local_etcd.files.wait_reason != reason:
+    if local_etcd.files.start_delay_reason != reason:
         log_to_etcd_output(reason)
-        local_etcd.files.wait_reason = reason
+        local_etcd.files.start_delay_reason = reason
     await asyncio.sleep(STARTUP_RETRY_DELAY_S)
 
 
 def _read_previous_run_output() -> str:
     """Return the end of what etcd has written since its previous start."""
-    if not _STDERR_PATH.is_file():
+    if not _OWN_STDERR_PROC_PATH.is_file():
         return ""
-    with _STDERR_PATH.open("rb") as stream:
-        stream.seek(max(0, _STDERR_PATH.stat().st_size - OUTPUT_TAIL_BYTES))
+    with _OWN_STDERR_PROC_PATH.open("rb") as stream:
+        stream.seek(max(0, _OWN_STDERR_PROC_PATH.stat().st_size - OUTPUT_TAIL_BYTES))
         return stream.read().decode(errors="replace").rpartition(f"quaestor: {ETCD_START_LOG_LINE}")[2]
 
 

@@ -11,9 +11,9 @@ from http.server import BaseHTTPRequestHandler
 from typing import Any
 
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
-from quaestor_actors.adapters.keeper.peer_port import MEMBERS_URL_PATH, RESPONSE_TIMEOUT_S
+from quaestor_actors.adapters.keeper.peer_port import MEMBERS_URL_PATH, PEER_PORT_TIMEOUT_S
 from quaestor_actors.core.etcd.exposure import EtcdUrl
-from quaestor_actors.core.etcd.founding import HostReport, serialize_host_report
+from quaestor_actors.core.etcd.founding import EtcdHostReport, serialize_host_report
 
 MAX_CONNECTIONS = 32
 
@@ -33,7 +33,7 @@ def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
 
     class HostReportHandler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            report = HostReport(disk=local_etcd.files.read_state(), hosts=local_etcd.addresses)
+            report = EtcdHostReport(disk=local_etcd.files.read_disk_state(), hosts=local_etcd.addresses)
             body = json.dumps(serialize_host_report(report)).encode() if self.path == MEMBERS_URL_PATH else b""
             # The etcds of other hosts ask here, too. They try again after this status, and would end after some others.
             self.send_response(HTTPStatus.SERVICE_UNAVAILABLE)
@@ -46,7 +46,7 @@ def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
     def handle_connection(connection: socket.socket, address: Any) -> None:
         # The other side reports a failed connection.
         with suppress(OSError), connection:
-            connection.settimeout(RESPONSE_TIMEOUT_S)
+            connection.settimeout(PEER_PORT_TIMEOUT_S)
             with connection if context is None else context.wrap_socket(connection, server_side=True) as stream:
                 HostReportHandler(stream, address, None)  # type: ignore[arg-type]  # it does not use its server
         connection_slots.release()

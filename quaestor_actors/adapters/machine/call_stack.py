@@ -10,25 +10,25 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import ParamSpec, TypeVar
 
-P = ParamSpec("P")
+ParamsT = ParamSpec("ParamsT")
 ResultT = TypeVar("ResultT")
 
-_FRAME_SIZE_WORDS = 8500
+_PADDING_FRAME_SIZE_WORDS = 8500
 """The size of an oversized call frame, which forces CPython to allocate 128 KB of call stack at once.
 
 Nearly half of that space remains free for the frames of nested calls.
 """
 
 
-def with_large_stack_chunk(function: Callable[P, ResultT]) -> Callable[P, ResultT]:
+def with_preallocated_call_stack(function: Callable[ParamsT, ResultT]) -> Callable[ParamsT, ResultT]:
     """Wrap a function so that it runs with preallocated stack space, which makes nested calls faster.
 
     CPython then need not allocate and free stack memory for them. The space is enough for a few hundred nested calls,
     and takes no extra memory.
     """
 
-    def call(*args: P.args, **kwargs: P.kwargs) -> ResultT:
+    def call(*args: ParamsT.args, **kwargs: ParamsT.kwargs) -> ResultT:
         return function(*args, **kwargs)
 
-    call.__code__ = call.__code__.replace(co_stacksize=_FRAME_SIZE_WORDS)
+    call.__code__ = call.__code__.replace(co_stacksize=_PADDING_FRAME_SIZE_WORDS)
     return call

@@ -13,7 +13,7 @@ from pathlib import Path
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
-_TEST_BLOCK = bytes(4096)
+_TEST_WRITE_DATA = bytes(4096)
 _NO_TMPFILE_ERRNOS = frozenset({errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL})
 """The errors of a file system without unnamed files, see open(2)."""
 
@@ -34,7 +34,7 @@ def _try_test_write(directory: Path) -> str:
         test_fd = os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
         try:
             # Only a write shows a quota.
-            os.write(test_fd, _TEST_BLOCK)
+            os.write(test_fd, _TEST_WRITE_DATA)
         finally:
             os.close(test_fd)
         return find_disk_error(directory)

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def access_files_as(owner: tuple[int, int] | None) -> Iterator[None]:
+def access_files_as_user(owner: tuple[int, int] | None) -> Iterator[None]:
     """Access files as another user and group inside the `with` block, on this thread only.
 
     See setfsuid(2).

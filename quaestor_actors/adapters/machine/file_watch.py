@@ -41,7 +41,7 @@ class FileChangeDetector:
         self._patterns: frozenset[str] = frozenset()
         self._matches_by_pattern: dict[str, tuple[GlobMatch, ...]] = {}
         """The files that matched each pattern the last time that its file system answered."""
-        self._reported_state = self._last_state = self._read_state()
+        self._last_reported_file_state = self._last_state = self._read_state()
         self.is_stable = True
         """Whether the last two calls of `has_changed` found the same state."""
 
@@ -54,19 +54,19 @@ class FileChangeDetector:
         """
         if (patterns := frozenset(patterns)) != self._patterns:
             self._patterns = patterns
-            own, found = self._reported_state[0], self._read_state()[1]
-            self._reported_state = own, frozenset(each for each in found if each[-1] < read_at_ns)
+            own, found = self._last_reported_file_state[0], self._read_state()[1]
+            self._last_reported_file_state = own, frozenset(each for each in found if each[-1] < read_at_ns)
 
     def reset_baseline(self) -> None:
         """Record the current state of the files, so that only later changes are reported.
 
         Call this before you read the files.
         """
-        self._reported_state = self._last_state = self._read_state()
+        self._last_reported_file_state = self._last_state = self._read_state()
 
     def mark_files_changed(self) -> None:
         """Make `has_changed` report the files once, as if they had just been created."""
-        self._reported_state = (), frozenset()
+        self._last_reported_file_state = (), frozenset()
 
     def has_changed(self) -> bool:
         """Return whether the files have changed and are stable again, once for each change.
@@ -75,9 +75,9 @@ class FileChangeDetector:
         """
         before, self._last_state = self._last_state, self._read_state()
         self.is_stable = self._last_state == before
-        if not self.is_stable or self._last_state == self._reported_state:
+        if not self.is_stable or self._last_state == self._last_reported_file_state:
             return False
-        self._reported_state = self._last_state
+        self._last_reported_file_state = self._last_state
         return True
 
     def _read_state(self) -> tuple[tuple[FileSignature, ...], frozenset[GlobMatch]]:
@@ -92,7 +92,7 @@ class FileChangeDetector:
         for pattern in patterns:
             with suppress(UnresponsiveError):
                 matches[pattern] = bounded.read_with_timeout(
-                    paths.describe_glob_subject(pattern), _stat_glob_matches, pattern
+                    paths.build_timeout_label_for_glob(pattern), _stat_glob_matches, pattern
                 )
         self._matches_by_pattern = matches
         return tuple(map(read_file_signature, self._paths)), frozenset(chain.from_iterable(matches.values()))

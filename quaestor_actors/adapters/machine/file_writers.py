@@ -68,7 +68,7 @@ class FileWriteDetector:
         try:
             if (
                 not mounts.is_remote(Path(file))
-                and (has_writer := bounded.read_with_timeout(file, _detect_writer_by_lease, file)) is not None
+                and (has_writer := bounded.read_with_timeout(file, _detect_writer_by_fcntl_lease, file)) is not None
             ):
                 return has_writer
             real = Path(paths.resolve_symlinks(file))
@@ -83,7 +83,7 @@ class FileWriteDetector:
             (
                 file
                 for file, content in contents.items()
-                if self.is_open_for_writing(file) or _has_other_content(file, content)
+                if self.is_open_for_writing(file) or _differs_from_expected_content(file, content)
             ),
             None,
         )
@@ -95,7 +95,7 @@ class FileWriteDetector:
         self._inotify, self._watches_by_directory, self._unclosed_files = None, {}, set()
 
 
-def _detect_writer_by_lease(file: str) -> bool | None:
+def _detect_writer_by_fcntl_lease(file: str) -> bool | None:
     """Return whether a file is open for writing, or None if the kernel does not tell this process."""
     if not stat.S_ISREG(Path(file).stat().st_mode):
         return False
@@ -114,7 +114,7 @@ def _detect_writer_by_lease(file: str) -> bool | None:
         os.close(descriptor)
 
 
-def _has_other_content(file: str, content: bytes) -> bool:
+def _differs_from_expected_content(file: str, content: bytes) -> bool:
     try:
         return bounded.read_with_timeout(file, paths.read_regular_file, file) != content
     except OSError:

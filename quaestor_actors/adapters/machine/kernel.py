@@ -25,7 +25,7 @@ MIN_LINUX_VERSION = "5.4"
 
 The calls are tested, not the version, because distributions backport them to older kernels.
 """
-KERNEL_REQUIREMENT_TEXT = (
+KERNEL_REQUIREMENT_MESSAGE = (
     f"quaestor needs Linux {MIN_LINUX_VERSION} or later, and no filter of system calls (seccomp) that forbids it"
 )
 
@@ -49,7 +49,9 @@ _REQUIRED_SYSTEM_CALLS: dict[str, Callable[[], object]] = {
 }
 _OPTIONAL_SYSTEM_CALLS = frozenset({"close_range", "inotify_init1"})
 """The system calls that may fail, as long as they do not kill the process."""
-_HARMLESS_ERRNOS = frozenset({errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN})
+_ERRNOS_OF_PERMITTED_CALLS = frozenset(
+    {errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}
+)
 """The errors of a tested system call that do not mean that the call is forbidden.
 
 ECHILD and ENOENT are the expected results of two tests. The others are temporary shortages of resources.
@@ -63,7 +65,7 @@ def require_system_calls(*, optional: frozenset[str] = frozenset()) -> None:
         OperationError: a call is refused.
     """
     if (refusal := find_refused_system_call(optional)) is not None:
-        raise OperationError(f"{refusal}: {KERNEL_REQUIREMENT_TEXT}")
+        raise OperationError(f"{refusal}: {KERNEL_REQUIREMENT_MESSAGE}")
 
 
 @cache
@@ -80,7 +82,7 @@ def find_refused_system_call(optional: frozenset[str] = frozenset()) -> str | No
         try:
             if (child := os.fork()) == 0:
                 try:
-                    _try_system_calls(writing, optional | _OPTIONAL_SYSTEM_CALLS)
+                    _test_required_system_calls(writing, optional | _OPTIONAL_SYSTEM_CALLS)
                 finally:
                     os._exit(0)
         except OSError:
@@ -94,7 +96,7 @@ def find_refused_system_call(optional: frozenset[str] = frozenset()) -> str | No
     return f"this machine (Linux {os.uname().release}) {lines[-1]}" if lines and lines[-1] else None
 
 
-def _try_system_calls(pipe: int, optional: Container[str]) -> None:
+def _test_required_system_calls(pipe: int, optional: Container[str]) -> None:
     """Try each required system call, and write the outcome to a pipe.
 
     Whenever this process ends, the last line in the pipe says why. That line is empty if all went well.
@@ -106,7 +108,7 @@ def _try_system_calls(pipe: int, optional: Container[str]) -> None:
         except (OSError, ValueError) as error:
             # `resource` raises ValueError for EPERM.
             number = getattr(error, "errno", errno.EPERM)
-            if number not in _HARMLESS_ERRNOS and name not in optional:
+            if number not in _ERRNOS_OF_PERMITTED_CALLS and name not in optional:
                 os.write(pipe, f"refuses the system call {name} ({os.strerror(number)})\n".encode())
                 return
     os.write(pipe, b"\n")

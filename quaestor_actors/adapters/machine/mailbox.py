@@ -10,15 +10,15 @@ import os
 from collections import deque
 from typing import Generic, TypeVar
 
-Item = TypeVar("Item")
+ItemT = TypeVar("ItemT")
 
 
-class Mailbox(Generic[Item]):
+class PollableQueue(Generic[ItemT]):
     """A queue that any thread may fill, and whose consumer is woken through a file descriptor."""
 
     def __init__(self) -> None:
         """Open the event descriptor; `close` releases it."""
-        self._items: deque[Item] = deque()
+        self._items: deque[ItemT] = deque()
         self._fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
 
     @property
@@ -26,18 +26,18 @@ class Mailbox(Generic[Item]):
         """The event descriptor, which is readable while there may be items in the queue."""
         return self._fd
 
-    def post(self, item: Item) -> None:
+    def post(self, item: ItemT) -> None:
         """Append an item, from any thread."""
         self._items.append(item)
         os.eventfd_write(self._fd, 1)
 
-    def drain(self) -> list[Item]:
+    def drain(self) -> list[ItemT]:
         """Remove and return all items, in order."""
         try:
             os.eventfd_read(self._fd)
         except BlockingIOError:
             return []
-        taken: list[Item] = []
+        taken: list[ItemT] = []
         while self._items:
             taken.append(self._items.popleft())
         return taken

@@ -9,7 +9,7 @@ import time
 
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
-ADOPTION_TIMEOUT_S = 2.0
+REPARENTING_TIMEOUT_S = 2.0
 
 
 def die_with_parent() -> None:
@@ -26,21 +26,21 @@ def die_with_parent() -> None:
         os._exit(1)
 
 
-def die_with_launcher(launcher: int) -> None:
+def die_when_launcher_dies(launcher: int) -> None:
     """Have the kernel kill this process when the launcher dies. Thespian's admin process calls this.
 
     The admin starts as the launcher's grandchild. So this first waits until the process between them has ended, which
     makes the admin the launcher's child.
     """
-    wait_for_adoption(launcher)
+    wait_until_reparented(launcher)
     _call_prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != launcher:
         os._exit(1)
 
 
-def wait_for_adoption(parent: int) -> None:
+def wait_until_reparented(parent: int) -> None:
     """Wait until the process `parent` has adopted this process; exit if it does not in time."""
-    give_up_at = time.monotonic() + ADOPTION_TIMEOUT_S
+    give_up_at = time.monotonic() + REPARENTING_TIMEOUT_S
     while os.getppid() != parent:
         if time.monotonic() > give_up_at:
             os._exit(1)

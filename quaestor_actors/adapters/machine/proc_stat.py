@@ -12,7 +12,7 @@ def list_pids() -> list[int]:
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208 - three times as fast
 
 
-def read_run_queue_wait_s(directory: str) -> float:
+def read_time_waiting_for_cpu_s(directory: str) -> float:
     """Return how long a thread has waited for a CPU since its start; 0 where the kernel does not say.
 
     Args:

@@ -22,9 +22,9 @@ POPEN_BLOCKS_THREADS: Final = sys.version_info < (3, 11, 5)
 
 _POSIX_SPAWN_SETSIGDEF: Final = 0x04
 _POSIX_SPAWN_SETSID: Final = 0x80
-_SPAWN_STRUCT_BUFFER: Final = ctypes.c_uint64 * 128
+_PosixSpawnStructBuffer: Final = ctypes.c_uint64 * 128
 """A buffer type that is larger than the structures of posix_spawn(3) in glibc and musl."""
-_FORKED_WITHOUT_EXEC: Final = 0x40
+_FORKED_WITHOUT_EXEC_FLAG: Final = 0x40
 """The flag PF_FORKNOEXEC of proc_pid_stat(5), set while a forked process has not run exec."""
 
 _libc = ctypes.CDLL(None)
@@ -51,7 +51,7 @@ def spawn(
         _build_c_string_array(command),
         _build_c_string_array([f"{name}={value}" for name, value in environment.items()]),
     )
-    pid, actions = ctypes.c_int(), _SPAWN_STRUCT_BUFFER()
+    pid, actions = ctypes.c_int(), _PosixSpawnStructBuffer()
     _libc.posix_spawn_file_actions_init(actions)
     try:
         # In this order the output may have any number, also one of the three.
@@ -79,7 +79,7 @@ def _build_c_string_array(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]
 
 @functools.cache
 def _build_spawn_attributes(default_signals: Iterable[int]) -> ctypes.Array[ctypes.c_uint64]:
-    attributes, signals = _SPAWN_STRUCT_BUFFER(), _SPAWN_STRUCT_BUFFER()
+    attributes, signals = _PosixSpawnStructBuffer(), _PosixSpawnStructBuffer()
     _libc.posix_spawnattr_init(attributes)
     _libc.sigemptyset(signals)
     for number in default_signals:
@@ -96,6 +96,6 @@ def list_children_before_exec(thread_id: int | None) -> list[int]:
         for child in map(int, proc_stat.read_whole_file(f"/proc/self/task/{thread_id}/children").split()):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 fields = proc_stat.read_small_file(f"/proc/{child}/stat").rpartition(b")")[2].split()
-                if int(fields[6]) & _FORKED_WITHOUT_EXEC and fields[0] != b"Z":
+                if int(fields[6]) & _FORKED_WITHOUT_EXEC_FLAG and fields[0] != b"Z":
                     found.append(child)
     return found

@@ -17,7 +17,7 @@ def measure_longest_cpu_wait_s(pid: int) -> float:
     All processes in its session count, because the member may be a shell that waits for the program. The kernel counts
     this in /proc/PID/task/TID/schedstat. Without these files the result is 0.
     """
-    return max(map(proc_stat.read_run_queue_wait_s, _iter_thread_directories(pid)), default=0.0)
+    return max(map(proc_stat.read_time_waiting_for_cpu_s, _iter_thread_directories(pid)), default=0.0)
 
 
 def _iter_thread_directories(session: int) -> Iterator[str]:

@@ -12,7 +12,7 @@ from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.core.member.process_tags import (
     TaggedProcess,
     compute_rlimit_tag,
-    is_rlimit_tag_of_pid,
+    is_pid_encoded_in_rlimit_tag,
     matches_environment_tag,
     select_member_processes,
 )
@@ -103,13 +103,13 @@ def find_orphans(prefix: str) -> dict[ProcessId, str]:
 
 
 def _may_be_orphan(pid: int, rlimit_tag: int) -> bool:
-    if rlimit_tag == resource.RLIM_INFINITY or is_rlimit_tag_of_pid(rlimit_tag, pid):
+    if rlimit_tag == resource.RLIM_INFINITY or is_pid_encoded_in_rlimit_tag(rlimit_tag, pid):
         return False
     try:
         session = os.getsid(pid)
     except ProcessLookupError:
         return False
-    return not is_rlimit_tag_of_pid(rlimit_tag, session) or proc_stat.read_start_ticks(session) is None
+    return not is_pid_encoded_in_rlimit_tag(rlimit_tag, session) or proc_stat.read_start_ticks(session) is None
 
 
 def is_tagged_session_leader(process: ProcessId, prefix: str) -> bool:

@@ -25,7 +25,7 @@ from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
-from quaestor_actors.adapters.members.launching import remove_secrets
+from quaestor_actors.adapters.members.launching import remove_uninheritable_variables
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
 from quaestor_actors.core.process_id import ProcessId
@@ -39,7 +39,7 @@ MEMBER_SCAN_INTERVAL_S = 0.25
 An agent that has not noticed the end may still start a member.
 """
 
-MEMBER_SCAN_DURATION_S = 30.0
+KEEP_SCANNING_FOR_MEMBERS_S = 30.0
 """The seconds for which the watchdog keeps scanning after it last found a floating member.
 
 It can stop then, because supervisors check the lease's expiry in its file before they start a member.
@@ -58,7 +58,7 @@ def ensure_watchdog(directory: Path) -> WatchedProcess:
     child = subprocess.Popen(
         [*running_code.build_module_command("quaestor_actors.adapters.warden"), str(directory)],
         stdin=subprocess.DEVNULL,
-        env=remove_secrets(os.environ),
+        env=remove_uninheritable_variables(os.environ),
         start_new_session=True,
     )
     # The owner reaps it through its pidfd, not through `child`.
@@ -111,7 +111,7 @@ def run_watchdog(directory: Path) -> None:
     """Run the watchdog's loop, which kills this host's floating members when the host's lease expires.
 
     The loop ends when the host has no floating agents any more, or when no member was found for
-    `MEMBER_SCAN_DURATION_S` after the expiry.
+    `KEEP_SCANNING_FOR_MEMBERS_S` after the expiry.
     """
     file, floating = LeaseTermFile(directory), FloatingMemberKiller(directory)
     timer = Timer(clock=time.CLOCK_BOOTTIME)
@@ -119,13 +119,13 @@ def run_watchdog(directory: Path) -> None:
     term = file.load()
     while term is not None and term.agents:
         now = read_boot_clock()
-        if now < term.members_stop_at:
-            last_found_at = term.members_stop_at
-            timer.set(term.members_stop_at)
+        if now < term.floating_members_must_stop_at:
+            last_found_at = term.floating_members_must_stop_at
+            timer.set(term.floating_members_must_stop_at)
         else:
             if _kill_floating_members(floating, term):
                 last_found_at = now
-            if now >= last_found_at + MEMBER_SCAN_DURATION_S:
+            if now >= last_found_at + KEEP_SCANNING_FOR_MEMBERS_S:
                 break
             timer.set(read_boot_clock() + MEMBER_SCAN_INTERVAL_S)
         select.select([timer.fd], [], [])

@@ -37,11 +37,11 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE, UNLIMITED
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import find_replaced_cwd, find_retargeted_links, substitute_link_targets
+from quaestor_actors.util.directory_names import find_replaced_cwd, find_retargeted_links, replace_symlinks_with_targets
 from quaestor_actors.util.mounts import is_on_root_disk
 
 _UNINHERITED_VARIABLES = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_TAG_VARIABLE})
-_POSIX_SPAWN_FIELDS = frozenset(
+_SPEC_FIELDS_THAT_NEED_NO_FORK = frozenset(
     {
         *("agent_type", "executable", "arguments", "host_name", "port", "release", "links", "is_program_found"),
         *("environment", "secrets", "token"),
@@ -72,7 +72,7 @@ def start_process(
         # Another directory has taken the name of the one in which the cluster was launched.
         spec = replace(spec, working_directory=directory)
     try:
-        spec = pin_symlinks_to_release(spec)
+        spec = pin_paths_to_original_link_targets(spec)
         account = look_up_account(spec)
         variables = _build_environment(
             spec, account, environment_tag=environment_tag, port=port, environment=environment
@@ -112,7 +112,7 @@ def _build_etcd_options(
     )
 
 
-def pin_symlinks_to_release(spec: LaunchSpec) -> LaunchSpec:
+def pin_paths_to_original_link_targets(spec: LaunchSpec) -> LaunchSpec:
     """Return a launch spec whose paths use the original targets of symlinks that have since changed.
 
     Raises:
@@ -122,18 +122,18 @@ def pin_symlinks_to_release(spec: LaunchSpec) -> LaunchSpec:
     if not moved:
         return spec
     try:
-        words = [substitute_link_targets(word, moved) for word in _split_arguments(spec.arguments)]
+        words = [replace_symlinks_with_targets(word, moved) for word in _split_arguments(spec.arguments)]
     except ValueError:
         # A quote is not closed. The start itself reports that.
         return spec
     return replace(
         spec,
-        executable=None if spec.executable is None else substitute_link_targets(spec.executable, moved),
+        executable=None if spec.executable is None else replace_symlinks_with_targets(spec.executable, moved),
         arguments=shlex.join(words),
-        environment=tuple((name, substitute_link_targets(value, moved)) for name, value in spec.environment),
+        environment=tuple((name, replace_symlinks_with_targets(value, moved)) for name, value in spec.environment),
         working_directory=None
         if spec.working_directory is None
-        else substitute_link_targets(spec.working_directory, moved),
+        else replace_symlinks_with_targets(spec.working_directory, moved),
     )
 
 
@@ -171,7 +171,7 @@ def build_command_line(spec: LaunchSpec, port: int | None) -> list[str]:
 # The environment
 
 
-def remove_secrets(environment: Mapping[str, str]) -> Mapping[str, str]:
+def remove_uninheritable_variables(environment: Mapping[str, str]) -> Mapping[str, str]:
     """Return an environment without the variables that the cluster's child processes must not inherit.
 
     These are etcd's password, and the variables that identify a member: its environment tag and its tracing attributes.
@@ -186,7 +186,7 @@ def remove_secrets(environment: Mapping[str, str]) -> Mapping[str, str]:
     }
 
 
-def remove_risky_pwd_variables(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
+def remove_pwd_variables_that_may_hang(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
     """Return an environment without `PWD` and `OLDPWD` if they name a file system that could hang.
 
     A shell accesses both directories at its start, and would block on a dead mount that it does not even need.
@@ -228,7 +228,7 @@ def _build_environment(
 
 
 def _select_inherited_variables(spec: LaunchSpec, environment: Mapping[str, str]) -> Mapping[str, str]:
-    kept = remove_risky_pwd_variables(remove_secrets(environment), spec.working_directory)
+    kept = remove_pwd_variables_that_may_hang(remove_uninheritable_variables(environment), spec.working_directory)
     if spec.agent_type != KEY_VALUE_STORE:
         return kept
     try:
@@ -340,7 +340,7 @@ def _can_use_posix_spawn(spec: LaunchSpec, account: UserAccount | None) -> bool:
 
     The start must keep the user, and set only fields that posix_spawn is known to apply.
     """
-    others = (each for each in fields(spec) if each.name not in _POSIX_SPAWN_FIELDS)
+    others = (each for each in fields(spec) if each.name not in _SPEC_FIELDS_THAT_NEED_NO_FORK)
     changes_user = account is not None and not account.is_current_user
     return not changes_user and all(getattr(spec, each.name) in (None, (), each.default) for each in others)
 
@@ -370,7 +370,7 @@ def _start_process_on_thread(
         start = functools.partial(_start_with_popen, spec, account, command, environment, log)
     with set_rlimit_tag_for_child(environment_tag), use_original_file_limit():
         call = bounded.BackgroundCall(start)
-        call.wait(bounded.get_timeout_s())
+        call.wait(bounded.get_current_timeout_s())
     while not call.wait(_SPAWN_POLL_INTERVAL_S):
         for pid in spawning.list_children_before_exec(call.thread_id):
             try:
@@ -378,7 +378,7 @@ def _start_process_on_thread(
             except UnresponsiveError:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-                call.abandon(lambda killed: os.waitpid(killed, 0))
+                call.abandon_and_clean_up_result(lambda killed: os.waitpid(killed, 0))
                 raise
             return call.get_result() if call.wait(0) else pid
     return call.get_result()
@@ -393,7 +393,7 @@ def require_responsive_paths(spec: LaunchSpec) -> None:
         UnresponsiveError: one of them does not answer.
     """
     if spec.working_directory is not None:
-        paths.require_responsive(spec.working_directory)
+        paths.require_responsive_file_system(spec.working_directory)
     try:
         if spec.executable is not None:
             describe_missing_interpreter(spec.executable)
@@ -472,7 +472,7 @@ def _build_preexec_function(spec: LaunchSpec, account: UserAccount | None) -> Ca
         return None
     limits = tuple((_get_rlimit_constant(name), value) for name, value in spec.rlimits)
 
-    def prepare() -> None:
+    def apply_limits_and_switch_user() -> None:
         if spec.control_group is not None:
             member_groups.join_cgroup(Path(spec.control_group))
         for number, value in limits:
@@ -482,7 +482,7 @@ def _build_preexec_function(spec: LaunchSpec, account: UserAccount | None) -> Ca
             os.setresgid(account.gid, account.gid, account.gid)
             os.setresuid(account.uid, account.uid, account.uid)
 
-    return prepare
+    return apply_limits_and_switch_user
 
 
 def _get_rlimit_constant(name: str) -> int:
@@ -531,7 +531,7 @@ def _read_first_line(path: str) -> bytes:
 
 
 def _is_existing_path(path: str) -> bool:
-    bounded.probe_file_system(path)
+    bounded.wait_for_file_system_response(path)
     return os.path.exists(path)  # noqa: PTH110 - Path's raises where a directory may not be entered
 
 

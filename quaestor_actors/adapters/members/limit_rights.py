@@ -18,10 +18,10 @@ from quaestor_actors.adapters.members import environment_tags
 from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.core.diagnosis import limit_rights
 from quaestor_actors.core.diagnosis.limit_rights import (
-    CgroupRights,
     EnclosingSystemdUnit,
+    LauncherCgroupPermissions,
     UnenforcedLimit,
-    find_systemd_unit,
+    find_systemd_unit_of_cgroup,
 )
 from quaestor_actors.core.hosts.selector import build_member_sort_key, format_member_list
 from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME, CgroupController
@@ -33,7 +33,7 @@ _SYSTEMD_RUN_DIRECTORY = Path("/run/systemd/system")
 """The directory that exists if systemd manages the machine; see sd_booted(3)."""
 
 
-def detect_cgroup_rights(launcher: int, agents_directory: Path) -> CgroupRights:
+def detect_launcher_cgroup_permissions(launcher: int, agents_directory: Path) -> LauncherCgroupPermissions:
     """Return what this machine lets a launcher do with control groups.
 
     Args:
@@ -43,7 +43,7 @@ def detect_cgroup_rights(launcher: int, agents_directory: Path) -> CgroupRights:
     in_v1, has_systemd = control_groups.list_v1_controllers(launcher), _SYSTEMD_RUN_DIRECTORY.is_dir()
     home, mount = control_groups.find_base_cgroup(launcher), control_groups.find_cgroup_mount(launcher)
     if home is None or mount is None:
-        return CgroupRights(home=None, v1_controllers=in_v1, has_systemd=has_systemd)
+        return LauncherCgroupPermissions(home=None, v1_controllers=in_v1, has_systemd=has_systemd)
     uid, is_root = _read_effective_uid(launcher), _is_root_cgroup(home)
     in_kernel = (
         control_groups.read_control_file_words(mount.directory / "cgroup.controllers")
@@ -51,7 +51,7 @@ def detect_cgroup_rights(launcher: int, agents_directory: Path) -> CgroupRights:
         else CgroupController
     )
     foreign_pids = set() if is_root else set(_read_parent_pids(home)) - find_cluster_pids(launcher, agents_directory)
-    return CgroupRights(
+    return LauncherCgroupPermissions(
         home=home,
         uid=uid,
         v1_controllers=in_v1,
@@ -80,7 +80,7 @@ def is_service_main_process(launcher: int) -> bool:
 def find_cluster_pids(launcher: int, agents_directory: Path) -> set[int]:
     """Return the pids of the cluster's processes in the cgroup in which its launcher was started.
 
-    The arguments are those of `detect_cgroup_rights`.
+    The arguments are those of `detect_launcher_cgroup_permissions`.
     """
     home = control_groups.find_base_cgroup(launcher)
     parents = {} if home is None else _read_parent_pids(home)
@@ -91,10 +91,12 @@ def find_cluster_pids(launcher: int, agents_directory: Path) -> set[int]:
     moved = map(int, control_groups.read_control_file_words(home / LAUNCHER_CGROUP_NAME / "cgroup.procs"))
     # A process may have been started while its parent was moved.
     family = {**parents, **{pid: _read_parent_pid(pid) or 0 for pid in moved}}
-    return limit_rights.find_descendants(family, {_find_waiting_parent_pid(launcher), launcher, *marked}) & set(parents)
+    return limit_rights.find_descendant_pids(family, {_find_detach_command_pid(launcher), launcher, *marked}) & set(
+        parents
+    )
 
 
-def _find_waiting_parent_pid(launcher: int) -> int:
+def _find_detach_command_pid(launcher: int) -> int:
     """Return the pid of the `--detach` command that has forked a launcher and still waits for its start.
 
     If there is no such command, return the launcher's own pid.
@@ -152,7 +154,7 @@ def _is_cgroup_delegated(home: Path) -> bool:
 
     Root may write to every cgroup, so permissions do not tell.
     """
-    if (unit := find_systemd_unit(home)) is None:
+    if (unit := find_systemd_unit_of_cgroup(home)) is None:
         return False
     # systemd changes the owner of a system unit's group only to delegate it. That needs no bus.
     return (not unit.is_user_unit and home.stat().st_uid != 0) or _is_unit_delegated(unit)
@@ -178,7 +180,7 @@ def _is_unit_delegated(unit: EnclosingSystemdUnit) -> bool:
 
 
 def find_unenforceable_limits(
-    spec: ClusterSpec, rights: CgroupRights, *, is_running: bool
+    spec: ClusterSpec, rights: LauncherCgroupPermissions, *, is_running: bool
 ) -> Iterator[UnenforcedLimit]:
     """Yield the configured CPU and memory limits that a launcher with these rights cannot enforce.
 
@@ -188,12 +190,14 @@ def find_unenforceable_limits(
         is_running: a launcher runs.
     """
     for agent, controller in limit_rights.list_configured_limits(spec):
-        if (found := limit_rights.find_cgroup_limit_problem(rights, controller)) is not None:
+        if (found := limit_rights.find_why_limit_cannot_be_enforced(rights, controller)) is not None:
             is_certain = is_running or limit_rights.find_machine_cgroup_problem(rights, controller) is not None
             yield limit_rights.build_limit_warning(agent, controller, found, if_started_here=not is_certain)
 
 
-def find_unapplied_limits(spec: ClusterSpec, rights: CgroupRights, agents_directory: Path) -> Iterator[UnenforcedLimit]:
+def find_unapplied_limits(
+    spec: ClusterSpec, rights: LauncherCgroupPermissions, agents_directory: Path
+) -> Iterator[UnenforcedLimit]:
     """Yield the limits that new members would get, but that running members were started without."""
     groups = MemberCgroups(agents_directory)
     members = {
@@ -206,9 +210,9 @@ def find_unapplied_limits(spec: ClusterSpec, rights: CgroupRights, agents_direct
             {name for pid, name in own.items() if not groups.has_limit(pid, controller)}, key=build_member_sort_key
         )
         # The next run of a job gets its limits anyway, and a restart would end the current one.
-        if without and agent.job is None and limit_rights.find_cgroup_limit_problem(rights, controller) is None:
+        if without and agent.job is None and limit_rights.find_why_limit_cannot_be_enforced(rights, controller) is None:
             yield UnenforcedLimit(
-                where=limit_rights.locate_limit_key(agent, controller),
+                where=limit_rights.locate_limit_in_configuration(agent, controller),
                 problem=(
                     f"{format_member_list(without)} {'were' if len(without) > 1 else 'was'} started without this limit"
                 ),

@@ -90,11 +90,11 @@ class MemberCgroups:
     def find_cgroup(self, pid: int) -> Path | None:
         """Return the cgroup of a live member, or None if it has none of its own."""
         group = control_groups.find_process_cgroup(pid)
-        return group if group is not None and self._parse_limits(group) is not None else None
+        return group if group is not None and self._parse_limits_from_cgroup_name(group) is not None else None
 
     def has_limit(self, pid: int, controller: CgroupController) -> bool:
         """Return whether a live member's cgroup has a limit for this controller."""
-        if (group := self.find_cgroup(pid)) is None or (limits := self._parse_limits(group)) is None:
+        if (group := self.find_cgroup(pid)) is None or (limits := self._parse_limits_from_cgroup_name(group)) is None:
             return False
         first, *_ = limits.build_control_files(controller)
         return control_groups.read_control_file_words(group / first)[:1] not in ([], ["max"])
@@ -114,7 +114,9 @@ class MemberCgroups:
 
     def remove_cgroup_and_explain_oom(self, pid: int) -> str | None:
         """Remove the cgroup of an ended member, and return a message if its memory limit killed it."""
-        if (group := self._cgroups_by_pid.pop(pid, None)) is None or (limits := self._parse_limits(group)) is None:
+        if (group := self._cgroups_by_pid.pop(pid, None)) is None or (
+            limits := self._parse_limits_from_cgroup_name(group)
+        ) is None:
             return None
         try:
             events = (group / "memory.events").read_text(encoding="ascii")
@@ -145,10 +147,10 @@ class MemberCgroups:
         """
         home = control_groups.find_base_cgroup(os.getpid())
         for group in home.iterdir() if home is not None and os.access(home, os.W_OK) else ():
-            if (limits := self._parse_limits(group)) is not None:
+            if (limits := self._parse_limits_from_cgroup_name(group)) is not None:
                 yield group, limits
 
-    def _parse_limits(self, group: Path) -> CgroupLimits | None:
+    def _parse_limits_from_cgroup_name(self, group: Path) -> CgroupLimits | None:
         return parse_cgroup_name(group.name, cluster=self._agents_directory)
 
 

@@ -18,7 +18,7 @@ from quaestor_actors.adapters.members.processes import UNKNOWN_EXIT_REASON, Proc
 from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME
 
 _SIGKILL_REASON = "killed by SIGKILL"
-_CHILD_KILLED_REASON = f"exited with code {128 + 9}"
+_SHELL_CHILD_KILLED_EXIT_REASON = f"exited with code {128 + 9}"
 """The exit reason of a shell whose child was killed by SIGKILL."""
 _KILOBYTE, _MEGABYTE = 1 << 10, 1 << 20
 _VMSTAT_FILE = Path("/proc/vmstat")
@@ -61,13 +61,13 @@ class OomKillDetector:
         The new reason includes the memory that the process had.
         """
         if (
-            ending.reason not in {_SIGKILL_REASON, _CHILD_KILLED_REASON, UNKNOWN_EXIT_REASON}
+            ending.reason not in {_SIGKILL_REASON, _SHELL_CHILD_KILLED_EXIT_REASON, UNKNOWN_EXIT_REASON}
             or self._read_oom_kill_count() <= self._known_kill_count
         ):
             return ending
         logged = _read_logged_oom_kills()
         peak_bytes, how = ending.peak_bytes, "the machine or its control group had none left"
-        if ending.reason == _CHILD_KILLED_REASON:
+        if ending.reason == _SHELL_CHILD_KILLED_EXIT_REASON:
             how = f"a process that it had started; {ending.reason}"
         elif logged is not None and pid in logged:
             peak_bytes = logged[pid]

@@ -227,10 +227,10 @@ def read_activity(process: ProcessId) -> ProcessActivity | None:
         cpu_s=(int(fields[11]) + int(fields[12])) / _TICKS_PER_S,
         is_waiting_for_cpu_or_disk=fields[0] in _RUNNABLE_OR_BLOCKED_STATES,
         is_waiting_for_disk=fields[0] == b"D",
-        cpu_wait_s=proc_stat.read_run_queue_wait_s(f"/proc/{process.pid}"),
+        cpu_wait_s=proc_stat.read_time_waiting_for_cpu_s(f"/proc/{process.pid}"),
     )
 
 
 def measure_own_busy_s() -> float:
     """Return the seconds this process has run or waited for a CPU, as `ProcessActivity` counts them."""
-    return time.process_time() + proc_stat.read_run_queue_wait_s("/proc/self")
+    return time.process_time() + proc_stat.read_time_waiting_for_cpu_s("/proc/self")

@@ -14,7 +14,7 @@ from dataclasses import replace
 from quaestor_actors.adapters.members.launching import (
     describe_missing_interpreter,
     look_up_account,
-    pin_symlinks_to_release,
+    pin_paths_to_original_link_targets,
     require_responsive_paths,
 )
 from quaestor_actors.core.agent.launch import LaunchSpec, build_launch_spec
@@ -45,9 +45,9 @@ def describe_missing_prerequisite(spec: AgentSpec) -> str:
         return ""
     try:
         if spec.missing_env_file is not None:
-            paths.require_responsive(spec.missing_env_file)
+            paths.require_responsive_file_system(spec.missing_env_file)
             return f"there is no envFile {spec.missing_env_file}"
-        launch = pin_symlinks_to_release(build_launch_spec(spec, next(iter(spec.members.values()))))
+        launch = pin_paths_to_original_link_targets(build_launch_spec(spec, next(iter(spec.members.values()))))
         require_responsive_paths(launch)
         return (
             _find_program_error(launch.executable or "")

@@ -121,7 +121,7 @@ class FileChangeSubscription:
         self._unwatched_paths |= {path for path in found if not self._dispatcher.watch_next_change(path)}
         return found
 
-    def wake(self) -> None:
+    def wake_reader(self) -> None:
         """Wake the reader although no file has changed."""
         self._change_event.set()
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.output.write_times import (
     CLOCK_JUMP_THRESHOLD_S,
-    MAX_LOG_CHECK_GAP_S,
+    MAX_TIME_BETWEEN_LOG_CHECKS_S,
     MIN_INDEX_ENTRY_GAP_S,
     WriteTimeIndex,
     WriteTimeIndexHeader,
@@ -50,28 +50,30 @@ class LogLineTimes:
         if is_live and offset_index.sizes[-1] > log.st_size:
             # The log was emptied in this second.
             offset_index = WriteTimeIndex(offset_index.times[:1], offset_index.sizes[:1])
-        self._times, self._sizes = offset_index.times, offset_index.sizes
+        self._indexed_write_times, self._indexed_log_sizes = offset_index.times, offset_index.sizes
         indexed_size = offset_index.sizes[-1]
         if indexed_size > log.st_size:
             # The file was far too long, and its rotation has kept only the end.
-            self._sizes = array("Q", [max(0, each - indexed_size + log.st_size) for each in self._sizes])
+            self._indexed_log_sizes = array(
+                "Q", [max(0, each - indexed_size + log.st_size) for each in self._indexed_log_sizes]
+            )
         elif indexed_size < log.st_size:
-            self._add_unindexed_tail(
+            self._add_entry_for_unindexed_bytes(
                 log, was_watched=times_record is not None and (is_watched or not is_live), is_live=is_live
             )
 
-    def _add_unindexed_tail(self, log: stat_result, *, was_watched: bool, is_live: bool) -> None:
+    def _add_entry_for_unindexed_bytes(self, log: stat_result, *, was_watched: bool, is_live: bool) -> None:
         """Add an entry for the bytes that were written after the last entry of the index."""
-        before = self._times[-1]
+        before = self._indexed_write_times[-1]
         at = max(log.st_mtime - self._boot_time, before + MIN_INDEX_ENTRY_GAP_S)
-        if was_watched and not is_live and at - before > MAX_LOG_CHECK_GAP_S:
+        if was_watched and not is_live and at - before > MAX_TIME_BETWEEN_LOG_CHECKS_S:
             # This came during the rotation, and somebody has touched the file since.
             at = before + MIN_INDEX_ENTRY_GAP_S
-        if not was_watched and at - before > MAX_LOG_CHECK_GAP_S:
-            self._times.append(at)
-            self._sizes.append(log.st_size - 1)
-        self._times.append(at)
-        self._sizes.append(log.st_size)
+        if not was_watched and at - before > MAX_TIME_BETWEEN_LOG_CHECKS_S:
+            self._indexed_write_times.append(at)
+            self._indexed_log_sizes.append(log.st_size - 1)
+        self._indexed_write_times.append(at)
+        self._indexed_log_sizes.append(log.st_size)
 
     def find_offset_range(self, since: float | None, until: float | None) -> tuple[int, int]:
         """Return the byte range of the log that holds the ends of the lines written from `since` to `until`.
@@ -79,33 +81,40 @@ class LogLineTimes:
         Lines without an exact time are included if they may have been written in that period. They are left out if not
         even their earliest possible time is known.
         """
-        first = 0 if since is None else bisect_left(self._times, since - self._boot_time)
-        last = len(self._times) if until is None else bisect_right(self._times, until - self._boot_time)
-        if first and self._is_time_unknown(first) and self._times[first - 1] == -inf:
+        first = 0 if since is None else bisect_left(self._indexed_write_times, since - self._boot_time)
+        last = (
+            len(self._indexed_write_times)
+            if until is None
+            else bisect_right(self._indexed_write_times, until - self._boot_time)
+        )
+        if first and self._is_time_unknown(first) and self._indexed_write_times[first - 1] == -inf:
             first += 1
-        if last and self._is_time_unknown(last) and self._times[last - 1] > -inf:
+        if last and self._is_time_unknown(last) and self._indexed_write_times[last - 1] > -inf:
             last += 1
-        return self._sizes[first - 1] if first else 0, self._sizes[last - 1] if last else 0
+        return self._indexed_log_sizes[first - 1] if first else 0, self._indexed_log_sizes[last - 1] if last else 0
 
     def split_by_time(self, offset: int, data: bytes) -> Iterator[tuple[float | None, bytes]]:
         """Split bytes read from the log into pieces, each with the time at which its lines were written.
 
         A line that spans two pieces has the time of the piece that holds its end.
         """
-        place, begin = bisect_left(self._sizes, offset + 1), 0
+        place, begin = bisect_left(self._indexed_log_sizes, offset + 1), 0
         while begin < len(data):
-            end = self._sizes[place] - offset if place < len(self._sizes) else len(data)
+            end = self._indexed_log_sizes[place] - offset if place < len(self._indexed_log_sizes) else len(data)
             at = (
                 None
                 if self._is_time_unknown(place)
-                else self._times[min(place, len(self._times) - 1)] + self._boot_time
+                else self._indexed_write_times[min(place, len(self._indexed_write_times) - 1)] + self._boot_time
             )
             yield at, data[begin:end]
             begin, place = end, place + 1
 
     def _is_time_unknown(self, place: int) -> bool:
         """Return whether no supervisor was watching when the lines before an index entry were written."""
-        return place + 1 < len(self._times) and self._times[place] == self._times[place + 1]
+        return (
+            place + 1 < len(self._indexed_write_times)
+            and self._indexed_write_times[place] == self._indexed_write_times[place + 1]
+        )
 
 
 def load_line_times(

@@ -48,11 +48,11 @@ class LogLineQuery:
     """The time after which lines are left out, in seconds since the epoch."""
     includes_times: bool = False
     """Whether the time at which each line was written is returned with the line."""
-    is_watched: bool = True
+    is_log_watched_by_supervisor: bool = True
     """Whether a running supervisor still records the times at which this log is written."""
     max_line_bytes: int = MAX_LINE_BYTES
     """The maximum length of a line in bytes. A longer line is returned in parts."""
-    block_bytes: int = _READ_BLOCK_BYTES
+    read_block_bytes: int = _READ_BLOCK_BYTES
     """The number of bytes to read at a time, which stay in memory until their lines are consumed."""
 
     @property
@@ -66,7 +66,7 @@ class _FileRange:
     """A range of bytes in an open file."""
 
     file: BinaryIO
-    begin: int
+    start_offset: int
     end: int
     times: LogLineTimes | None
 
@@ -79,7 +79,8 @@ def read_lines_in_order(path: Path, wanted: LogLineQuery) -> Iterator[TimedLines
     """
     with ExitStack() as files:
         yield from _split_into_lines(
-            _read_timed_pieces(path, _find_file_ranges(path, wanted, files), wanted.block_bytes), wanted.max_line_bytes
+            _read_chunks_with_write_times(path, _find_file_ranges(path, wanted, files), wanted.read_block_bytes),
+            wanted.max_line_bytes,
         )
 
 
@@ -103,7 +104,9 @@ def _find_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> lis
             file = files.enter_context(paths.open_regular_file(name))
             status = os.fstat(file.fileno())
             times = (
-                load_line_times(path, name, status, names, is_watched=wanted.is_watched) if wanted.needs_times else None
+                load_line_times(path, name, status, names, is_watched=wanted.is_log_watched_by_supervisor)
+                if wanted.needs_times
+                else None
             )
             first, last = _find_time_range_offsets(file, status.st_size, times, wanted)
             last = last if wanted.end is None or name != path else min(wanted.end, last)
@@ -167,7 +170,7 @@ def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) 
     return first, missing
 
 
-def _read_timed_pieces(
+def _read_chunks_with_write_times(
     path: Path, parts: Iterable[_FileRange], block_bytes: int
 ) -> Iterator[tuple[float | None, bytes]]:
     """Yield the bytes of log file ranges in pieces, each with the time at which it was written.
@@ -192,7 +195,7 @@ def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes:
         rotated: the inode that the newest rotated file had at the beginning.
         block_bytes: the greatest length of a piece, in bytes.
     """
-    offset, file, is_live = part.begin, part.file, part.file.name == str(path)
+    offset, file, is_live = part.start_offset, part.file, part.file.name == str(path)
     with ExitStack() as opened:
         try:
             file.seek(offset)

@@ -51,7 +51,7 @@ _MAX_EXCERPT_CHARS = 500
 
 The status of thousands of failing members must fit one message.
 """
-_MAX_OTHER_PROCESS_LINES = 10
+_MAX_FOREIGN_LINES_AFTER_ERROR = 10
 """The maximum number of lines at the end of a log that are skipped in the search for an error line.
 
 This applies if two processes share the log, so that the other one may have written after the error.
@@ -140,7 +140,7 @@ def read_last_error(
         for line in _try_read_tail(path, since, until, _ERROR_SEARCH_TAIL_BYTES)
     ]
     error = find_error_line(lines)
-    for foreign in range(1, min(len(lines), _MAX_OTHER_PROCESS_LINES + 1) if is_shared and not error else 0):
+    for foreign in range(1, min(len(lines), _MAX_FOREIGN_LINES_AFTER_ERROR + 1) if is_shared and not error else 0):
         if error := find_error_line(lines[:-foreign]):
             break
     return _join_lines([mask(_make_printable(mask(error)))], max_chars)
@@ -303,14 +303,16 @@ class LogTailReader:
                 self.has_missed_lines = self.has_unread_output = True
                 return []
             if number > 1:
-                return self._read_from_older_file(number, at)
+                return self._read_from_older_rotated_file(number, at)
             is_over = is_name_restored or self._was_log_truncated()
             begin = rotated_end if is_name_restored else offset
             missed = _read_at_offset(self._rotated_path, begin, max_bytes=self._max_read_bytes)
             data += missed
             if len(missed) == self._max_read_bytes or not is_over:
                 self.has_unread_output = len(missed) == self._max_read_bytes
-                return self._consume_rotated_part(data, begin + len(missed), is_name_restored=is_name_restored)
+                return self._consume_newest_rotated_file_data(
+                    data, begin + len(missed), is_name_restored=is_name_restored
+                )
             offset, rotated_end = 0, begin + len(missed)
         elif _read_size(self._path) < offset:
             # The file was truncated without a copy of its content.
@@ -349,7 +351,7 @@ class LogTailReader:
         is_shorter = _read_size(build_rotated_path(self._path, number)) + _MAX_PARTIAL_LINE_BYTES < at.offset
         return number, is_shorter or (number > 1 and older != at.rotated)
 
-    def _read_from_older_file(self, number: int, at: OutputPosition) -> list[bytes]:
+    def _read_from_older_rotated_file(self, number: int, at: OutputPosition) -> list[bytes]:
         """Return the next unread lines from `NAME.2` or an older file, and advance the position.
 
         This is needed if the log was rotated several times since the last read.
@@ -368,7 +370,7 @@ class LogTailReader:
             self.position = OutputPosition(offset=0, rotated=inode, rest=rest)
         return lines
 
-    def _consume_rotated_part(self, data: bytes, end: int, *, is_name_restored: bool) -> list[bytes]:
+    def _consume_newest_rotated_file_data(self, data: bytes, end: int, *, is_name_restored: bool) -> list[bytes]:
         """Split data from the newest rotated file into lines, and advance the position past them."""
         self.last_write_at = _read_mtime(self._rotated_path)
         lines, rest = self._split_whole_lines(data)

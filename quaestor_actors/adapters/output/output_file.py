@@ -27,23 +27,25 @@ from quaestor_actors.util import bounded, mounts, system_calls
 from quaestor_actors.util.atomic_file import PRIVATE_MODE
 from quaestor_actors.util.bounded import UnresponsiveError
 
-_OUTPUT_FDS = (1, 2)
-_CHECKS_UNTIL_NO_RECENT_OUTPUT = 10
-_UNCHANGED_CHECKS_UNTIL_IDLE = 2
-_MAX_RECOVERED_BYTES = 65536
+_STDOUT_AND_STDERR_FDS = (1, 2)
+_QUIET_CHECKS_UNTIL_NO_RECENT_OUTPUT = 10
+_QUIET_CHECKS_UNTIL_POLLING_STOPS = 2
+_MAX_BYTES_KEPT_OF_REMOVED_LOG = 65536
 """The maximum bytes to recover from the end of a log that was removed while no supervisor ran.
 
 Older output is not recovered, on the assumption that the user wanted to remove it.
 """
-_REMOVED_LOG_ADVICE = (
+_LOG_REMOVED_EXPLANATION = (
     "until the member is restarted, its output is copied to a new file each second; to make room, truncate a log "
     "instead of removing it, and use copytruncate in logrotate"
 )
 
-LOG_IN_MEMORY_LABEL = "log in memory"
+LOG_IN_MEMORY_PROBLEM_LABEL = "log in memory"
 """The problem label of a member that writes to memory, because its log could not be opened."""
-_IN_MEMORY_ADVICE = "until the member is restarted, its output waits in memory, and is moved there as soon as possible"
-_TRANSIENT_ERRNOS = frozenset(
+_LOG_IN_MEMORY_EXPLANATION = (
+    "until the member is restarted, its output waits in memory, and is moved there as soon as possible"
+)
+_TRANSIENT_LOG_OPEN_ERRNOS = frozenset(
     {
         errno.ENOSPC,
         errno.EDQUOT,
@@ -60,7 +62,7 @@ _TRANSIENT_ERRNOS = frozenset(
 
 The causes are a full, broken or unresponsive disk, or a removed directory.
 """
-_MAX_BUFFERED_BYTES = 10_000_000
+_MAX_BUFFERED_OUTPUT_BYTES = 10_000_000
 """The maximum bytes of output that are buffered while they cannot be moved to the log.
 
 Beyond this limit, the buffered output is discarded.
@@ -76,7 +78,7 @@ def open_output(path: Path) -> int:
     try:
         return bounded.write_with_timeout(path, _open_to_append, path, release=os.close)
     except OSError as error:
-        if error.errno not in _TRANSIENT_ERRNOS:
+        if error.errno not in _TRANSIENT_LOG_OPEN_ERRNOS:
             raise
     return open_memory_log_buffer(path)
 
@@ -119,9 +121,9 @@ class MemberLogFile:
     def __init__(self, path: Path, process: ProcessId, found: os.stat_result | None = None) -> None:
         """Store the file's path, the process that writes to it, and the file's status at the process's start."""
         self._path = path
-        self._process = process
-        self._inode: tuple[int, int] | None = None
-        self._size = 0
+        self._writing_process = process
+        self._device_and_inode: tuple[int, int] | None = None
+        self._last_known_size = 0
         """The size of the log at the last check.
 
         If the log was removed, this is instead the offset in the removed file at which the output that is yet to be
@@ -130,17 +132,17 @@ class MemberLogFile:
         self._is_output_at_log_path = False
         self.has_no_recent_output = False
         """Whether the process has written nothing for a while."""
-        self._unchanged_check_count = 0
+        self._checks_without_new_output = 0
         """The number of checks in a row that have found no new output."""
-        self._write_times = WriteTimeRecorder(path, found)
+        self._write_time_recorder = WriteTimeRecorder(path, found)
         self._close_lock = threading.Lock()
         self._is_closed = False
         self._unlinked_fd: int | None = None
         """The descriptor of the removed or in-memory file that the member still writes to, if any."""
 
-    def switch_process(self, process: ProcessId) -> None:
+    def set_writing_process(self, process: ProcessId) -> None:
         """Track the output of another process, which writes to the same file."""
-        self._process = process
+        self._writing_process = process
 
     def check_file(self) -> LogFileProblem | None:
         """Check that the member's output reaches the log's path, and move it there if it does not.
@@ -158,10 +160,13 @@ class MemberLogFile:
             raise LogRotationError(self._path, error.strerror or "") from error
 
     def _truncate_oversized_buffer(self) -> None:
-        link = Path(f"/proc/{self._process.pid}/fd/{_OUTPUT_FDS[0]}")
+        link = Path(f"/proc/{self._writing_process.pid}/fd/{_STDOUT_AND_STDERR_FDS[0]}")
         # The process may have ended, or belong to another user.
         with contextlib.suppress(OSError):
-            if _is_memory_buffer_of_log(link.readlink(), self._path) and link.stat().st_size > _MAX_BUFFERED_BYTES:
+            if (
+                _is_memory_buffer_of_log(link.readlink(), self._path)
+                and link.stat().st_size > _MAX_BUFFERED_OUTPUT_BYTES
+            ):
                 os.truncate(link, 0)
 
     def _check_file_blocking(self) -> LogFileProblem | None:
@@ -170,14 +175,14 @@ class MemberLogFile:
             removed = None if self._unlinked_fd is None else os.dup(self._unlinked_fd)
         try:
             if removed is not None:
-                move_unlinked_output(removed, self._path, self._size)
-                self._size = 0
-                self._write_times.record_write(self._path.stat())
+                move_output_from_deleted_file(removed, self._path, self._last_known_size)
+                self._last_known_size = 0
+                self._write_time_recorder.record_write(self._path.stat())
                 return None
-            self._is_output_at_log_path = self._check_path_and_size()
-            return None if self._is_output_at_log_path else self._recover_output()
+            self._is_output_at_log_path = self._verify_inode_and_update_size()
+            return None if self._is_output_at_log_path else self._recover_renamed_or_removed_log()
         except OSError as error:
-            if removed is not None and os.fstat(removed).st_size > _MAX_BUFFERED_BYTES:
+            if removed is not None and os.fstat(removed).st_size > _MAX_BUFFERED_OUTPUT_BYTES:
                 os.ftruncate(removed, 0)
             raise LogRotationError(self._path, error.strerror or str(error)) from error
         finally:
@@ -207,14 +212,18 @@ class MemberLogFile:
         return False
 
     @property
-    def idle_inode_and_size(self) -> tuple[int, int] | None:
+    def inode_and_size_if_idle(self) -> tuple[int, int] | None:
         """The inode and size of a log that needs no polling until it changes, or None if it still does."""
         is_done = (
             self._is_output_at_log_path
-            and self._unchanged_check_count >= _UNCHANGED_CHECKS_UNTIL_IDLE
-            and not self._write_times.has_failed_index_write
+            and self._checks_without_new_output >= _QUIET_CHECKS_UNTIL_POLLING_STOPS
+            and not self._write_time_recorder.has_failed_index_write
         )
-        return (self._inode[1], self._size) if is_done and self._inode is not None else None
+        return (
+            (self._device_and_inode[1], self._last_known_size)
+            if is_done and self._device_and_inode is not None
+            else None
+        )
 
     def rotate(self, *, max_bytes: int, files: int) -> bool:
         """Rotate the file if it was too large at the last check; see `rotation.rotate`.
@@ -222,7 +231,7 @@ class MemberLogFile:
         Raises:
             LogRotationError: the file cannot be rotated, and is unchanged.
         """
-        if self._is_output_at_log_path and self._size < max_bytes:
+        if self._is_output_at_log_path and self._last_known_size < max_bytes:
             return False
         try:
             return bounded.write_with_timeout(self._path, self._rotate, max_bytes, files)
@@ -232,8 +241,8 @@ class MemberLogFile:
     def _rotate(self, max_bytes: int, files: int) -> bool:
         if not rotation.rotate(self._path, max_bytes=max_bytes, files=files):
             return False
-        self._write_times.on_log_emptied(is_moved=files > 0)
-        self._size = 0
+        self._write_time_recorder.on_log_emptied(is_moved=files > 0)
+        self._last_known_size = 0
         return True
 
     def close(self) -> None:
@@ -243,24 +252,26 @@ class MemberLogFile:
             removed, self._unlinked_fd = self._unlinked_fd, None
         if removed is not None:
             # Closing waits for a file server, too.
-            bounded.BackgroundCall(os.close, removed).wait(bounded.get_timeout_s())
+            bounded.BackgroundCall(os.close, removed).wait(bounded.get_current_timeout_s())
 
-    def _check_path_and_size(self) -> bool:
+    def _verify_inode_and_update_size(self) -> bool:
         try:
             named = os.stat(self._path)  # noqa: PTH116 - a third faster, for each member in each second
         except FileNotFoundError:
             named = None
-        if named is None or self._inode != (named.st_dev, named.st_ino):
-            self.has_no_recent_output, self._unchanged_check_count = False, 0
+        if named is None or self._device_and_inode != (named.st_dev, named.st_ino):
+            self.has_no_recent_output, self._checks_without_new_output = False, 0
             return False
-        self._unchanged_check_count = self._unchanged_check_count + 1 if self._size == named.st_size else 0
-        self.has_no_recent_output = self._unchanged_check_count >= _CHECKS_UNTIL_NO_RECENT_OUTPUT
-        self._size = named.st_size
-        if self._unchanged_check_count == 0 or self._write_times.has_failed_index_write:
-            self._write_times.record_write(named)
+        self._checks_without_new_output = (
+            self._checks_without_new_output + 1 if self._last_known_size == named.st_size else 0
+        )
+        self.has_no_recent_output = self._checks_without_new_output >= _QUIET_CHECKS_UNTIL_NO_RECENT_OUTPUT
+        self._last_known_size = named.st_size
+        if self._checks_without_new_output == 0 or self._write_time_recorder.has_failed_index_write:
+            self._write_time_recorder.record_write(named)
         return True
 
-    def _recover_output(self) -> LogFileProblem | None:
+    def _recover_renamed_or_removed_log(self) -> LogFileProblem | None:
         """Make a member's output reach the log's path again, after the log was renamed or removed.
 
         A renamed file is renamed back. A removed file is kept open, and each later check moves its new content to the
@@ -268,46 +279,49 @@ class MemberLogFile:
         """
         found = self._open_process_output()
         if found is None:
-            if self._inode is None and self._path.exists():
+            if self._device_and_inode is None and self._path.exists():
                 # The process has ended before the first check.
-                self._write_times.record_write(self._path.stat())
+                self._write_time_recorder.record_write(self._path.stat())
             return None
         written, name = found
         status = os.fstat(written)
         # If so, a predecessor has reported the problem, and has moved the output until its own end.
-        is_known = self._inode is None and rotation.read_file_size(self._path) > 0
-        if self._inode is None:
-            self._inode = status.st_dev, status.st_ino
-            self._size = 0 if is_known else max(0, status.st_size - _MAX_RECOVERED_BYTES)
-        if self._check_path_and_size():
+        is_known = self._device_and_inode is None and rotation.read_file_size(self._path) > 0
+        if self._device_and_inode is None:
+            self._device_and_inode = status.st_dev, status.st_ino
+            self._last_known_size = 0 if is_known else max(0, status.st_size - _MAX_BYTES_KEPT_OF_REMOVED_LOG)
+        if self._verify_inode_and_update_size():
             os.close(written)
             return None
         if _is_memory_buffer_of_log(name, self._path):
-            self._unlinked_fd, self._size = written, 0
+            self._unlinked_fd, self._last_known_size = written, 0
             return LogFileProblem(
-                LOG_IN_MEMORY_LABEL, f"{self._path} could not be written when the member started: {_IN_MEMORY_ADVICE}"
+                LOG_IN_MEMORY_PROBLEM_LABEL,
+                f"{self._path} could not be written when the member started: {_LOG_IN_MEMORY_EXPLANATION}",
             )
         if not _is_same_file(name, status):
             self._unlinked_fd = written
             return (
-                None if is_known else LogFileProblem("log removed", f"{self._path} was removed: {_REMOVED_LOG_ADVICE}")
+                None
+                if is_known
+                else LogFileProblem("log removed", f"{self._path} was removed: {_LOG_REMOVED_EXPLANATION}")
             )
         try:
-            self._write_times.record_write(status)
+            self._write_time_recorder.record_write(status)
             _restore_log_name(written, name, self._path)
-            self._write_times.on_log_emptied(is_moved=name == rotation.build_rotated_path(self._path, 1))
+            self._write_time_recorder.on_log_emptied(is_moved=name == rotation.build_rotated_path(self._path, 1))
         finally:
             os.close(written)
         return LogFileProblem("log renamed", f"{self._path} was renamed: its previous content is in {name}")
 
     def _open_process_output(self) -> tuple[int, Path] | None:
         """Return a descriptor and the name of the file that the process writes to, if it is the member's log."""
-        for number in _OUTPUT_FDS:
-            link = f"/proc/{self._process.pid}/fd/{number}"
+        for number in _STDOUT_AND_STDERR_FDS:
+            link = f"/proc/{self._writing_process.pid}/fd/{number}"
             try:
                 name = Path(os.readlink(link))  # noqa: PTH115 - the link may lead nowhere
                 if not _is_memory_buffer_of_log(name, self._path) and not mounts.is_on_same_mount(
-                    self._process.pid, number, self._path
+                    self._writing_process.pid, number, self._path
                 ):
                     # The program has redirected it, or its file system was unmounted. That may not answer.
                     continue
@@ -318,15 +332,15 @@ class MemberLogFile:
             except (FileNotFoundError, ProcessLookupError, PermissionError):
                 # The process has ended, or closed its output, or belongs to another user.
                 continue
-            if read_start_ticks(self._process.pid) == self._process.start_ticks:
+            if read_start_ticks(self._writing_process.pid) == self._writing_process.start_ticks:
                 return written, name
             os.close(written)
         return None
 
     def _is_member_log(self, name: Path, status: os.stat_result) -> bool:
         """Return whether an open file is the member's log. The member's other files must not be truncated."""
-        if self._inode is not None:
-            return self._inode == (status.st_dev, status.st_ino)
+        if self._device_and_inode is not None:
+            return self._device_and_inode == (status.st_dev, status.st_ino)
         return _matches_log_path(name, self._path)
 
 
@@ -334,7 +348,7 @@ def writes_to_removed_file(path: Path, process: ProcessId) -> bool:
     """Return whether a process still writes its output to a log that was deleted from this path."""
     if read_start_ticks(process.pid) != process.start_ticks:
         return False
-    for number in _OUTPUT_FDS:
+    for number in _STDOUT_AND_STDERR_FDS:
         link = Path(f"/proc/{process.pid}/fd/{number}")
         try:
             if _matches_log_path(link.readlink(), path) and link.stat().st_nlink == 0:
@@ -363,7 +377,7 @@ def _is_same_file(name: Path, status: os.stat_result) -> bool:
         return False
 
 
-def move_unlinked_output(removed: int, path: Path, start: int = 0) -> None:
+def move_output_from_deleted_file(removed: int, path: Path, start: int = 0) -> None:
     """Move the content of an unlinked file, from `start` on, to the file that is at its path now."""
     if os.fstat(removed).st_size == 0:
         return

@@ -22,7 +22,7 @@ Older ones are dropped.
 """
 
 
-def wrap_nonblocking(stream: TextIO, *, keep_file: Callable[[], None] = lambda: None) -> TextIO:
+def make_stream_nonblocking(stream: TextIO, *, keep_file: Callable[[], None] = lambda: None) -> TextIO:
     """Wrap a stream so that its writes never block, but are queued until they are possible.
 
     The wrapper ignores a closed or full file.
@@ -57,7 +57,7 @@ class _NonBlockingStream(io.TextIOBase):
             )
         self._pending_texts.append(text)
         if self._writer_lock.acquire(blocking=False):
-            bounded.BackgroundCall(self._write_pending_texts).wait(bounded.get_timeout_s())
+            bounded.BackgroundCall(self._write_pending_texts).wait(bounded.get_current_timeout_s())
         return len(text)
 
     def _write_pending_texts(self) -> None:

@@ -22,11 +22,12 @@ With them no link is followed, and a pipe of that name does not block.
 """
 _MIN_ROTATED_FILE_BYTES = 1_000_000
 """The minimum bytes of each rotated file that are kept, however small the limit is."""
-_MAX_CATCH_UP_PASSES = 16
-_MAX_CATCH_UP_BYTES = 16 << 20
+_MAX_NEW_OUTPUT_COPY_PASSES = 16
+_MAX_NEW_OUTPUT_COPY_BYTES = 16 << 20
 """The maximum bytes that `copy_new_output` copies of the output that arrives during a rotation.
 
-`_MAX_CATCH_UP_PASSES` limits its passes. Otherwise it would never end for a process that writes as fast as the copy.
+`_MAX_NEW_OUTPUT_COPY_PASSES` limits its passes. Otherwise it would never end for a process that writes as fast as the
+copy.
 """
 
 
@@ -105,7 +106,7 @@ def _copy_to_rotated_file(path: Path, source: int, files: int, *, max_total_byte
     All output that arrives until this returns is copied, too.
     """
     unfinished = path.with_name(f"{path.name}.new")
-    _empty_oldest_file(path, files)
+    _truncate_oldest_rotated_file(path, files)
     copy = os.open(unfinished, LOG_OPEN_FLAGS | os.O_CREAT | os.O_TRUNC, PRIVATE_MODE)
     try:
         try:
@@ -114,7 +115,7 @@ def _copy_to_rotated_file(path: Path, source: int, files: int, *, max_total_byte
             unfinished.unlink()
             raise
         for number in range(files - 1, 0, -1):
-            _call_if_file_exists(build_rotated_path(path, number).replace, build_rotated_path(path, number + 1))
+            _call_ignoring_missing_file(build_rotated_path(path, number).replace, build_rotated_path(path, number + 1))
         unfinished.replace(build_rotated_path(path, 1))
         # This comes last, so that the caller truncates the file right after the read that finds its end.
         copy_new_output(source, copy, copied)
@@ -138,8 +139,8 @@ def copy_new_output(source: int, target: int, offset: int) -> None:
 
     Each pass copies up to the source's current end.
     """
-    end = offset + _MAX_CATCH_UP_BYTES
-    for _ in range(_MAX_CATCH_UP_PASSES):
+    end = offset + _MAX_NEW_OUTPUT_COPY_BYTES
+    for _ in range(_MAX_NEW_OUTPUT_COPY_PASSES):
         count = os.sendfile(target, source, offset, end - offset)
         if count == 0:
             return
@@ -153,19 +154,19 @@ def _delete_oldest_files(path: Path, files: int, *, max_total_bytes: int) -> Non
         if kept <= max_total_bytes:
             return
         kept -= read_file_size(build_rotated_path(path, number))
-        _call_if_file_exists(build_rotated_path(path, number).unlink)
+        _call_ignoring_missing_file(build_rotated_path(path, number).unlink)
 
 
-def _empty_oldest_file(path: Path, oldest: int) -> None:
+def _truncate_oldest_rotated_file(path: Path, oldest: int) -> None:
     """Truncate the oldest rotated file, and delete the rotated files beyond the limit.
 
     This comes before the copy, which may need the space.
     """
     # It is replaced later. If it were deleted now, the new file would get its inode, and readers could not tell the two
     # apart.
-    _call_if_file_exists(os.truncate, build_rotated_path(path, oldest), 0)
+    _call_ignoring_missing_file(os.truncate, build_rotated_path(path, oldest), 0)
     number = oldest + 1
-    while _call_if_file_exists(build_rotated_path(path, number).unlink):
+    while _call_ignoring_missing_file(build_rotated_path(path, number).unlink):
         number += 1
 
 
@@ -174,7 +175,7 @@ def build_rotated_path(path: Path, number: int) -> Path:
     return path.with_name(f"{path.name}.{number}")
 
 
-def _call_if_file_exists(action: Callable[..., object], *arguments: object) -> bool:
+def _call_ignoring_missing_file(action: Callable[..., object], *arguments: object) -> bool:
     try:
         action(*arguments)
     except FileNotFoundError:

@@ -27,7 +27,7 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
 
-MAX_LOG_CHECK_GAP_S = 10.0
+MAX_TIME_BETWEEN_LOG_CHECKS_S = 10.0
 """The longest normal time between two checks of a log's size, in seconds.
 
 If more time has passed, the write times of the new lines count as unknown, except that of the last line.
@@ -46,7 +46,7 @@ _MAX_INDEX_CAPACITY = 16384
 
 An index may grow to a thirtieth of its log's size, with a limit of no less than 16 kB and no more than 256 kB.
 """
-_THINNING_JITTER_STEPS = 1024
+_INDEX_SIZE_LIMIT_JITTER_STEPS = 1024
 CLOCK_JUMP_THRESHOLD_S = 0.5
 """The shift of the boot time, in seconds, above which the wall clock counts as having been set."""
 MIN_INDEX_ENTRY_GAP_S = 1e-6
@@ -99,17 +99,17 @@ class WriteTimeIndex:
         memoryview(data).cast("Q")[1::2] = memoryview(self.sizes)
         return bytes(data)
 
-    def thin_out(self, now: float, max_entries: int) -> WriteTimeIndex:
+    def reduce_entry_count(self, now: float, max_entries: int) -> WriteTimeIndex:
         """Return a copy with at most `max_entries` entries. Older lines get less exact times."""
         share = 2 / max_entries
-        while len(kept := self._select_positions_to_keep(now, share)) > max_entries and share < 1:
+        while len(kept := self._select_entries_for_downsampling(now, share)) > max_entries and share < 1:
             share *= 1.3
         kept = kept[-max_entries:]
         return WriteTimeIndex(
             array("d", [self.times[each] for each in kept]), array("Q", [self.sizes[each] for each in kept])
         )
 
-    def _select_positions_to_keep(self, now: float, share: float) -> list[int]:
+    def _select_entries_for_downsampling(self, now: float, share: float) -> list[int]:
         """Return the positions of the entries to keep when the index is made smaller.
 
         Old entries are kept more sparsely: a line's time becomes wrong by at most the fraction `share` of the line's
@@ -194,40 +194,40 @@ class WriteTimeRecorder:
             log: the file.
             found: its status when the member was started; None: the current one.
         """
-        self._log = log
-        self._path = build_index_path(log)
-        self._header = WriteTimeIndexHeader(inode=0, boot_time=0.0, boot_id_prefix=b"")
+        self._log_path = log
+        self._index_path = build_index_path(log)
+        self._index_header = WriteTimeIndexHeader(inode=0, boot_time=0.0, boot_id_prefix=b"")
         self._entry_count = 0
         """The number of entries in the index file."""
         self._last_entry = (-inf, 0)
         """The time and the size in the last entry of the index."""
-        self._initial_log_stat = found or _stat_or_none(log)
+        self._log_stat_at_creation = found or _stat_or_none(log)
         """The log's `stat` result from when this recorder was created, kept until it is in the index.
 
         It is None afterwards, and if the log did not exist.
         """
-        self._all_writes_seen_until = inf
+        self._index_complete_until = inf
         """The time up to which the index has every write to the log, in seconds since the boot.
 
         It is infinity as long as no write has been missed.
         """
         self.has_failed_index_write = False
         """Whether the last attempt to write the index file has failed."""
-        if self._initial_log_stat is not None and self._initial_log_stat.st_size == 0:
+        if self._log_stat_at_creation is not None and self._log_stat_at_creation.st_size == 0:
             # This tells readers that no supervisor has missed the first lines.
             with suppress(UnresponsiveError):
-                bounded.write_with_timeout(log, self.record_write, self._initial_log_stat)
+                bounded.write_with_timeout(log, self.record_write, self._log_stat_at_creation)
 
     def record_write(self, log: os.stat_result) -> None:
         """Record the log's size and the time of its last write, if there was a write since the last call."""
         try:
-            self._record_write(log)
+            self._append_write_to_index(log)
         except OSError:
             # A full disk is reported elsewhere.
             if not self.has_failed_index_write:
-                self.has_failed_index_write, self._all_writes_seen_until = True, read_boot_clock()
+                self.has_failed_index_write, self._index_complete_until = True, read_boot_clock()
         else:
-            self.has_failed_index_write, self._all_writes_seen_until = False, inf
+            self.has_failed_index_write, self._index_complete_until = False, inf
 
     def on_log_emptied(self, *, is_moved: bool = False) -> None:
         """Start a new index after a rotation, and pass the old index to the rotated file.
@@ -236,62 +236,64 @@ class WriteTimeRecorder:
             is_moved: whether there certainly is such a file; otherwise its size and time tell.
         """
         try:
-            if self._initial_log_stat is not None:
-                self._resume_existing_index(self._initial_log_stat)
-            self._start_new_index(self._header.inode, is_moved=is_moved, is_known=True)
+            if self._log_stat_at_creation is not None:
+                self._resume_existing_index(self._log_stat_at_creation)
+            self._start_new_index(self._index_header.inode, is_moved=is_moved, is_known=True)
         except OSError:
             self.has_failed_index_write = True
 
-    def _record_write(self, log: os.stat_result) -> None:
-        if self._initial_log_stat is not None:
+    def _append_write_to_index(self, log: os.stat_result) -> None:
+        if self._log_stat_at_creation is not None:
             self._resume_existing_index(log)
         try:
             self._append_entries(log)
         except FileNotFoundError:
             # A user has removed the index.
-            self._last_entry, self._all_writes_seen_until = (-inf, 0), -inf
+            self._last_entry, self._index_complete_until = (-inf, 0), -inf
             self._start_new_index(log.st_ino, is_known=False)
             self._append_entries(log)
 
     def _resume_existing_index(self, log: os.stat_result) -> None:
         """Continue a previous supervisor's index, and record what was written before this recorder began."""
-        if (source := read_index_header(self._path)) is not None and source.boot_id_prefix != read_boot_id_prefix():
-            self._rebase_to_current_boot()
-        if (end := _read_last_entry(self._path)) is not None:
-            self._header, self._entry_count, self._last_entry = end
-        found, self._initial_log_stat = self._initial_log_stat, None
-        self._all_writes_seen_until = -inf
+        if (
+            source := read_index_header(self._index_path)
+        ) is not None and source.boot_id_prefix != read_boot_id_prefix():
+            self._convert_times_to_current_boot()
+        if (end := _read_last_entry(self._index_path)) is not None:
+            self._index_header, self._entry_count, self._last_entry = end
+        found, self._log_stat_at_creation = self._log_stat_at_creation, None
+        self._index_complete_until = -inf
         if found is not None and found.st_ino == log.st_ino:
             self._append_entries(found)
-            self._all_writes_seen_until = inf
+            self._index_complete_until = inf
 
-    def _rebase_to_current_boot(self) -> None:
+    def _convert_times_to_current_boot(self) -> None:
         """Rewrite the index of an earlier boot so that its times count from the current boot."""
-        if (content := read_index_file(self._path)) is not None:
+        if (content := read_index_file(self._index_path)) is not None:
             previous, entries = content
-            self._header = WriteTimeIndexHeader(
+            self._index_header = WriteTimeIndexHeader(
                 inode=previous.inode, boot_time=_compute_boot_time(), boot_id_prefix=read_boot_id_prefix()
             )
-            earlier = previous.boot_time - self._header.boot_time
+            earlier = previous.boot_time - self._index_header.boot_time
             self._rewrite_index_file(
                 WriteTimeIndex(array("d", [each + earlier for each in entries.times]), entries.sizes)
             )
 
     def _append_entries(self, log: os.stat_result) -> None:
-        is_same = log.st_ino == self._header.inode
+        is_same = log.st_ino == self._index_header.inode
         if not is_same or log.st_size < self._last_entry[1]:
             # If a predecessor was killed during a rotation, the log has got all its lines since the last entry.
             since = self._last_entry[0] if is_same else -inf
             self._start_new_index(
-                log.st_ino, is_known=self._all_writes_seen_until == inf or log.st_size == 0, since=since
+                log.st_ino, is_known=self._index_complete_until == inf or log.st_size == 0, since=since
             )
         if log.st_size == self._last_entry[1]:
             return
         now = read_boot_clock()
         booted = time.time() - now
-        if abs(booted - self._header.boot_time) > CLOCK_JUMP_THRESHOLD_S:
-            self._header = replace(self._header, boot_time=booted)
-            self._write_at_offset(self._header.to_bytes(), 0)
+        if abs(booted - self._index_header.boot_time) > CLOCK_JUMP_THRESHOLD_S:
+            self._index_header = replace(self._index_header, boot_time=booted)
+            self._write_at_offset(self._index_header.to_bytes(), 0)
         entries = self._build_new_entries(log, now)
         self._write_at_offset(
             b"".join([_INDEX_ENTRY_LAYOUT.pack(*entry) for entry in entries]),
@@ -301,22 +303,22 @@ class WriteTimeRecorder:
         self._last_entry = entries[-1]
         max_entries = min(max(_MIN_INDEX_CAPACITY, log.st_size // _LOG_BYTES_PER_INDEX_ENTRY), _MAX_INDEX_CAPACITY)
         # The indexes of a thousand members must not be thinned in the same second.
-        if self._entry_count > max_entries - max_entries * (log.st_ino % _THINNING_JITTER_STEPS) // (
-            4 * _THINNING_JITTER_STEPS
+        if self._entry_count > max_entries - max_entries * (log.st_ino % _INDEX_SIZE_LIMIT_JITTER_STEPS) // (
+            4 * _INDEX_SIZE_LIMIT_JITTER_STEPS
         ):
-            self._thin_index_file(now, max_entries * 5 // 8)
+            self._shrink_index_file(now, max_entries * 5 // 8)
 
     def _build_new_entries(self, log: os.stat_result, now: float) -> list[tuple[float, int]]:
         before = self._last_entry[0]
-        at = log.st_mtime - self._header.boot_time
-        if self._all_writes_seen_until == inf and not now - MAX_LOG_CHECK_GAP_S <= at <= now:
+        at = log.st_mtime - self._index_header.boot_time
+        if self._index_complete_until == inf and not now - MAX_TIME_BETWEEN_LOG_CHECKS_S <= at <= now:
             # A file server has another clock, or the clock was set in this second.
             at = now
         at = max(min(at, now), before + MIN_INDEX_ENTRY_GAP_S)
         last = (at, log.st_size)
         return (
             [(at, log.st_size - 1), last]
-            if at - max(before, self._all_writes_seen_until) > MAX_LOG_CHECK_GAP_S
+            if at - max(before, self._index_complete_until) > MAX_TIME_BETWEEN_LOG_CHECKS_S
             else [last]
         )
 
@@ -329,46 +331,46 @@ class WriteTimeRecorder:
             is_known: whether the log was empty a moment ago.
             since: otherwise a time at which it was empty or before, in seconds since the boot.
         """
-        rotated = _stat_or_none(build_rotated_path(self._log, 1)) if self._last_entry[1] else None
-        if rotated is not None and (is_moved or self._holds_previous_log_content(rotated)):
-            self._hand_index_to_rotated_file(rotated)
+        rotated = _stat_or_none(build_rotated_path(self._log_path, 1)) if self._last_entry[1] else None
+        if rotated is not None and (is_moved or self._is_rotated_copy_of_log(rotated)):
+            self._move_index_to_rotated_log(rotated)
         now = read_boot_clock()
-        self._header = WriteTimeIndexHeader(
+        self._index_header = WriteTimeIndexHeader(
             inode=inode, boot_time=time.time() - now, boot_id_prefix=read_boot_id_prefix()
         )
         # The log may have got its first lines since the last check.
-        self._last_entry = (now - MAX_LOG_CHECK_GAP_S / 2 if is_known else since, 0)
+        self._last_entry = (now - MAX_TIME_BETWEEN_LOG_CHECKS_S / 2 if is_known else since, 0)
         self._entry_count = 1
-        write_atomically(self._path, self._header.to_bytes() + _INDEX_ENTRY_LAYOUT.pack(*self._last_entry))
+        write_atomically(self._index_path, self._index_header.to_bytes() + _INDEX_ENTRY_LAYOUT.pack(*self._last_entry))
 
-    def _holds_previous_log_content(self, rotated: os.stat_result) -> bool:
+    def _is_rotated_copy_of_log(self, rotated: os.stat_result) -> bool:
         """Return whether a rotated file is the renamed log, or a copy of the log's previous content."""
         at, size = self._last_entry
-        is_copy = rotated.st_size >= size and rotated.st_mtime >= at + self._header.boot_time - 1
-        return is_copy or rotated.st_ino == self._header.inode
+        is_copy = rotated.st_size >= size and rotated.st_mtime >= at + self._index_header.boot_time - 1
+        return is_copy or rotated.st_ino == self._index_header.inode
 
-    def _hand_index_to_rotated_file(self, rotated: os.stat_result) -> None:
-        self._write_at_offset(replace(self._header, inode=rotated.st_ino).to_bytes(), 0)
+    def _move_index_to_rotated_log(self, rotated: os.stat_result) -> None:
+        self._write_at_offset(replace(self._index_header, inode=rotated.st_ino).to_bytes(), 0)
         number = 1
-        while build_rotated_path(self._log, number + 1).exists():
+        while build_rotated_path(self._log_path, number + 1).exists():
             number += 1
         for each in range(number, 0, -1):
-            newer = self._path if each == 1 else build_index_path(build_rotated_path(self._log, each - 1))
+            newer = self._index_path if each == 1 else build_index_path(build_rotated_path(self._log_path, each - 1))
             if newer.exists():
-                newer.replace(build_index_path(build_rotated_path(self._log, each)))
-        while (older := build_index_path(build_rotated_path(self._log, number := number + 1))).exists():
+                newer.replace(build_index_path(build_rotated_path(self._log_path, each)))
+        while (older := build_index_path(build_rotated_path(self._log_path, number := number + 1))).exists():
             older.unlink()
 
-    def _thin_index_file(self, now: float, max_entries: int) -> None:
-        if (content := read_index_file(self._path)) is not None:
-            self._rewrite_index_file(content[1].thin_out(now, max_entries))
+    def _shrink_index_file(self, now: float, max_entries: int) -> None:
+        if (content := read_index_file(self._index_path)) is not None:
+            self._rewrite_index_file(content[1].reduce_entry_count(now, max_entries))
 
     def _rewrite_index_file(self, entries: WriteTimeIndex) -> None:
-        write_atomically(self._path, self._header.to_bytes() + entries.to_bytes())
+        write_atomically(self._index_path, self._index_header.to_bytes() + entries.to_bytes())
         self._entry_count = len(entries.times)
 
     def _write_at_offset(self, data: bytes, offset: int) -> None:
-        file = os.open(self._path, LOG_OPEN_FLAGS)
+        file = os.open(self._index_path, LOG_OPEN_FLAGS)
         try:
             _write_all_or_raise(file, data, offset)
         finally:

@@ -6,7 +6,7 @@ import asyncio
 import json
 from typing import TYPE_CHECKING
 
-from quaestor_actors.cluster.control_socket import CONTROL_SOCKET_NAME, MAX_LINE_BYTES, open_short_address
+from quaestor_actors.cluster.control_socket import CONTROL_SOCKET_NAME, MAX_LINE_BYTES, open_unix_socket_address
 from quaestor_actors.core.metrics.exposition import render_metrics
 from quaestor_actors.core.metrics.groups import build_group_metric_families
 
@@ -41,7 +41,7 @@ class GroupMetricsClient:
 
     async def _query_daemon(self) -> str:
         try:
-            with open_short_address(self._directory, CONTROL_SOCKET_NAME) as address:
+            with open_unix_socket_address(self._directory, CONTROL_SOCKET_NAME) as address:
                 reader, writer = await asyncio.open_unix_connection(address, limit=MAX_LINE_BYTES)
         except OSError:
             return ""

@@ -12,7 +12,7 @@ from quaestor_actors.cluster.control_socket import connect
 from quaestor_actors.core.location import ClientTls, Location, Registration
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.snapshot import ServiceDocument
+    from quaestor_actors.cluster.snapshot import MemberServiceJson
 
 
 class GroupService(NamedTuple):
@@ -70,7 +70,7 @@ class GroupServiceSubscription:
         """Close the connection."""
         self._connection.close()
 
-    def _parse_service(self, entry: ServiceDocument) -> GroupService:
+    def _parse_service(self, entry: MemberServiceJson) -> GroupService:
         try:
             location = Location(
                 scope=entry["scope"],

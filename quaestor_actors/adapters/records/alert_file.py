@@ -119,7 +119,7 @@ def _serialize_incident(incident: Incident) -> _IncidentJson:
         "subjects": incident.subjects,
         "kind": incident.kind,
         "since": incident.since,
-        "stages": sorted(incident.reported_stages),
+        "stages": sorted(incident.reported_escalation_stages),
     }
 
 
@@ -139,7 +139,7 @@ def _parse_incident(document: _IncidentJson) -> Incident:
         subjects=tuple(document["subjects"]),
         kind=IncidentKind(document["kind"]),
         since=float(document["since"]),
-        reported_stages=frozenset(document["stages"]),
+        reported_escalation_stages=frozenset(document["stages"]),
     )
 
 

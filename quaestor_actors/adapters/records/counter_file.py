@@ -14,7 +14,7 @@ import struct
 import time
 from pathlib import Path
 
-from quaestor_actors.core.metrics.counter_files import COUNTER_FILE_SUFFIX, HistogramBuckets
+from quaestor_actors.core.metrics.counter_files import COUNTER_FILE_SUFFIX, LatencyHistogramLayout
 
 _COUNTER_LAYOUT = struct.Struct("d")
 _FILE_CHECK_INTERVAL_S = 1.0
@@ -22,7 +22,7 @@ _FILE_CHECK_INTERVAL_S = 1.0
 log = logging.getLogger(__name__)
 
 
-class CounterFile:
+class MetricCounterFile:
     """An array of metric counters in a memory-mapped file.
 
     Indexes and values begin at 0. Only one process may write the counters, with one thread at a time.
@@ -56,7 +56,9 @@ class CounterFile:
             self._counter_memory, at, _COUNTER_LAYOUT.unpack_from(self._counter_memory, at)[0] + amount
         )
 
-    def observe(self, buckets: HistogramBuckets, duration_s: float, *, base: int = 0) -> None:
+    def record_duration_in_histogram(
+        self, buckets: LatencyHistogramLayout, duration_s: float, *, base: int = 0
+    ) -> None:
         """Count a duration in a histogram. `base` is the index of the histogram's first counter in this file."""
         self.add(base + buckets.find_bucket_index(duration_s))
         self.add(base + buckets.sum_index, duration_s)

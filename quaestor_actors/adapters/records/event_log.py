@@ -33,7 +33,7 @@ _MAX_EVENT_BYTES = 16_384
 
 If that event is longer, this shortcut is not used, and the log is read as usual.
 """
-MAX_OUT_OF_ORDER_S = 10.0
+MAX_EVENT_WRITE_DELAY_S = 10.0
 """The maximum seconds by which an event may reach its log late or out of order."""
 
 
@@ -233,7 +233,7 @@ def read_latest_events(directory: Path, *, max_bytes: int, since: float = 0.0) -
     found: list[Event] = []
     complete_since = 0.0
     for path in sorted(directory.glob("*.events")):
-        events, is_cut = _read_latest_from_log(path, max_bytes, since - MAX_OUT_OF_ORDER_S)
+        events, is_cut = _read_latest_from_log(path, max_bytes, since - MAX_EVENT_WRITE_DELAY_S)
         if is_cut and events:
             complete_since = max(complete_since, events[0].at)
         found += events
@@ -250,9 +250,9 @@ def _read_latest_from_log(path: Path, max_bytes: int, since: float) -> tuple[lis
         last = parse_event(_read_last_line(path, state.st_ino, state.st_size))
         if last is not None and last.at < since:
             return [], False
-    data, is_cut = _read_tail(path, max_bytes)
+    data, is_cut = _read_last_whole_lines(path, max_bytes)
     if not is_cut:
-        older, is_cut = _read_tail(build_older_log_path(path), max_bytes - len(data))
+        older, is_cut = _read_last_whole_lines(build_older_log_path(path), max_bytes - len(data))
         data = older + data
     found: list[Event] = []
     # To parse a line takes most of the time, and a client that follows the events asks twice a second.
@@ -271,11 +271,11 @@ def _read_last_line(path: Path, _inode: int, _size: int) -> bytes:
 
     The modification time is not part of the cache key, because the clock may have been wrong when the file was written.
     """
-    data, _ = _read_tail(path, _MAX_EVENT_BYTES)
+    data, _ = _read_last_whole_lines(path, _MAX_EVENT_BYTES)
     return data.rstrip(b"\n").rpartition(b"\n")[2]
 
 
-def _read_tail(path: Path, max_bytes: int) -> tuple[bytes, bool]:
+def _read_last_whole_lines(path: Path, max_bytes: int) -> tuple[bytes, bool]:
     """Return the last whole lines of a file, and whether it has earlier ones."""
     try:
         with paths.open_regular_file(path) as file:

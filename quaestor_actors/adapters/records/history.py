@@ -88,7 +88,7 @@ if TYPE_CHECKING:
         guessed: list[int]
 
 
-class HistoryStore:
+class ConfigurationHistoryStore:
     """A cluster's history of configurations, stored in a directory.
 
     An entry that cannot be written stays in memory, and is written later. So a full disk prevents neither a change of a
@@ -103,9 +103,9 @@ class HistoryStore:
             runtime: the cluster's runtime directory, which keeps unwritten entries for the next launcher.
         """
         self._directory = directory
-        self._fallback_file = None if runtime is None else runtime / _UNWRITTEN_ENTRIES_FILE_NAME
+        self._unwritten_entries_file = None if runtime is None else runtime / _UNWRITTEN_ENTRIES_FILE_NAME
         self._unwritten_entries: dict[int, HistoryEntry] = {}
-        self._provisional_entry_numbers: set[int] = set()
+        self._guessed_entry_numbers: set[int] = set()
         """The numbers that new entries were given while the history's directory could not be read.
 
         They are only guesses, because a file with the same number may already exist.
@@ -114,32 +114,32 @@ class HistoryStore:
         self._last_good_entry: HistoryEntry | None = None
         self.write_error = ""
         """The message that says why the last entry could not be written, or empty if all are written."""
-        self._read_fallback_file()
+        self._load_unwritten_entries()
 
-    def _read_fallback_file(self) -> None:
-        if self._fallback_file is not None:
+    def _load_unwritten_entries(self) -> None:
+        if self._unwritten_entries_file is not None:
             # Usually there is none. The files in the directory are a whole history without it.
             with suppress(OSError, *_DAMAGED_FILE_ERRORS):
-                document: _UnwrittenEntriesJson = json.loads(self._fallback_file.read_bytes())
+                document: _UnwrittenEntriesJson = json.loads(self._unwritten_entries_file.read_bytes())
                 entries = [_parse_entry(json.loads(text)) for text in document["entries"]]
-                self._unwritten_entries, self._provisional_entry_numbers = (
+                self._unwritten_entries, self._guessed_entry_numbers = (
                     {each.number: each for each in entries},
                     set(document["guessed"]),
                 )
                 self._last_number = max(self._unwritten_entries)
 
-    def _write_fallback_file(self) -> None:
-        if self._fallback_file is not None:
+    def _save_unwritten_entries(self) -> None:
+        if self._unwritten_entries_file is not None:
             # The launcher reports a runtime directory that cannot be written.
             with suppress(OSError):
                 if self._unwritten_entries:
                     document: _UnwrittenEntriesJson = {
                         "entries": list(map(_serialize_entry, self._unwritten_entries.values())),
-                        "guessed": list(self._provisional_entry_numbers),
+                        "guessed": list(self._guessed_entry_numbers),
                     }
-                    write_atomically(self._fallback_file, json.dumps(document))
+                    write_atomically(self._unwritten_entries_file, json.dumps(document))
                 else:
-                    self._fallback_file.unlink()
+                    self._unwritten_entries_file.unlink()
 
     def read(self) -> ConfigurationHistory:
         """Return the configuration history, with all entries that can be read."""
@@ -148,14 +148,14 @@ class HistoryStore:
         except OSError as error:
             found, unreadable = {}, [f"{self._directory}: {error.strerror}"]
         found = found | self._select_unwritten_entries(found)
-        entries = _close_superseded_trials([entry for _, entry in sorted(found.items())])
+        entries = _mark_unfinished_trials_as_replaced([entry for _, entry in sorted(found.items())])
         return ConfigurationHistory(entries=entries, unreadable_files=tuple(unreadable))
 
     def _select_unwritten_entries(self, written: Container[int]) -> dict[int, HistoryEntry]:
         return {
             n: each
             for n, each in self._unwritten_entries.copy().items()
-            if n not in self._provisional_entry_numbers or n not in written
+            if n not in self._guessed_entry_numbers or n not in written
         }
 
     def _read_files(self) -> tuple[dict[int, HistoryEntry], list[str]]:
@@ -165,7 +165,7 @@ class HistoryStore:
         self._last_number = max(self._last_number, *files, 0)
         for number, path in sorted(files.items()):
             try:
-                found[number] = bounded.read_with_timeout(path, _read_entry, path)
+                found[number] = bounded.read_with_timeout(path, _read_entry_file, path)
             except UnresponsiveError:
                 # A part of the history would be taken for all of it.
                 raise
@@ -198,8 +198,8 @@ class HistoryStore:
             last, last_good = bounded.read_with_timeout(self._directory, self._read_last_number_and_good_entry)
         except OSError:
             last, last_good = 0, None
-            if not self._last_number or self._last_number in self._provisional_entry_numbers:
-                self._provisional_entry_numbers.add(self._last_number + 1)
+            if not self._last_number or self._last_number in self._guessed_entry_numbers:
+                self._guessed_entry_numbers.add(self._last_number + 1)
         self._last_number = max(self._last_number, last) + 1
         good = [each for each in (last_good, self._last_good_entry) if each is not None]
         entry = HistoryEntry(
@@ -243,7 +243,7 @@ class HistoryStore:
             OSError: its file stays.
         """
         if self._unwritten_entries.pop(entry.number, None) is not None:
-            self._write_fallback_file()
+            self._save_unwritten_entries()
         else:
             bounded.write_with_timeout(self._directory, (self._directory / f"{entry.number}.json").unlink)
 
@@ -255,7 +255,7 @@ class HistoryStore:
         self._unwritten_entries[entry.number] = entry
         self.write_pending_entries()
         if self._unwritten_entries:
-            self._write_fallback_file()
+            self._save_unwritten_entries()
 
     def write_pending_entries(self) -> None:
         """Write the entries that are only in memory. If that is impossible, `write_error` says why."""
@@ -271,15 +271,15 @@ class HistoryStore:
         else:
             self.write_error = ""
             self._unwritten_entries.clear()
-            self._write_fallback_file()
+            self._save_unwritten_entries()
 
     def _write_files(self, entries: tuple[HistoryEntry, ...]) -> None:
         make_private_directory(self._directory, variables="QUAESTOR_LOG_DIR")
         written = self._list_files()
         for each in entries:
-            if each.number not in self._provisional_entry_numbers or each.number not in written:
+            if each.number not in self._guessed_entry_numbers or each.number not in written:
                 write_atomically(self._directory / f"{each.number}.json", _serialize_entry(each), is_synced=True)
-                self._provisional_entry_numbers.discard(each.number)
+                self._guessed_entry_numbers.discard(each.number)
         self._remove_old_entries()
 
     def _remove_old_entries(self) -> None:
@@ -300,7 +300,7 @@ class HistoryStore:
         """
         for number in sorted(files, reverse=True):
             with suppress(OSError, *_DAMAGED_FILE_ERRORS):
-                entry = _read_entry(files[number])
+                entry = _read_entry_file(files[number])
                 if entry.result is ConfigurationOutcome.GOOD:
                     return entry
         return None
@@ -317,7 +317,7 @@ class HistoryStore:
             return {}
 
 
-def _close_superseded_trials(entries: list[HistoryEntry]) -> tuple[HistoryEntry, ...]:
+def _mark_unfinished_trials_as_replaced(entries: list[HistoryEntry]) -> tuple[HistoryEntry, ...]:
     """Return the history entries with the result "replaced" for those that never got a verdict.
 
     This applies to each entry but the newest that is still on trial or a canary, because the next entry has superseded
@@ -368,7 +368,7 @@ def _serialize_step(step: ChangeStep) -> _StepJson:
     return {"kind": step.kind, "agents": step.agents, "released": step.released}
 
 
-def _read_entry(file: Path) -> HistoryEntry:
+def _read_entry_file(file: Path) -> HistoryEntry:
     return _parse_entry(json.loads(paths.read_regular_file(file)))
 
 

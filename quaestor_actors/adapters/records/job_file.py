@@ -22,12 +22,12 @@ class JobHistoryFile:
         If that file cannot be written, the history is saved in the runtime directory instead.
         """
         self.path = log_directory / f"{agent}.runs"
-        self._fallback_file = runtime / self.path.name
+        self._fallback_file_in_runtime_dir = runtime / self.path.name
 
     @property
     def has_unsaved_history(self) -> bool:
         """Whether the latest history is only in the runtime directory, because writing the log directory failed."""
-        return self._fallback_file.exists()
+        return self._fallback_file_in_runtime_dir.exists()
 
     def load(self) -> JobHistory:
         """Return the history of the job's runs, which is empty if there is no file.
@@ -36,7 +36,7 @@ class JobHistoryFile:
             OSError: the file cannot be read.
             ValueError: it is damaged, or of another version.
         """
-        path = self._fallback_file if self.has_unsaved_history else self.path
+        path = self._fallback_file_in_runtime_dir if self.has_unsaved_history else self.path
         try:
             return parse_job_record(bounded.read_with_timeout(path, paths.read_regular_file, path).decode())
         except (FileNotFoundError, NotADirectoryError):
@@ -54,6 +54,6 @@ class JobHistoryFile:
             bounded.write_with_timeout(self.path, write_atomically, self.path, format_job_record(record))
         except OSError:
             with suppress(OSError):
-                write_atomically(self._fallback_file, format_job_record(record))
+                write_atomically(self._fallback_file_in_runtime_dir, format_job_record(record))
             raise
-        self._fallback_file.unlink(missing_ok=True)
+        self._fallback_file_in_runtime_dir.unlink(missing_ok=True)

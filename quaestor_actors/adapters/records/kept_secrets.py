@@ -28,7 +28,7 @@ from quaestor_actors.util.atomic_file import write_atomically
 
 SECRETS_DIRECTORY_NAME = "secrets"
 """The name of the secrets' directory, which is in the cluster's runtime directory."""
-SECRETS_DIRECTORY_VARIABLE = "QUAESTOR_SECRETS_DIR"
+SECRETS_DIRECTORY_ENV_VAR = "QUAESTOR_SECRETS_DIR"
 
 SecretFiles = Mapping[Path, str]
 """The text of each file in the secrets' directory, by path."""
@@ -100,7 +100,7 @@ def find_persistent_directory(environ: Mapping[str, str], logs: Path) -> Path | 
         environ: the launcher's environment.
         logs: the cluster's log directory. Clusters of one name with different histories must not share secrets.
     """
-    if chosen := environ.get(SECRETS_DIRECTORY_VARIABLE):
+    if chosen := environ.get(SECRETS_DIRECTORY_ENV_VAR):
         base = Path(chosen)
     elif state := environ.get("XDG_STATE_HOME"):
         base = Path(state, "quaestor-secrets")
@@ -122,10 +122,12 @@ def copy_secrets_to_disk(files: SecretFiles, persistent_directory: Path) -> None
         OSError: they cannot be written.
         OperationError: the directory is not private.
     """
-    before = bounded.read_with_timeout(persistent_directory, _read_persistent_files, persistent_directory)
-    copies = {file.name: before.get(file.name) or _select_secrets_from_disk(text) for file, text in files.items()}
+    before = bounded.read_with_timeout(persistent_directory, _read_persistent_secret_files, persistent_directory)
+    copies = {
+        file.name: before.get(file.name) or _keep_only_secrets_from_disk_files(text) for file, text in files.items()
+    }
     if (wanted := {name: text for name, text in copies.items() if text}) != before:
-        bounded.write_with_timeout(persistent_directory, _write_persistent_files, persistent_directory, wanted)
+        bounded.write_with_timeout(persistent_directory, _write_persistent_secret_files, persistent_directory, wanted)
 
 
 def copy_secrets_from_disk(persistent_directory: Path, directory: Path) -> None:
@@ -139,18 +141,18 @@ def copy_secrets_from_disk(persistent_directory: Path, directory: Path) -> None:
         {
             directory / SECRETS_DIRECTORY_NAME / name: text
             for name, text in bounded.read_with_timeout(
-                persistent_directory, _read_persistent_files, persistent_directory
+                persistent_directory, _read_persistent_secret_files, persistent_directory
             ).items()
         }
     )
 
 
-def _select_secrets_from_disk(text: str) -> str:
+def _keep_only_secrets_from_disk_files(text: str) -> str:
     """Filter the JSON text of a saved secrets file, keeping only the secrets that come from files on a disk.
 
     Only those may be copied to the persistent directory. Return an empty string if there are none.
     """
-    document = _parse_document(text)
+    document = _parse_secrets_json(text)
     secrets = document.get("secrets", {})
     on_disk = {name: content for name, content in secrets.items() if _is_secret_on_disk(name, content)}
     values = [
@@ -176,18 +178,18 @@ def _is_secret_on_disk(name: str, content: str) -> bool:
         return False
 
 
-def _read_persistent_files(persistent_directory: Path) -> dict[str, str]:
+def _read_persistent_secret_files(persistent_directory: Path) -> dict[str, str]:
     if not os.path.isdir(persistent_directory):  # noqa: PTH112 - `Path.is_dir` raises if a parent may not be entered
         return {}
-    make_private_directory(persistent_directory, variables=SECRETS_DIRECTORY_VARIABLE)
+    make_private_directory(persistent_directory, variables=SECRETS_DIRECTORY_ENV_VAR)
     return {
         file.name: paths.read_regular_file(file).decode(errors="replace")
         for file in persistent_directory.glob("*.json")
     }
 
 
-def _write_persistent_files(persistent_directory: Path, texts: Mapping[str, str]) -> None:
-    make_private_directory(persistent_directory, variables=SECRETS_DIRECTORY_VARIABLE)
+def _write_persistent_secret_files(persistent_directory: Path, texts: Mapping[str, str]) -> None:
+    make_private_directory(persistent_directory, variables=SECRETS_DIRECTORY_ENV_VAR)
     for name, text in texts.items():
         write_atomically(persistent_directory / name, text, is_synced=True)
     # Also the temporary file of a writer that was killed.
@@ -196,7 +198,7 @@ def _write_persistent_files(persistent_directory: Path, texts: Mapping[str, str]
             file.unlink(missing_ok=True)
 
 
-def restore_secrets(
+def fill_in_saved_secrets(
     configuration: Configuration, directory: Path, persistent_directory: Path | None = None
 ) -> Configuration:
     """Return a configuration from the history with its saved secrets filled in.
@@ -211,14 +213,14 @@ def restore_secrets(
     if not configuration.secrets_digest or configuration.secrets:
         return configuration
     name = f"{configuration.secrets_digest}.json"
-    document = _read_document(directory / SECRETS_DIRECTORY_NAME / name)
+    document = _read_secrets_json_file(directory / SECRETS_DIRECTORY_NAME / name)
     if not document and persistent_directory is not None:
         # `copy_secrets_from_disk` reports that later.
         with suppress(OSError, OperationError):
-            document = _parse_document(
-                bounded.read_with_timeout(persistent_directory, _read_persistent_files, persistent_directory).get(
-                    name, ""
-                )
+            document = _parse_secrets_json(
+                bounded.read_with_timeout(
+                    persistent_directory, _read_persistent_secret_files, persistent_directory
+                ).get(name, "")
             )
     texts = document.get("secrets", {})
     return replace(configuration, secrets={name: text.encode(errors="surrogateescape") for name, text in texts.items()})
@@ -228,29 +230,29 @@ def read_secret_values(directory: Path) -> frozenset[str]:
     """Return the secret values from all saved `envFile`s, so that they can be masked in output."""
     with suppress(FileNotFoundError), os.scandir(directory / SECRETS_DIRECTORY_NAME) as entries:
         files = frozenset((each.path, each.inode()) for each in entries if each.name.endswith(".json"))
-        if values := _read_values_to_mask(files):
+        if values := _read_secret_values_to_mask(files):
             _last_secret_values[directory] = values
     return _last_secret_values.get(directory, frozenset())
 
 
 @lru_cache(maxsize=4)
-def _read_values_to_mask(files: frozenset[tuple[str, int]]) -> frozenset[str]:
+def _read_secret_values_to_mask(files: frozenset[tuple[str, int]]) -> frozenset[str]:
     """Return the secret values to mask in output, from saved secrets files given by path and inode.
 
     The result is cached. The inode reveals a change, because these files are always replaced, never edited.
     """
-    return frozenset(value for path, _ in files for value in _read_document(Path(path)).get("values", ()))
+    return frozenset(value for path, _ in files for value in _read_secrets_json_file(Path(path)).get("values", ()))
 
 
-def _read_document(file: Path) -> _SecretsJson:
+def _read_secrets_json_file(file: Path) -> _SecretsJson:
     try:
-        return _parse_document(file.read_bytes())
+        return _parse_secrets_json(file.read_bytes())
     except OSError:
         # The launcher has forgotten it, or a boot has ended it.
         return {}
 
 
-def _parse_document(text: str | bytes) -> _SecretsJson:
+def _parse_secrets_json(text: str | bytes) -> _SecretsJson:
     try:
         document: _SecretsJson = json.loads(text)
     except ValueError:

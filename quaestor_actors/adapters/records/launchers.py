@@ -14,18 +14,18 @@ from pathlib import Path
 
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.util import bounded, paths
-from quaestor_actors.util.directory_names import build_stable_path
+from quaestor_actors.util.directory_names import make_absolute_keeping_symlinks
 
-STANDALONE_BALANCER_PATTERN = re.compile(r"loadbalancer-[0-9]+")
+BALANCER_ONLY_CLUSTER_NAME_PATTERN = re.compile(r"loadbalancer-[0-9]+")
 """The pattern of the cluster name under which `quaestor load-balancer` runs a balancer on its own."""
 
 
-def select_default_clusters(names: list[str]) -> list[str]:
+def select_default_cluster_candidates(names: list[str]) -> list[str]:
     """Return the clusters that a command may refer to when the user has named none.
 
     If exactly one cluster is more than a standalone balancer, only that one is returned. Otherwise all are.
     """
-    clusters = [name for name in names if not STANDALONE_BALANCER_PATTERN.fullmatch(name)]
+    clusters = [name for name in names if not BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(name)]
     return clusters if len(clusters) == 1 else names
 
 
@@ -55,7 +55,7 @@ def find_launched_cluster(environ: Mapping[str, str], file: Path, name: str | No
         elif known is not None and name is None and _is_same_file(known.parent, file.parent):
             found.append((1, directory, known.parent))
         elif directory.name == name:
-            found.append((2, directory, build_stable_path(file.parent)))
+            found.append((2, directory, make_absolute_keeping_symlinks(file.parent)))
     for _, directory, config_directory in sorted(found):
         if (launcher := runtime_directory.find_launcher_pid(directory)) is not None:
             return LaunchedCluster(launcher_pid=launcher, directory=config_directory)
@@ -72,12 +72,12 @@ def find_config_directory(environ: Mapping[str, str], name: str | None) -> Path 
     files = {
         directory.name: file for directory, file in _iter_running_clusters(environ) if name in {None, directory.name}
     }
-    possible = select_default_clusters(sorted(files))
+    possible = select_default_cluster_candidates(sorted(files))
     file = files[possible[0]] if len(possible) == 1 else None
     return None if file is None else file.parent
 
 
-def adopt_process_environment(pid: int) -> None:
+def copy_env_and_cwd_from_process(pid: int) -> None:
     """Give this process the environment and the current directory of another one.
 
     Raises:
@@ -95,7 +95,7 @@ def _iter_running_clusters(environ: Mapping[str, str]) -> Iterator[tuple[Path, P
     """Yield the runtime directories of this user's running clusters, each with its configuration file."""
     places = (
         runtime_directory.find_runtime_base_directory(environ),
-        *runtime_directory.list_other_runtime_base_dirs(environ),
+        *runtime_directory.list_alternative_runtime_base_dirs(environ),
     )
     for place in places:
         # The directory may be missing, or belong to another user.

@@ -27,7 +27,7 @@ from quaestor_actors.adapters.records import process_locks
 from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.util.running_code import Installation
+from quaestor_actors.util.running_code import QuaestorInstallation
 
 LOCK_FILE_NAME = "launcher.lock"
 ACTOR_SYSTEM_FILE_NAME = "system.json"
@@ -73,7 +73,7 @@ class ActorSystemRecord:
     """The cluster's log directory, or None if an earlier version wrote this record."""
     boot: str | None = field(default_factory=read_boot_id)
     """The id of the boot in which the actor system runs, or None in a record of an earlier version."""
-    installation: Installation | None = None
+    quaestor_installation: QuaestorInstallation | None = None
     """The installation of quaestor that the actor system runs, or None if it is unknown."""
 
 
@@ -117,7 +117,7 @@ def _build_temp_base_directory() -> Path:
     return Path(tempfile.gettempdir()) / f"quaestor-{os.geteuid()}"
 
 
-def list_other_runtime_base_dirs(environ: Mapping[str, str]) -> tuple[Path, ...]:
+def list_alternative_runtime_base_dirs(environ: Mapping[str, str]) -> tuple[Path, ...]:
     """Return the other default places in which this user's runtime directories may be.
 
     A login session has XDG_RUNTIME_DIR; `su`, `sudo` and cron have not. Both must find the same clusters.
@@ -219,7 +219,7 @@ class LauncherLock:
             OperationError: the lock's file cannot be written.
         """
         self._directory = directory
-        self._cluster = cluster
+        self._cluster_name = cluster
         self._file = self._acquire_file_lock()
         # If the directory of another launcher was removed, its file lock is lost, but not its process lock. Each
         # launcher takes its process lock before it searches for others, so two that start at once cannot both continue.
@@ -249,9 +249,9 @@ class LauncherLock:
         return file
 
     def _build_conflict_error(self, holder: int | None) -> ConflictError:
-        end = shlex.join(("quaestor", "down", "--cluster", self._cluster))
+        end = shlex.join(("quaestor", "down", "--cluster", self._cluster_name))
         return ConflictError(
-            f"the cluster {self._cluster!r} is running already (launcher pid {holder}): `{end}` stops it; or "
+            f"the cluster {self._cluster_name!r} is running already (launcher pid {holder}): `{end}` stops it; or "
             "give this one another clusterConfig.name"
         )
 
@@ -310,7 +310,7 @@ def read_actor_system_process(directory: Path) -> ProcessId | None:
         return None
 
 
-def serialize_actor_system_process(process: ProcessId) -> bytes:
+def format_actor_system_pid_file(process: ProcessId) -> bytes:
     """Return the content of the actor system's pid file, which has its pid and start time."""
     return f"{process.pid} {process.start_ticks}".encode()
 
@@ -350,7 +350,7 @@ def serialize_system_record(record: ActorSystemRecord) -> bytes:
         "configured_as": record.configured_host_name,
         "logs": record.log_directory,
         "boot": record.boot,
-        "code": record.installation,
+        "code": record.quaestor_installation,
     }
     return json.dumps(document).encode()
 
@@ -369,7 +369,7 @@ def read_system_record(directory: Path) -> ActorSystemRecord | None:
             configured_host_name=document.get("configured_as", ""),
             log_directory=document.get("logs"),
             boot=document.get("boot"),
-            installation=Installation(*code) if (code := document.get("code")) else None,
+            quaestor_installation=QuaestorInstallation(*code) if (code := document.get("code")) else None,
         )
     except (OSError, ValueError, KeyError, TypeError):
         return None

@@ -37,7 +37,7 @@ MAX_OUTDATED_LINES = 200
 In addition to this number, one outdated line per member is allowed.
 """
 
-_DEFAULT_MEMBER = SupervisedMember(member_id="")
+_MEMBER_FIELD_DEFAULTS = SupervisedMember(member_id="")
 """A placeholder member that supplies the default for each field that a saved member's line lacks."""
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
         version: int
         boot: str
         member: _MemberJson
-        newer: _NewerMemberJson
+        newer: _MemberJsonKeysAddedLater
         gone: str
         """The name of a member that the agent no longer has."""
         group: _AgentStateJson
@@ -91,7 +91,7 @@ if TYPE_CHECKING:
         due: str | None
         idle_watched: bool
 
-    class _NewerMemberJson(TypedDict, total=False):
+    class _MemberJsonKeysAddedLater(TypedDict, total=False):
         """The JSON keys and values of a member that were added after version 0.1.0.
 
         They override those of `_MemberJson`.
@@ -103,7 +103,7 @@ if TYPE_CHECKING:
         has_failed_run: bool
         health: str | None
 
-    class _MergedMemberJson(_MemberJson, total=False):
+    class _MemberJsonWithAllKeys(_MemberJson, total=False):
         """The JSON form of a member, merged with the keys that were added after version 0.1.0."""
 
         busy_since: float
@@ -180,13 +180,13 @@ class AgentStateFile:
         is_long = self._line_count > 2 * len(group.members) + MAX_OUTDATED_LINES
         if before is None or is_long or _read_inode_and_size(self.path) != self._saved_inode_and_size:
             self._rewrite_file(group)
-        elif changes := list(_iter_change_records(before, group)):
+        elif changes := list(_iter_journal_lines_for_changes(before, group)):
             self._append_records(changes)
         self._saved_agent_state = group
 
     def _rewrite_file(self, group: AgentState) -> None:
         header: _JournalLineJson = {"version": FORMAT_VERSION, "boot": read_boot_id()}
-        records = [header, *_iter_change_records(AgentState(), group)]
+        records = [header, *_iter_journal_lines_for_changes(AgentState(), group)]
         write_atomically(self.path, _format_json_lines(records))
         self._line_count = len(records)
         self._saved_inode_and_size = _read_inode_and_size(self.path)
@@ -263,7 +263,7 @@ def _parse_json_line(line: str) -> _JournalLineJson | None:
     return cast("_JournalLineJson", record) if isinstance(record, dict) else None
 
 
-def _iter_change_records(before: AgentState, after: AgentState) -> Iterator[_JournalLineJson]:
+def _iter_journal_lines_for_changes(before: AgentState, after: AgentState) -> Iterator[_JournalLineJson]:
     for name, member in after.members.items():
         if before.members.get(name) is not member:
             yield _serialize_member(member)
@@ -290,22 +290,25 @@ def _serialize_agent_state(group: AgentState) -> _AgentStateJson:
             "left": list(group.rollout.remaining_members),
             "under_way": dict(group.rollout.restarting_members),
             "aborted": group.rollout.abort_reason,
-            "number": group.rollout.number,
+            "number": group.rollout.rolling_restart_count,
         },
-        "unconfirmed": sorted(group.pending_offers.unconfirmed_members),
-        "former_calls": {service: list(calls) for service, calls in group.call_monitor.final_old_version_calls.items()},
+        "unconfirmed": sorted(group.pending_balancer_offers.members_not_yet_offered),
+        "former_calls": {
+            service: list(calls)
+            for service, calls in group.error_rate_monitor.call_counts_of_stopped_old_version.items()
+        },
         "kept": group.is_supervised,
         "has_completed": group.has_completed,
-        "has_time_limit": group.has_blocked_change,
+        "has_time_limit": group.has_run_blocked_config_change,
         "trial": {
             "number": group.trial.change_number,
             "taken": dict(group.trial.switch_time_by_member),
-            "attempts": dict(group.trial.unproven_switch_times),
-            "served": sorted(group.trial.previously_serving_members),
+            "attempts": dict(group.trial.switch_time_by_unproven_member),
+            "served": sorted(group.trial.members_serving_before_switch),
             "proven": group.trial.is_proven,
-            "stopped": group.trial.stop_reason,
+            "stopped": group.trial.change_stop_reason,
             "stage": group.trial.stage.value,
-            "released": sorted(group.trial.early_stopped_members),
+            "released": sorted(group.trial.members_stopped_for_conflict),
             "most": group.trial.max_members,
         },
     }
@@ -319,7 +322,7 @@ def _serialize_member(member: SupervisedMember) -> _JournalLineJson:
         "reason": member.reason,
         "since": member.since,
         "incarnation": member.incarnation,
-        "retired": member.retired_incarnation,
+        "retired": member.last_incarnation_before_removal,
         "process": None if process is None else {"pid": process.pid, "start_ticks": process.start_ticks},
         "port": member.port,
         "foreign": member.has_foreign_process,
@@ -327,7 +330,7 @@ def _serialize_member(member: SupervisedMember) -> _JournalLineJson:
         "configured": member.configured,
         "wanted": member.should_run,
         "planned": member.is_restart_planned,
-        "forced": member.is_stop_forced,
+        "forced": member.should_kill_without_stop_signal,
         "afterwards": member.afterwards,
         "drained": member.drained,
         "completed": member.completed,
@@ -337,25 +340,25 @@ def _serialize_member(member: SupervisedMember) -> _JournalLineJson:
         "failed_checks": member.failed_checks,
         "health": None if member.health is Health.BUSY else member.health,
         "check": member.check,
-        "check_pending": member.is_check_pending,
-        "deadline": member.deadline,
+        "check_pending": member.is_health_recheck_pending,
+        "deadline": member.state_deadline,
         "recycle_at": member.recycle_at,
         "due": member.due,
         "idle_watched": member.idle_watched,
     }
-    newer = _serialize_newer_fields(member)
+    newer = _serialize_member_keys_added_later(member)
     return {"member": document, "newer": newer} if newer else {"member": document}
 
 
-def _serialize_newer_fields(member: SupervisedMember) -> _NewerMemberJson:
-    newer: _NewerMemberJson = {}
+def _serialize_member_keys_added_later(member: SupervisedMember) -> _MemberJsonKeysAddedLater:
+    newer: _MemberJsonKeysAddedLater = {}
     if member.busy_since is not None:
         newer["busy_since"] = member.busy_since
     if member.failed_at is not None:
         newer["failed_at"] = member.failed_at
     if member.failing_since is not None:
         newer["failing_since"] = member.failing_since
-    if member.has_failed_run:
+    if member.has_failed_without_restart:
         newer["has_failed_run"] = True
     if member.health is Health.BUSY:
         newer["health"] = member.health
@@ -370,13 +373,15 @@ def _parse_agent_state(document: _AgentStateJson) -> AgentState:
         held_members=frozenset(str(name) for name in document["held"]),
         retired_incarnations=_parse_int_mapping(document["retired"]),
         rollout=_parse_rollout(document["rollout"]),
-        pending_offers=PendingOffers(
-            unconfirmed_members=frozenset(str(name) for name in document.get("unconfirmed", ()))
+        pending_balancer_offers=PendingOffers(
+            members_not_yet_offered=frozenset(str(name) for name in document.get("unconfirmed", ()))
         ),
-        call_monitor=CallMonitorState(final_old_version_calls=_parse_call_counts(document.get("former_calls", {}))),
+        error_rate_monitor=CallMonitorState(
+            call_counts_of_stopped_old_version=_parse_call_counts(document.get("former_calls", {}))
+        ),
         is_supervised=bool(document.get("kept")),
         has_completed=bool(document.get("has_completed")),
-        has_blocked_change=bool(document.get("has_time_limit")),
+        has_run_blocked_config_change=bool(document.get("has_time_limit")),
         trial=_parse_trial(document["trial"]) if "trial" in document else Trial(),
     )
 
@@ -401,7 +406,7 @@ def _parse_rollout(document: _RolloutJson) -> Rollout:
         remaining_members=tuple(str(name) for name in document["left"]),
         restarting_members=_parse_int_mapping(document["under_way"]),
         abort_reason=str(document["aborted"]),
-        number=int(document["number"]),
+        rolling_restart_count=int(document["number"]),
     )
 
 
@@ -414,51 +419,51 @@ def _parse_trial(document: _TrialJson) -> Trial:
     return Trial(
         change_number=int(document["number"]),
         switch_time_by_member=_parse_time_mapping(document["taken"]),
-        unproven_switch_times=_parse_time_mapping(document["attempts"]),
-        previously_serving_members=frozenset(map(str, document.get("served", ()))),
+        switch_time_by_unproven_member=_parse_time_mapping(document["attempts"]),
+        members_serving_before_switch=frozenset(map(str, document.get("served", ()))),
         is_proven=bool(document["proven"]),
-        stop_reason=str(document["stopped"]),
+        change_stop_reason=str(document["stopped"]),
         # Version 0.2.0 has no stages, and has begun to replace members if any has the change.
         stage=TrialStage(document.get("stage", TrialStage.REPLACE if document["taken"] else TrialStage.WAIT)),
-        early_stopped_members=frozenset(map(str, document.get("released", ()))),
+        members_stopped_for_conflict=frozenset(map(str, document.get("released", ()))),
         max_members=None if (most := document.get("most")) is None else int(most),
     )
 
 
-def _parse_member(document: _MergedMemberJson) -> SupervisedMember:
+def _parse_member(document: _MemberJsonWithAllKeys) -> SupervisedMember:
     if not isinstance(document["member_id"], str) or not isinstance(document["incarnation"], int):
         raise TypeError("not a member")
     return SupervisedMember(
         member_id=document["member_id"],
         state=MemberState(document["state"]),
-        reason=document.get("reason", _DEFAULT_MEMBER.reason),
-        since=document.get("since", _DEFAULT_MEMBER.since),
+        reason=document.get("reason", _MEMBER_FIELD_DEFAULTS.reason),
+        since=document.get("since", _MEMBER_FIELD_DEFAULTS.since),
         incarnation=document["incarnation"],
-        retired_incarnation=document.get("retired", _DEFAULT_MEMBER.retired_incarnation),
+        last_incarnation_before_removal=document.get("retired", _MEMBER_FIELD_DEFAULTS.last_incarnation_before_removal),
         process=None if document["process"] is None else ProcessId(**document["process"]),
-        port=document.get("port", _DEFAULT_MEMBER.port),
-        has_foreign_process=document.get("foreign", _DEFAULT_MEMBER.has_foreign_process),
-        fingerprint=document.get("fingerprint", _DEFAULT_MEMBER.fingerprint),
-        configured=document.get("configured", _DEFAULT_MEMBER.configured),
-        should_run=document.get("wanted", _DEFAULT_MEMBER.should_run),
-        is_restart_planned=document.get("planned", _DEFAULT_MEMBER.is_restart_planned),
-        is_stop_forced=document.get("forced", _DEFAULT_MEMBER.is_stop_forced),
+        port=document.get("port", _MEMBER_FIELD_DEFAULTS.port),
+        has_foreign_process=document.get("foreign", _MEMBER_FIELD_DEFAULTS.has_foreign_process),
+        fingerprint=document.get("fingerprint", _MEMBER_FIELD_DEFAULTS.fingerprint),
+        configured=document.get("configured", _MEMBER_FIELD_DEFAULTS.configured),
+        should_run=document.get("wanted", _MEMBER_FIELD_DEFAULTS.should_run),
+        is_restart_planned=document.get("planned", _MEMBER_FIELD_DEFAULTS.is_restart_planned),
+        should_kill_without_stop_signal=document.get("forced", _MEMBER_FIELD_DEFAULTS.should_kill_without_stop_signal),
         afterwards=MemberState(document["afterwards"]),
-        drained=document.get("drained", _DEFAULT_MEMBER.drained),
-        completed=document.get("completed", _DEFAULT_MEMBER.completed),
-        cause=document.get("cause", _DEFAULT_MEMBER.cause),
-        consecutive_failures=document.get("failures", _DEFAULT_MEMBER.consecutive_failures),
-        failed_starts=document.get("failed_starts", _DEFAULT_MEMBER.failed_starts),
-        failed_checks=document.get("failed_checks", _DEFAULT_MEMBER.failed_checks),
+        drained=document.get("drained", _MEMBER_FIELD_DEFAULTS.drained),
+        completed=document.get("completed", _MEMBER_FIELD_DEFAULTS.completed),
+        cause=document.get("cause", _MEMBER_FIELD_DEFAULTS.cause),
+        consecutive_failures=document.get("failures", _MEMBER_FIELD_DEFAULTS.consecutive_failures),
+        failed_starts=document.get("failed_starts", _MEMBER_FIELD_DEFAULTS.failed_starts),
+        failed_checks=document.get("failed_checks", _MEMBER_FIELD_DEFAULTS.failed_checks),
         health=None if document["health"] is None else Health(document["health"]),
-        check=document.get("check", _DEFAULT_MEMBER.check),
-        is_check_pending=document.get("check_pending", _DEFAULT_MEMBER.is_check_pending),
-        deadline=document.get("deadline", _DEFAULT_MEMBER.deadline),
-        recycle_at=document.get("recycle_at", _DEFAULT_MEMBER.recycle_at),
-        due=document.get("due", _DEFAULT_MEMBER.due),
-        idle_watched=document.get("idle_watched", _DEFAULT_MEMBER.idle_watched),
-        busy_since=document.get("busy_since", _DEFAULT_MEMBER.busy_since),
-        failed_at=document.get("failed_at", _DEFAULT_MEMBER.failed_at),
-        failing_since=document.get("failing_since", _DEFAULT_MEMBER.failing_since),
-        has_failed_run=document.get("has_failed_run", _DEFAULT_MEMBER.has_failed_run),
+        check=document.get("check", _MEMBER_FIELD_DEFAULTS.check),
+        is_health_recheck_pending=document.get("check_pending", _MEMBER_FIELD_DEFAULTS.is_health_recheck_pending),
+        state_deadline=document.get("deadline", _MEMBER_FIELD_DEFAULTS.state_deadline),
+        recycle_at=document.get("recycle_at", _MEMBER_FIELD_DEFAULTS.recycle_at),
+        due=document.get("due", _MEMBER_FIELD_DEFAULTS.due),
+        idle_watched=document.get("idle_watched", _MEMBER_FIELD_DEFAULTS.idle_watched),
+        busy_since=document.get("busy_since", _MEMBER_FIELD_DEFAULTS.busy_since),
+        failed_at=document.get("failed_at", _MEMBER_FIELD_DEFAULTS.failed_at),
+        failing_since=document.get("failing_since", _MEMBER_FIELD_DEFAULTS.failing_since),
+        has_failed_without_restart=document.get("has_failed_run", _MEMBER_FIELD_DEFAULTS.has_failed_without_restart),
     )

@@ -20,7 +20,7 @@ from quaestor_actors.util import system_calls
 from quaestor_actors.util.atomic_file import write_atomically
 
 LAUNCHER_REQUEST_TIMEOUT_S = 10.0
-_BINARY_SAFE_ENCODING = "latin-1"
+_BYTES_AS_JSON_TEXT_ENCODING = "latin-1"
 
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def send_etcd_access_files(connection: socket.socket, files: Mapping[str, bytes]
     Raises:
         OSError: the other side has gone.
     """
-    texts = {name: content.decode(_BINARY_SAFE_ENCODING) for name, content in files.items()}
+    texts = {name: content.decode(_BYTES_AS_JSON_TEXT_ENCODING) for name, content in files.items()}
     answer: _EtcdFilesResponseJson = {"files": texts, "refusal": refusal}
     with os.fdopen(system_calls.memfd_create("quaestor-etcd"), "w+b") as file:
         file.write(json.dumps(answer).encode())
@@ -81,7 +81,7 @@ def update_etcd_access_files(directory: Path) -> None:
     try:
         copy.mkdir(mode=0o700, exist_ok=True)
         for name, text in answer["files"].items():
-            path, content = copy / name, text.encode(_BINARY_SAFE_ENCODING)
+            path, content = copy / name, text.encode(_BYTES_AS_JSON_TEXT_ENCODING)
             if not path.exists() or path.read_bytes() != content:
                 write_atomically(path, content)
         for path in copy.iterdir():

@@ -68,14 +68,14 @@ class ClusterEtcdSettings:
     """Whether quaestor itself runs the cluster's etcd. Such an etcd can be relied on to keep its data."""
     services: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """The services that each agent registers for its members."""
-    host: ClusterHost | None = None
+    this_host: ClusterHost | None = None
     """The name, address and cookie file of this host, or None if it is the cluster's only host.
 
     It is also None if an earlier version has written the file.
     """
 
 
-def serialize_stores(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
+def serialize_cluster_etcd_settings(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
     """Return the content of `stores.json`, which tells the peers daemon about a cluster's etcd.
 
     Args:
@@ -106,7 +106,9 @@ def _serialize_store(store: StoreSpec, *, default_user: str | None) -> _StoreJso
     }
 
 
-def read_stores(directory: Path, *, cookie_name: str = COOKIE_COPY_FILE_NAME) -> ClusterEtcdSettings | None:
+def read_cluster_etcd_settings(
+    directory: Path, *, cookie_name: str = COOKIE_COPY_FILE_NAME
+) -> ClusterEtcdSettings | None:
     """Read a cluster's etcd settings from `stores.json`, or return None if that is missing.
 
     A file of another version counts as missing.
@@ -141,7 +143,7 @@ def read_stores(directory: Path, *, cookie_name: str = COOKIE_COPY_FILE_NAME) ->
             has_other_hosts=bool(document["has_other_hosts"]),
             has_managed_etcd=bool(document.get("keeps_etcd")),
             services=services,
-            host=None if own is None else ClusterHost(str(own[0]), str(own[1]), str(directory / cookie_name)),
+            this_host=None if own is None else ClusterHost(str(own[0]), str(own[1]), str(directory / cookie_name)),
         )
     except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError, AttributeError):
         return None

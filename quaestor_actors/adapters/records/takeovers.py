@@ -15,13 +15,13 @@ log = logging.getLogger(__name__)
 
 if TYPE_CHECKING:
 
-    class _TakeoversJson(TypedDict):
+    class _LeaseAdoptionCountJson(TypedDict):
         count: int
         first_at: float
         last_at: float
 
 
-def may_adopt_lease(path: Path, *, now: float, ttl_s: float) -> bool:
+def may_reuse_lease_after_restart(path: Path, *, now: float, ttl_s: float) -> bool:
     """Return whether a restarted process may keep its predecessor's etcd lease, and count the restart.
 
     It may not if the restarts form a crash loop.
@@ -32,17 +32,17 @@ def may_adopt_lease(path: Path, *, now: float, ttl_s: float) -> bool:
         ttl_s: how long the lease lasts.
     """
     try:
-        document: _TakeoversJson = json.loads(path.read_text(encoding="utf-8"))
+        document: _LeaseAdoptionCountJson = json.loads(path.read_text(encoding="utf-8"))
         before = Takeovers(int(document["count"]), float(document["first_at"]), float(document["last_at"]))
     except (OSError, ValueError, KeyError, TypeError):
         before = Takeovers()
-    after = before.with_takeover(now, ttl_s)
+    after = before.count_lease_holder_restart(now, ttl_s)
     document = {"count": after.count, "first_at": after.first_at, "last_at": after.last_at}
     try:
         write_atomically(path, json.dumps(document))
     except OSError as error:
         log.error("cannot write %s: %s", path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
-    if not after.is_crash_loop(ttl_s):
+    if not after.is_lease_holder_in_crash_loop(ttl_s):
         return True
     log.error(
         "%d starts within %.0f s: this one takes a new lease, and the old one ends", after.count, after.duration_s

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
-from quaestor_actors.core.hosts.grants import LeaseTerm
+from quaestor_actors.core.hosts.grants import HostLease
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.util.atomic_file import write_atomically
 
@@ -43,18 +43,18 @@ if TYPE_CHECKING:
 class SavedLeaseTerm:
     """The saved term of a host's lease, with the floating members that the host may run during it."""
 
-    term: LeaseTerm | None
+    lease_and_expiry: HostLease | None
     kill_margin_s: float
     """The seconds before the end of the lease's term at which floating members are killed."""
     agents: frozenset[str] = frozenset()
     """The floating agents, including previous ones whose members may still run."""
-    tokens_by_slot: Mapping[Slot, int] = field(default_factory=dict)
+    fencing_tokens_by_slot: Mapping[Slot, int] = field(default_factory=dict)
     """The members that may run, each with its fencing token."""
 
     @property
-    def members_stop_at(self) -> float:
+    def floating_members_must_stop_at(self) -> float:
         """The time from which no floating member may run, in seconds since the boot."""
-        return -math.inf if self.term is None else self.term.ends_at - self.kill_margin_s
+        return -math.inf if self.lease_and_expiry is None else self.lease_and_expiry.expires_at - self.kill_margin_s
 
 
 class LeaseTermFile:
@@ -75,10 +75,12 @@ class LeaseTermFile:
                 return None
             term = document["term"]
             return SavedLeaseTerm(
-                term=None if term is None else LeaseTerm(lease=int(term["lease"]), ends_at=float(term["ends_at"])),
+                lease_and_expiry=None
+                if term is None
+                else HostLease(lease=int(term["lease"]), expires_at=float(term["ends_at"])),
                 kill_margin_s=float(document["margin_s"]),
                 agents=frozenset(map(str, document["agents"])),
-                tokens_by_slot={
+                fencing_tokens_by_slot={
                     Slot(str(agent), int(number)): int(token) for agent, number, token in document["granted"]
                 },
             )
@@ -91,14 +93,16 @@ class LeaseTermFile:
         Raises:
             OSError: the file could not be written.
         """
-        term = saved_term.term
+        term = saved_term.lease_and_expiry
         document: _TermFileJson = {
             "version": FORMAT_VERSION,
             "boot": read_boot_id(),
-            "term": None if term is None else {"lease": term.lease, "ends_at": term.ends_at},
+            "term": None if term is None else {"lease": term.lease, "ends_at": term.expires_at},
             "margin_s": saved_term.kill_margin_s,
             "agents": sorted(saved_term.agents),
-            "granted": [(slot.agent, slot.number, token) for slot, token in sorted(saved_term.tokens_by_slot.items())],
+            "granted": [
+                (slot.agent, slot.number, token) for slot, token in sorted(saved_term.fencing_tokens_by_slot.items())
+            ],
         }
         write_atomically(self._path, json.dumps(document))
 
@@ -106,7 +110,7 @@ class LeaseTermFile:
         """Remove the file, if it exists."""
         self._path.unlink(missing_ok=True)
 
-    def explain_start_refusal(self, slot: Slot, token: int, *, now: float) -> str | None:
+    def explain_why_member_may_not_start(self, slot: Slot, token: int, *, now: float) -> str | None:
         """Return why a floating member must not start now, or None if it may.
 
         Args:
@@ -115,8 +119,8 @@ class LeaseTermFile:
             now: seconds of the clock since boot.
         """
         found = self.load()
-        if found is None or found.tokens_by_slot.get(slot) != token:
+        if found is None or found.fencing_tokens_by_slot.get(slot) != token:
             return "this host may not run it now"
-        if now >= found.members_stop_at:
+        if now >= found.floating_members_must_stop_at:
             return "this host may not run it any more: its lease could not be kept alive"
         return None

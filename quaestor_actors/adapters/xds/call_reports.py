@@ -27,7 +27,7 @@ from quaestor_actors.core.xds.user_agents import detect_dialect
 REPORT_INTERVAL_S = 1
 """The seconds between a client's reports. gRPC's C core does not report more often."""
 
-DELAY_AFTER_REPORT_S = 0.25
+MIN_DELAY_BETWEEN_REPORTS_S = 0.25
 """The delay after each report, so that a client that ignores the interval cannot occupy the loop."""
 
 MAX_REPORT_ENTRIES = 10_000
@@ -50,7 +50,7 @@ class CallReportService:
     def __init__(self, services: Mapping[str, XdsService], on_calls: CallReportCallback) -> None:
         """Store the live mapping of services by xDS name, and the callback that gets all reports."""
         self._services = services
-        self._on_calls = on_calls
+        self._on_call_report = on_calls
 
     def add_to_server(self, server: grpc.aio.Server) -> None:
         """Register this service with a gRPC server."""
@@ -76,16 +76,18 @@ class CallReportService:
             while (report := await _read_report(context)) is not None:
                 by_service = _group_by_service(report)
                 calls = self._attribute_calls_to_locations(
-                    by_service if has_caller_errors else abandoned.add_abandoned_calls(by_service)
+                    by_service if has_caller_errors else abandoned.count_abandoned_calls_as_failed(by_service)
                 )
                 # A report leaves out the services without calls.
                 for service in busy | calls.keys():
-                    self._on_calls(ClientReport(client, service, *calls.get(service, ({}, {})), has_caller_errors))
+                    self._on_call_report(
+                        ClientReport(client, service, *calls.get(service, ({}, {})), has_caller_errors)
+                    )
                 busy = {service for service, (_, running) in calls.items() if running}
-                await asyncio.sleep(DELAY_AFTER_REPORT_S)
+                await asyncio.sleep(MIN_DELAY_BETWEEN_REPORTS_S)
         finally:
             for service in busy:
-                self._on_calls(ClientReport(client, service, {}, {}, has_caller_errors))
+                self._on_call_report(ClientReport(client, service, {}, {}, has_caller_errors))
 
     def _attribute_calls_to_locations(
         self, report: Mapping[str, Sequence[LocalityCalls]]

@@ -50,7 +50,7 @@ class ServiceResourceCache:
 
         `find_spec` returns the settings of a service by its name.
         """
-        self.has_all_services = False
+        self.are_all_services_known = False
         """Whether all services are known yet.
 
         Until then, no client is told that a service has no members.
@@ -62,7 +62,7 @@ class ServiceResourceCache:
         """
         self.encoded_responses: dict[tuple[XdsResponse, bool], bytes] = {}
         """A cache of serialized xDS responses, keyed by the response and whether it is a delta."""
-        self._find_spec = find_spec
+        self._find_service_spec = find_spec
         self._resources_by_service: dict[
             str, tuple[XdsService, dict[tuple[ResourceKind, ClientDialect, str | None], _VersionedResource]]
         ] = {}
@@ -73,22 +73,22 @@ class ServiceResourceCache:
     ) -> _VersionedResource | None:
         """Return the xDS resource for a client's dialect and host, or None if it is not known yet."""
         if kind is ResourceKind.LISTENER:
-            return _build_listener(self._find_spec(name))
-        if not self.has_all_services:
+            return _build_listener(self._find_service_spec(name))
+        if not self.are_all_services_known:
             return None
         service = self.services_by_name.get(name)
         if service is None:
             return (
                 _build_empty_endpoints(name)
                 if kind is ResourceKind.ENDPOINTS
-                else _build_cluster(XdsService(spec=self._find_spec(name)), dialect)
+                else _build_cluster(XdsService(spec=self._find_service_spec(name)), dialect)
             )
         if kind is ResourceKind.ENDPOINTS and service.is_awaiting_addresses:
             return None
         if name not in self._resources_by_service or self._resources_by_service[name][0] is not service:
             self._resources_by_service[name] = service, {}
         made = self._resources_by_service[name][1]
-        preferred_host = host if host in service.hosts_preferring_local else None
+        preferred_host = host if host in service.hosts_calling_only_local_members else None
         key = kind, dialect, preferred_host
         if key not in made:
             is_cluster = kind is ResourceKind.CLUSTER
@@ -107,8 +107,8 @@ class ClientCatalog:
     def __init__(self, services: ServiceResourceCache, dialect: ClientDialect, host: str) -> None:
         """Store the shared, changing services, and the client's dialect and host."""
         self._services = services
-        self._dialect = dialect
-        self._host = host
+        self._client_dialect = dialect
+        self._client_host = host
 
     def list_names(self, kind: ResourceKind) -> Collection[str] | None:
         """Return the names of all xDS resources of a kind, or None if not all services are known yet.
@@ -117,13 +117,13 @@ class ClientCatalog:
         """
         if kind is ResourceKind.LISTENER:
             return ()
-        return self._services.services_by_name.keys() if self._services.has_all_services else None
+        return self._services.services_by_name.keys() if self._services.are_all_services_known else None
 
     def has_members(self, name: str) -> bool:
         """Return whether a service has members, or may have some."""
         service = self._services.services_by_name.get(name)
         return (
-            not self._services.has_all_services
+            not self._services.are_all_services_known
             if service is None
             else service.is_awaiting_addresses or bool(service.members)
         )
@@ -146,7 +146,7 @@ class ClientCatalog:
         return cache[key]
 
     def _find_resource(self, kind: ResourceKind, name: str) -> _VersionedResource | None:
-        return self._services.find_resource(kind, name, self._dialect, self._host)
+        return self._services.find_resource(kind, name, self._client_dialect, self._client_host)
 
     def _require_resource(self, kind: ResourceKind, name: str) -> _VersionedResource:
         found = self._find_resource(kind, name)
@@ -183,7 +183,7 @@ _MAX_CACHED_RESOURCES = 1024
 
 @lru_cache(maxsize=_MAX_CACHED_RESOURCES)
 def _build_listener(spec: ServiceSpec) -> _VersionedResource:
-    return _add_version(resources.build_listener(spec))
+    return _pair_resource_with_version_hash(resources.build_listener(spec))
 
 
 def _build_cluster(service: XdsService, dialect: ClientDialect) -> _VersionedResource:
@@ -202,8 +202,8 @@ def _build_cached_cluster(
     needs_reports: bool,
     dialect: ClientDialect,
 ) -> _VersionedResource:
-    return _add_version(
-        resources.build_cluster(spec, policy, tls, needs_reports=needs_reports, is_envoy=dialect.is_envoy)
+    return _pair_resource_with_version_hash(
+        resources.build_cluster_resource(spec, policy, tls, needs_reports=needs_reports, is_envoy=dialect.is_envoy)
     )
 
 
@@ -212,14 +212,16 @@ def _build_endpoints(service: XdsService, dialect: ClientDialect, preferred_host
     weighs_members = (
         dialect.is_envoy and choose_balancing_policy(service, dialect) is not XdsBalancingPolicy.BY_LOCALITY
     )
-    return _add_version(resources.build_endpoints(service.spec.name, found, weighs_members=weighs_members))
+    return _pair_resource_with_version_hash(
+        resources.build_endpoints(service.spec.name, found, weighs_members=weighs_members)
+    )
 
 
 @lru_cache(maxsize=_MAX_CACHED_RESOURCES)
 def _build_empty_endpoints(name: str) -> _VersionedResource:
     """Return the xDS endpoints resource of a service that has no members."""
-    return _add_version(resources.build_endpoints(name, ()))
+    return _pair_resource_with_version_hash(resources.build_endpoints(name, ()))
 
 
-def _add_version(content: any_pb2.Any) -> _VersionedResource:
+def _pair_resource_with_version_hash(content: any_pb2.Any) -> _VersionedResource:
     return blake2b(content.value, digest_size=8).hexdigest(), content

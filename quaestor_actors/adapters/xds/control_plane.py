@@ -26,7 +26,7 @@ from quaestor_actors.core.balancing.live_view import (
     LiveLocation,
     LiveView,
     list_usable_entries,
-    select_majority_tls_mode,
+    select_locations_in_majority_tls_mode,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.traffic import TrafficTracker
@@ -37,11 +37,11 @@ from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
 from quaestor_actors.core.xds.localities import ServiceTls, XdsEndpoint, XdsService
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.core.xds.same_host import (
-    Spillover,
+    CrossHostSpilloverPeriod,
     find_failing_members,
-    find_hosts_preferring_local,
+    find_hosts_calling_only_local_members,
     identify_host,
-    update_spillovers,
+    update_cross_host_spillover_periods,
 )
 from quaestor_actors.core.xds.user_agents import detect_dialect
 
@@ -51,7 +51,7 @@ WEIGHT_UPDATE_INTERVAL_S = 2.0
 Each update also asks the balancer to keep the loads fresh, and such a request lasts for 3 s.
 """
 
-SPILLOVER_CHECK_INTERVAL_S = 0.2
+SAME_HOST_OVERLOAD_CHECK_INTERVAL_S = 0.2
 """The seconds between two checks whether a host's calls must spill over to members on other hosts.
 
 This concerns services with `same_host_first`, whose local members may be full or failing.
@@ -65,7 +65,7 @@ _GRPC_SERVER_OPTIONS = (
     ("grpc.keepalive_timeout_ms", 20_000),
 )
 
-_ServiceKey = tuple[str, str]
+_ScopeAndServiceName = tuple[str, str]
 
 
 class XdsControlPlane:
@@ -98,33 +98,33 @@ class XdsControlPlane:
             traffic: Knows which members fail, are full, or start slowly.
             on_calls: Called with the calls that a client reports for a service.
         """
-        self._traffic = traffic
-        self._spec = spec
+        self._traffic_tracker = traffic
+        self._balancer_spec = spec
         self._port = xds.port
         self._loop = loop
-        self._get_view = view
-        self._record_demand = record_demand
+        self._get_balancer_view = view
+        self._request_fresh_loads = record_demand
         self._services = ServiceResourceCache(spec.find_service)
         self._call_report_service = CallReportService(self._services.services_by_name, on_calls)
-        self._spillovers_by_service: dict[str, dict[str, Spillover]] = {
+        self._cross_host_spillovers_by_service: dict[str, dict[str, CrossHostSpilloverPeriod]] = {
             each.name: {} for each in spec.services if each.same_host_first
         }
         """The state of each host's spillover of calls to other hosts, by service name and then by host.
 
         Only services with `same_host_first` have one.
         """
-        self._streams = XdsDiscoveryService(self._build_catalog, on_rejection=on_rejection)
-        self._weights = MemberWeights()
+        self._discovery_service = XdsDiscoveryService(self._build_catalog, on_rejection=on_rejection)
+        self._member_weights = MemberWeights()
         self._address_resolver = AddressResolver()
         self._ip_by_registration: dict[Registration, str | None] = {}
         """The IP address of each usable member.
 
         The value is None while the first DNS lookup runs, and an empty string after a failed lookup, which is retried.
         """
-        self._changed_services: set[_ServiceKey] = set()
+        self._changed_services: set[_ScopeAndServiceName] = set()
         self._server: grpc.aio.Server | None = None
         self._weight_update_timer: asyncio.TimerHandle | None = None
-        self._spillover_check_timer: asyncio.TimerHandle | None = None
+        self._same_host_recheck_timer: asyncio.TimerHandle | None = None
 
     async def start(self) -> None:
         """Start the xDS server on the balancer's host name.
@@ -134,29 +134,31 @@ class XdsControlPlane:
             ConfigError: The certificate is unusable.
             OperationError: The host name or the port cannot be used.
         """
-        certificate = load_server_certificate(self._spec, ca_certificate_file=self._spec.ca_certificate_file)
-        is_shared = self._spec.frontends > 1
+        certificate = load_server_certificate(
+            self._balancer_spec, ca_certificate_file=self._balancer_spec.ca_certificate_file
+        )
+        is_shared = self._balancer_spec.frontends > 1
         self._server = grpc.aio.server(options=(("grpc.so_reuseport", int(is_shared)), *_GRPC_SERVER_OPTIONS))
-        self._streams.add_to_server(self._server)
+        self._discovery_service.add_to_server(self._server)
         self._call_report_service.add_to_server(self._server)
         listen(
             self._server,
-            host_name=self._spec.host_name,
+            host_name=self._balancer_spec.host_name,
             port=self._port,
             certificate=certificate,
             is_shared=is_shared,
         )
         await self._server.start()
         self._update_weights()
-        if self._spillovers_by_service:
-            self._check_spillovers()
+        if self._cross_host_spillovers_by_service:
+            self._recheck_same_host_preferences()
 
     async def close(self) -> None:
         """Stop the xDS server.
 
         Clients continue with the resources that they have, and connect again.
         """
-        for timer in (self._weight_update_timer, self._spillover_check_timer):
+        for timer in (self._weight_update_timer, self._same_host_recheck_timer):
             if timer is not None:
                 timer.cancel()
         if self._server is not None:
@@ -164,14 +166,14 @@ class XdsControlPlane:
 
     def list_clients(self) -> tuple[XdsClient, ...]:
         """Return the connected clients. Thread-safe."""
-        return self._streams.list_clients()
+        return self._discovery_service.list_clients()
 
     def get_weight(self, location: Location) -> float | None:
         """Return the weight that clients get for a member, or None if it has never reported a load.
 
         This is thread-safe.
         """
-        return self._weights.get_weight(location)
+        return self._member_weights.get_weight(location)
 
     def is_published(self, registration: Registration) -> bool:
         """Return whether a member is among the endpoints that clients get."""
@@ -188,25 +190,25 @@ class XdsControlPlane:
         Nothing is sent before, because a balancer that has just started knows no members, and clients would drop theirs
         if it sent empty lists.
         """
-        self._services.has_all_services = True
-        self._changed_services.update(self._get_view().services)
+        self._services.are_all_services_known = True
+        self._changed_services.update(self._get_balancer_view().services)
         # At once: in between, a client would be told that there are no members.
         self._publish_changed_services()
-        self._streams.push_all()
+        self._discovery_service.push_all()
 
-    def refresh_services(self, services: Iterable[_ServiceKey]) -> None:
+    def refresh_services(self, services: Iterable[_ScopeAndServiceName]) -> None:
         """Schedule a rebuild of the xDS resources of services that may have changed.
 
         The rebuild runs in the next iteration of the event loop.
         """
-        if self._services.has_all_services:
+        if self._services.are_all_services_known:
             if not self._changed_services:
                 asyncio.get_running_loop().call_soon(self._publish_changed_services)
             self._changed_services.update(services)
 
     def on_load_report(self, location: Location, report: LoadReport) -> None:
         """Record a member's load report for its weight."""
-        self._weights.record_load(location, report, now=self._loop.time())
+        self._member_weights.record_load(location, report, now=self._loop.time())
 
     def forget_member(self, registration: Registration) -> None:
         """Forget the IP address and the weight of a member that was withheld.
@@ -215,53 +217,55 @@ class XdsControlPlane:
         """
         if self._ip_by_registration.pop(registration, None) is not None:
             self._address_resolver.forget(registration.location.host_name, registration.location.port)
-        self._weights.forget_member(registration.location)
+        self._member_weights.forget_member(registration.location)
 
     def _build_catalog(self, node: base_pb2.Node, address: str) -> ClientCatalog:
-        host = identify_host(address, list_own_addresses() if self._spillovers_by_service else ())
+        host = identify_host(address, list_own_addresses() if self._cross_host_spillovers_by_service else ())
         return ClientCatalog(self._services, detect_dialect(node.user_agent_name, format_client_version(node)), host)
 
     def _publish_changed_services(self) -> None:
         """Rebuild the services that have changed, and send them to their clients."""
         changed, self._changed_services = self._changed_services, set()
-        self._publish_services([self._build_service(*key) for key in changed])
+        self._push_services_that_differ([self._build_service(*key) for key in changed])
 
-    def _publish_services(self, services: Iterable[XdsService]) -> None:
+    def _push_services_that_differ(self, services: Iterable[XdsService]) -> None:
         known = self._services.services_by_name
         updates = {service.spec.name: service for service in services if service != known.get(service.spec.name)}
         if updates:
             known.update(updates)
-            self._streams.push_services(updates)
+            self._discovery_service.push_services(updates)
 
     def _build_service(self, scope: str, service_name: str) -> XdsService:
         """Build the xDS description of a service from the balancer's current view."""
         name = build_resource_name(scope, service_name)
         before = self._services.services_by_name.get(name) or XdsService(
-            spec=self._spec.find_service(name), is_awaiting_addresses=True
+            spec=self._balancer_spec.find_service(name), is_awaiting_addresses=True
         )
-        entries = select_majority_tls_mode(
-            list_usable_entries(self._get_view(), scope=scope, service_name=service_name)
+        entries = select_locations_in_majority_tls_mode(
+            list_usable_entries(self._get_balancer_view(), scope=scope, service_name=service_name)
         )
         if not entries:
             # The rest stays, because Envoy would rebuild its cluster.
-            return replace(before, members=(), hosts_preferring_local=frozenset(), is_awaiting_addresses=False)
-        shares = self._traffic.find_shares((scope, service_name))
-        own_addresses = list_own_addresses() if name in self._spillovers_by_service else ()
+            return replace(
+                before, members=(), hosts_calling_only_local_members=frozenset(), is_awaiting_addresses=False
+            )
+        shares = self._traffic_tracker.find_shares((scope, service_name))
+        own_addresses = list_own_addresses() if name in self._cross_host_spillovers_by_service else ()
         members = tuple(
             XdsEndpoint(
                 location=(location := entry.registration.location),
                 address=address,
                 host=identify_host(address, own_addresses),
-                weight=self._weights.get_weight(location),
-                orca_weight=self._traffic.find_orca_weight(location),
+                weight=self._member_weights.get_weight(location),
+                orca_weight=self._traffic_tracker.find_orca_weight(location),
                 share=shares.get(location, 1.0),
-                reports_orca=_reports_orca(entry),
-                counts_failures=self._traffic.counts_failures(location),
+                reports_orca=_sends_orca_load_reports(entry),
+                counts_failures=self._traffic_tracker.counts_failures(location),
             )
             for entry in entries
             if (address := self._get_or_resolve_address(entry.registration))
         )
-        counting = [entry for entry in entries if self._traffic.counts_failures(entry.registration.location)]
+        counting = [entry for entry in entries if self._traffic_tracker.counts_failures(entry.registration.location)]
         # Else clients would send all calls to the first member that is found.
         awaits_more = before.is_awaiting_addresses and None in (
             self._ip_by_registration.get(entry.registration) for entry in entries
@@ -270,29 +274,39 @@ class XdsControlPlane:
             spec=before.spec,
             members=members,
             tls=_build_service_tls(entries, before.tls),
-            has_orca_members=any(map(_reports_orca, counting)),
+            has_orca_members=any(map(_sends_orca_load_reports, counting)),
             needs_call_reports=len(counting) < len(entries),
             is_awaiting_addresses=not members or awaits_more,
         )
-        return self._with_hosts_preferring_local(service) if name in self._spillovers_by_service else service
-
-    def _with_hosts_preferring_local(self, service: XdsService) -> XdsService:
-        name, members, now = service.spec.name, service.members, self._loop.time()
-        calls = {member.location: self._traffic.get_error_stats(member.location).recent_calls for member in members}
-        overloaded = find_failing_members(members, calls).union(filter(self._traffic.is_full, calls))
-        spills = self._spillovers_by_service[name] = update_spillovers(
-            self._spillovers_by_service[name], members, overloaded, now=now
+        return (
+            self._with_updated_same_host_preference(service)
+            if name in self._cross_host_spillovers_by_service
+            else service
         )
-        return replace(service, hosts_preferring_local=find_hosts_preferring_local(spills, members, now=now))
 
-    def _check_spillovers(self) -> None:
-        self._spillover_check_timer = self._loop.call_later(SPILLOVER_CHECK_INTERVAL_S, self._check_spillovers)
-        if len(self._streams):
+    def _with_updated_same_host_preference(self, service: XdsService) -> XdsService:
+        name, members, now = service.spec.name, service.members, self._loop.time()
+        calls = {
+            member.location: self._traffic_tracker.get_error_stats(member.location).recent_calls for member in members
+        }
+        overloaded = find_failing_members(members, calls).union(filter(self._traffic_tracker.is_full, calls))
+        spills = self._cross_host_spillovers_by_service[name] = update_cross_host_spillover_periods(
+            self._cross_host_spillovers_by_service[name], members, overloaded, now=now
+        )
+        return replace(
+            service, hosts_calling_only_local_members=find_hosts_calling_only_local_members(spills, members, now=now)
+        )
+
+    def _recheck_same_host_preferences(self) -> None:
+        self._same_host_recheck_timer = self._loop.call_later(
+            SAME_HOST_OVERLOAD_CHECK_INTERVAL_S, self._recheck_same_host_preferences
+        )
+        if len(self._discovery_service):
             known = self._services.services_by_name
-            self._publish_services(
+            self._push_services_that_differ(
                 [
-                    self._with_hosts_preferring_local(known[name])
-                    for name in self._spillovers_by_service
+                    self._with_updated_same_host_preference(known[name])
+                    for name in self._cross_host_spillovers_by_service
                     if name in known
                 ]
             )
@@ -330,25 +344,25 @@ class XdsControlPlane:
         This does nothing while there are no clients. It also asks the balancer to keep the loads fresh.
         """
         self._weight_update_timer = self._loop.call_later(WEIGHT_UPDATE_INTERVAL_S, self._update_weights)
-        if not len(self._streams):
+        if not len(self._discovery_service):
             return
-        self._record_demand()
+        self._request_fresh_loads()
         now = self._loop.time()
-        for locations in self._get_view().services.values():
-            self._weights.adjust_weights_to_speeds(locations, now=now)
+        for locations in self._get_balancer_view().services.values():
+            self._member_weights.adjust_weights_to_speeds(locations, now=now)
         self.refresh_services(
             {
                 (location.scope, location.service_name)
                 for service in self._services.services_by_name.values()
                 for member in service.members
-                if member.weight != self._weights.get_weight(location := member.location)
-                or member.orca_weight != self._traffic.find_orca_weight(location)
+                if member.weight != self._member_weights.get_weight(location := member.location)
+                or member.orca_weight != self._traffic_tracker.find_orca_weight(location)
             }
         )
 
 
-def _reports_orca(entry: LiveLocation) -> bool:
-    candidate = entry.ranking_candidate or entry.busy_ranking_candidate
+def _sends_orca_load_reports(entry: LiveLocation) -> bool:
+    candidate = entry.ranking_candidate or entry.fallback_candidate_while_busy
     return candidate is not None and candidate.report.reports_orca
 
 

@@ -49,7 +49,7 @@ _RETRY_CONDITIONS = "unavailable,connect-failure,refused-stream,reset"
 gRPC understands only `unavailable`. The others are for Envoy, whose `unavailable` does not cover failed connections.
 """
 
-_CIRCUIT_BREAKER_MAX_LIMIT = 2**31 - 1
+_CIRCUIT_BREAKER_UNLIMITED = 2**31 - 1
 """The limit that effectively turns off the circuit breakers of xDS clients.
 
 By default, clients allow only 1,024 concurrent requests, and Envoy only 3 concurrent retries. The value must not be
@@ -107,7 +107,7 @@ def _build_hash_policy(spec: ServiceSpec) -> list[route_components_pb2.RouteActi
     return [policy]
 
 
-def build_cluster(
+def build_cluster_resource(
     spec: ServiceSpec, policy: XdsBalancingPolicy, tls: ServiceTls | None, *, needs_reports: bool, is_envoy: bool
 ) -> any_pb2.Any:
     """Return the Cluster resource, which says how clients balance and reach a service.
@@ -146,7 +146,7 @@ def build_cluster(
         unlimited.max_pending_requests,
         unlimited.max_retries,
     ):
-        limit.value = _CIRCUIT_BREAKER_MAX_LIMIT
+        limit.value = _CIRCUIT_BREAKER_UNLIMITED
     if tls is not None:
         found.transport_socket.name = "envoy.transport_sockets.tls"
         found.transport_socket.typed_config.CopyFrom(
@@ -195,13 +195,13 @@ def build_endpoints(name: str, localities: Iterable[Locality], *, weighs_members
         group = found.endpoints.add(priority=locality.priority)
         group.locality.zone = locality.name
         # gRPC drops a locality without a weight.
-        group.load_balancing_weight.value = locality.weight
+        group.load_balancing_weight.value = locality.load_balancing_weight
         for address, port in locality.members:
             member = group.lb_endpoints.add(health_status=health_check_pb2.HEALTHY)
             member.endpoint.address.socket_address.address = address
             member.endpoint.address.socket_address.port_value = port
             if weighs_members:
-                member.load_balancing_weight.value = locality.weight // len(locality.members)
+                member.load_balancing_weight.value = locality.load_balancing_weight // len(locality.members)
     return _pack_any(found)
 
 
@@ -216,21 +216,21 @@ def _set_balancing_policy(found: cluster_pb2.Cluster, policy: XdsBalancingPolicy
         case XdsBalancingPolicy.LEAST_REQUEST:
             least = least_request_pb2.LeastRequest(selection_method=least_request_pb2.LeastRequest.FULL_SCAN)
             least.choice_count.value = _LEAST_REQUEST_CHOICES
-            _add_policies(found.load_balancing_policy, least, round_robin)
+            _append_balancing_policies(found.load_balancing_policy, least, round_robin)
         case XdsBalancingPolicy.BY_LOCALITY:
             by_load = client_side_weighted_round_robin_pb2.ClientSideWeightedRoundRobin()
             by_load.blackout_period.FromSeconds(1)
             by_load.weight_update_period.FromSeconds(1)
             by_load.error_utilization_penalty.value = 1.0
             by_weight = wrr_locality_pb2.WrrLocality()
-            _add_policies(by_weight.endpoint_picking_policy, by_load, round_robin)
-            _add_policies(found.load_balancing_policy, by_weight)
+            _append_balancing_policies(by_weight.endpoint_picking_policy, by_load, round_robin)
+            _append_balancing_policies(found.load_balancing_policy, by_weight)
         case XdsBalancingPolicy.RING_HASH:
             found.lb_policy = cluster_pb2.Cluster.RING_HASH
             found.ring_hash_lb_config.minimum_ring_size.value = _HASH_RING_SIZE
 
 
-def _add_policies(policies: cluster_pb2.LoadBalancingPolicy, *added: Message) -> None:
+def _append_balancing_policies(policies: cluster_pb2.LoadBalancingPolicy, *added: Message) -> None:
     for policy in added:
         config = policies.policies.add().typed_extension_config
         config.name = policy.DESCRIPTOR.name

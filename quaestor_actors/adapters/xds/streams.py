@@ -40,9 +40,9 @@ _ADS_SERVICE_NAME = "envoy.service.discovery.v3.AggregatedDiscoveryService"
 _KINDS_BY_TYPE_URL = {url: kind for kind, url in TYPE_URLS.items()}
 
 
-_CatalogFactory = Callable[[base_pb2.Node, str], ClientCatalog]
+_ClientCatalogFactory = Callable[[base_pb2.Node, str], ClientCatalog]
 
-_ServicerContext = grpc.aio.ServicerContext[Any, Any]
+_GrpcServicerContext = grpc.aio.ServicerContext[Any, Any]
 
 
 class XdsDiscoveryService:
@@ -51,7 +51,7 @@ class XdsDiscoveryService:
     Call the methods on the loop, except `list_clients`.
     """
 
-    def __init__(self, build_catalog: _CatalogFactory, *, on_rejection: Callable[[XdsRejected], None]) -> None:
+    def __init__(self, build_catalog: _ClientCatalogFactory, *, on_rejection: Callable[[XdsRejected], None]) -> None:
         """Create the service, which has no open streams yet.
 
         Args:
@@ -80,12 +80,12 @@ class XdsDiscoveryService:
         """Send the changed services to the clients that subscribe to them."""
         for stream in self._open_streams:
             if stream.is_subscribed_to_any(names):
-                stream.wake()
+                stream.wake_sender()
 
     def push_all(self) -> None:
         """Send all clients the resources that they wait for."""
         for stream in self._open_streams:
-            stream.wake()
+            stream.wake_sender()
 
     def list_clients(self) -> tuple[XdsClient, ...]:
         """Return a description of each connected xDS client.
@@ -95,7 +95,7 @@ class XdsDiscoveryService:
         now = time.monotonic()
         return tuple(stream.describe_client(now) for stream in list(self._open_streams))
 
-    async def _serve_stream(self, is_delta: bool, _requests: object, context: _ServicerContext) -> None:  # noqa: FBT001 - by `partial`
+    async def _serve_stream(self, is_delta: bool, _requests: object, context: _GrpcServicerContext) -> None:  # noqa: FBT001 - by `partial`
         stream = _OpenStream(
             context, is_delta=is_delta, build_catalog=self._build_catalog, on_rejection=self._on_rejection
         )
@@ -111,10 +111,10 @@ class _OpenStream:
 
     def __init__(
         self,
-        context: _ServicerContext,
+        context: _GrpcServicerContext,
         *,
         is_delta: bool,
-        build_catalog: _CatalogFactory,
+        build_catalog: _ClientCatalogFactory,
         on_rejection: Callable[[XdsRejected], None],
     ) -> None:
         self._context = context
@@ -123,8 +123,8 @@ class _OpenStream:
         self._on_rejection = on_rejection
         self._opened_at = time.monotonic()
         self._address = _parse_peer_address(context.peer())
-        self._state = XdsStreamState(is_delta=is_delta)
-        self._node = base_pb2.Node()
+        self._subscription_state = XdsStreamState(is_delta=is_delta)
+        self._client_node_info = base_pb2.Node()
         self._catalog: ClientCatalog | None = None
         """The client's view of the xDS resources, or None before its first request.
 
@@ -135,9 +135,12 @@ class _OpenStream:
 
     def is_subscribed_to_any(self, names: Collection[str]) -> bool:
         """Return whether the client subscribes to any of these services."""
-        return any(each.is_wildcard or not each.names.isdisjoint(names) for each in self._state.subscriptions.values())
+        return any(
+            each.is_wildcard or not each.names.isdisjoint(names)
+            for each in self._subscription_state.subscriptions.values()
+        )
 
-    def wake(self) -> None:
+    def wake_sender(self) -> None:
         """Make the stream check whether it has a response to send."""
         self._update_event.set()
 
@@ -145,7 +148,7 @@ class _OpenStream:
         """Serve the client until it leaves."""
         reading = asyncio.create_task(self._read_requests())
         # It may fail while this waits for an update.
-        reading.add_done_callback(lambda _: self.wake())
+        reading.add_done_callback(lambda _: self.wake_sender())
         try:
             while not reading.done():
                 await self._update_event.wait()
@@ -162,32 +165,37 @@ class _OpenStream:
         while (raw := await self._context.read()) is not grpc.aio.EOF:
             node, request = self._parse_request(raw)
             if self._catalog is None:
-                self._node = node
+                self._client_node_info = node
                 self._catalog = self._build_catalog(node, split_address(self._address)[0])
             if request is None:
                 continue
-            before = self._state
+            before = self._subscription_state
             try:
-                self._state, rejected = apply_request(before, request)
+                self._subscription_state, rejected = apply_request(before, request)
             except TooManyNamesError as error:
                 raise _RequestRefusedError(grpc.StatusCode.RESOURCE_EXHAUSTED, str(error)) from error
             for rejection in rejected:
                 self._on_rejection(XdsRejected(client=self.describe_client(time.monotonic()), rejection=rejection))
-            if asks_for_resources(before, self._state, request.kind):
-                self.wake()
+            if asks_for_resources(before, self._subscription_state, request.kind):
+                self.wake_sender()
 
     async def _send_due_responses(self) -> None:
         """Send everything that the client does not have yet. Changes during a slow write are sent together."""
-        while self._catalog is not None and (due := plan_next_response(self._state, self._catalog)) is not None:
-            self._state, response = due
-            await self._context.write(self._catalog.encode_response(response, is_delta=self._state.is_delta))
+        while (
+            self._catalog is not None
+            and (due := plan_next_response(self._subscription_state, self._catalog)) is not None
+        ):
+            self._subscription_state, response = due
+            await self._context.write(
+                self._catalog.encode_response(response, is_delta=self._subscription_state.is_delta)
+            )
 
     def describe_client(self, now: float) -> XdsClient:
         """Return the client's address, version, subscriptions and rejections.
 
         This is thread-safe.
         """
-        state, node = self._state, self._node
+        state, node = self._subscription_state, self._client_node_info
         subscriptions = state.subscriptions.values()
         followed = {
             WILDCARD if each.is_wildcard else name for each in subscriptions for name in each.names or {WILDCARD}
@@ -235,7 +243,7 @@ def _parse_state_of_world_request(raw: bytes) -> tuple[base_pb2.Node, StateOfWor
         return message.node, None
     return message.node, StateOfWorldRequest(
         kind=kind,
-        names=message.resource_names,
+        resource_names=message.resource_names,
         nonce=message.response_nonce,
         error=_extract_rejection_reason(message),
     )

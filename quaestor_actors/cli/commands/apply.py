@@ -11,7 +11,7 @@ import click
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records import kept_secrets, runtime_directory
-from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_PATTERN
+from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAME_PATTERN
 from quaestor_actors.cli.commands.control import add_wait_options
 from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
 from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_option, hosts_option
@@ -21,7 +21,7 @@ from quaestor_actors.errors import ConflictError, NotRunningError, OperationErro
 from quaestor_actors.operations.actions.host_rollout import ConfigurationRefusedError, HostRollout, begin_host_rollout
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
-    ConfigurationReading,
+    ConfigurationReadResult,
     read_cluster_config,
     read_load_balancer_config,
     read_with_launcher_environment,
@@ -94,7 +94,11 @@ def apply(
     """
     directory = find_running_cluster(name)
     options = ChangeOptions(
-        command_name="apply", skips_confirmation=yes, no_wait=no_wait, timeout_s=timeout_s, digest=digest
+        command_name="apply",
+        skips_confirmation=yes,
+        skips_waiting_for_completion=no_wait,
+        timeout_s=timeout_s,
+        digest=digest,
     )
     if hosts is not None or carry:
         if canary is not None or no_wait:
@@ -122,7 +126,7 @@ def change_local_configuration(
     """
     read = partial(read_running_configuration, directory, previous=previous)
     reading = read()
-    for remark in reading.remarks:
+    for remark in reading.warnings:
         click.echo(remark, err=True)
     has_history = fetch_local_status(directory).tree.change is not None
     rollout = HostRollout(
@@ -134,7 +138,7 @@ def change_local_configuration(
         raise read().prerequisite_error or error from None
 
 
-def read_running_configuration(directory: Path, *, previous: Configuration | None = None) -> ConfigurationReading:
+def read_running_configuration(directory: Path, *, previous: Configuration | None = None) -> ConfigurationReadResult:
     """Read the configuration of a running cluster as its launcher does.
 
     Args:
@@ -157,10 +161,12 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
     if record.configuration is None:
         raise ConflictError(f"the cluster {directory.name!r} was started from Python, and has no files to read again")
     file = Path(record.configuration)
-    previous = None if previous is None else kept_secrets.restore_secrets(previous, directory)
+    previous = None if previous is None else kept_secrets.fill_in_saved_secrets(previous, directory)
     # Both programs may run from a `quaestor.config.yml`.
-    if STANDALONE_BALANCER_PATTERN.fullmatch(directory.name) and not file.name.lower().startswith("quaestor.cluster."):
-        read: Callable[[Path | None], ConfigurationReading] = partial(read_load_balancer_config, previous=previous)
+    if BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(directory.name) and not file.name.lower().startswith(
+        "quaestor.cluster."
+    ):
+        read: Callable[[Path | None], ConfigurationReadResult] = partial(read_load_balancer_config, previous=previous)
     else:
         read = partial(read_cluster_config, host=record.configured_host_name or None, previous=previous)
     return ConfigurationReader(partial(read_with_launcher_environment, read), file.parent).wait_for_result(

@@ -29,7 +29,7 @@ from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.backup import collect_backup
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.operations.views.backup import RestorePlan, describe_backup, describe_restore_changes
+from quaestor_actors.operations.views.backup import RestorePlan, describe_backup, describe_restore_plan
 
 CLOCK_TOLERANCE_S = 60.0
 """The seconds by which the clocks of two machines may differ without a warning."""
@@ -106,7 +106,7 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
             f"the backup is written, but {', '.join(late)} has not followed within {DEFAULT_WAIT_TIMEOUT_S:g} s"
         )
         raise click.exceptions.Exit(ExitCode.TIMED_OUT)
-    if plan.unresponsive_hosts and any(job.host for job in found.job_histories):
+    if plan.unresponsive_host_messages and any(job.host for job in found.job_histories):
         raise OperationError(
             "everything is restored but the job records of the hosts that were left out. When they are back, pause or "
             "resume their jobs by hand. A second restore would discard all changes to states and records since this "
@@ -143,11 +143,11 @@ def _find_cluster_to_restore(found: Backup, name: str | None) -> Path | None:
 
 def _print_restore_plan(file: Path, found: Backup, plan: RestorePlan) -> None:
     click.echo(f"{file}: {describe_backup(found)}", err=True)
-    for line in describe_restore_changes(plan):
+    for line in describe_restore_plan(plan):
         click.echo(line)
     for agent in plan.unknown_jobs:
         emit_remark(f"left out: the cluster has no job {agent}")
-    for reason in plan.unresponsive_hosts:
+    for reason in plan.unresponsive_host_messages:
         emit_remark(f"left out: {reason}")
-    if plan.etcd_name and found.taken_at > time.time() + CLOCK_TOLERANCE_S:
+    if plan.target_etcd_name and found.taken_at > time.time() + CLOCK_TOLERANCE_S:
         emit_remark("this machine's clock is behind the backup's time: set it first, or tokens may fall")

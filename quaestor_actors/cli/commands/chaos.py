@@ -79,7 +79,7 @@ def chaos(
     from quaestor_actors.chaos.run import run_chaos_plan
 
     seed = random.randrange(MAX_SEED) if seed is None else seed  # noqa: S311 - no secret
-    command = _format_repeat_command(config_directory, minutes, seed, faults, first, count)
+    command = _format_command_to_reproduce_run(config_directory, minutes, seed, faults, first, count)
     _print_progress(f"seed {seed}; repeat it with: {command}")
     _check_writable(report)
     environ = dict(os.environ)
@@ -95,7 +95,7 @@ def chaos(
     verdict = ChaosRunReport(
         seed=seed,
         command=command,
-        seconds=outcome.seconds,
+        seconds=outcome.duration_s,
         steps=outcome.steps,
         broken=outcome.failed_checks,
         trends=outcome.usage_trends,
@@ -133,7 +133,7 @@ def _check_writable(report: Path | None) -> None:
         raise OperationError(f"cannot write the report to {report}: {error.strerror}") from error
 
 
-def _format_repeat_command(
+def _format_command_to_reproduce_run(
     directory: Path | None, minutes: float, seed: int, faults: Sequence[FaultKind], first: int, count: int | None
 ) -> str:
     words = ["quaestor", "chaos", "--minutes", f"{minutes:g}", "--seed", str(seed)]

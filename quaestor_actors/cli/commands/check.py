@@ -31,7 +31,7 @@ def check(config_directory: Path | None, host: str | None) -> None:
     reading = ConfigurationReader(
         partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), config_directory
     ).wait_for_result()
-    for line in reading.remarks:
+    for line in reading.warnings:
         click.echo(line)
-    for file in reading.loaded_files:
+    for file in reading.loaded_file_paths:
         click.echo(f"{file}: ok")

@@ -17,7 +17,7 @@ from quaestor_actors.operations.actions.members import run_member_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
-from quaestor_actors.operations.waiting.goals import GoalState
+from quaestor_actors.operations.waiting.goals import GoalCheckResult
 from quaestor_actors.operations.waiting.outcome import RequestedChange
 
 selectors_argument = click.argument(
@@ -50,25 +50,28 @@ def _run_member_command_and_wait(
     command_name = "run-now" if is_run else command.value.partition("_")[0]
     outcome = run_member_command(directory, command, selectors)
 
-    def print_reached_goal(state: GoalState) -> None:
+    def print_reached_goal(state: GoalCheckResult) -> None:
         click.echo(
             f"{command_name} {state.goal.name}: "
             f"{escape_unprintable(state.reason) if is_run else format_state(state.state)}"
         )
 
     if no_wait:
-        for goal in outcome.goals:
+        for goal in outcome.member_states_to_wait_for:
             click.echo(f"{command_name} {goal.name}: requested")
-    elif outcome.goals:
+    elif outcome.member_states_to_wait_for:
         title = f"{command_name} {' '.join(selectors)}"
         wait_for_change(
-            RequestedChange(title=title, goals=outcome.goals), directory.name, timeout_s, print_reached_goal
+            RequestedChange(display_name=title, goals=outcome.member_states_to_wait_for),
+            directory.name,
+            timeout_s,
+            print_reached_goal,
         )
     if outcome.has_failed:
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 
-def _resolve_timeout(timeout_s: float | None) -> float:
+def _apply_default_wait_timeout(timeout_s: float | None) -> float:
     return DEFAULT_WAIT_TIMEOUT_S if timeout_s is None else timeout_s
 
 
@@ -88,7 +91,7 @@ def start(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
     """
     try:
         _run_member_command_and_wait(
-            MemberCommand.START, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s)
+            MemberCommand.START, selectors, name, no_wait=no_wait, timeout_s=_apply_default_wait_timeout(timeout_s)
         )
     except (ConflictError, NotRunningError) as error:
         if not all(map(os.path.isfile, selectors)):
@@ -112,7 +115,7 @@ def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout
     Example: quaestor stop Worker/2
     """
     _run_member_command_and_wait(
-        MemberCommand.STOP, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s)
+        MemberCommand.STOP, selectors, name, no_wait=no_wait, timeout_s=_apply_default_wait_timeout(timeout_s)
     )
 
 
@@ -140,7 +143,7 @@ def restart(
     Example: quaestor restart Worker --rolling
     """
     command = MemberCommand.RESTART_ROLLING if rolling else MemberCommand.RESTART
-    limit_s = timeout_s if rolling else _resolve_timeout(timeout_s)
+    limit_s = timeout_s if rolling else _apply_default_wait_timeout(timeout_s)
     _run_member_command_and_wait(command, selectors, name, no_wait=no_wait, timeout_s=limit_s)
 
 
@@ -159,7 +162,7 @@ def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
     Example: quaestor drain Worker/2
     """
     _run_member_command_and_wait(
-        MemberCommand.DRAIN, selectors, name, no_wait=no_wait, timeout_s=_resolve_timeout(timeout_s)
+        MemberCommand.DRAIN, selectors, name, no_wait=no_wait, timeout_s=_apply_default_wait_timeout(timeout_s)
     )
 
 

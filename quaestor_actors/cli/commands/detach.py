@@ -18,8 +18,8 @@ import click
 
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.output import rotation
-from quaestor_actors.adapters.output.output_file import move_unlinked_output, open_memory_log_buffer
-from quaestor_actors.adapters.output.own_output import wrap_nonblocking
+from quaestor_actors.adapters.output.output_file import move_output_from_deleted_file, open_memory_log_buffer
+from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
 from quaestor_actors.core.spec import ClusterSpec
@@ -36,7 +36,7 @@ MAX_LOG_BYTES = 10_000_000
 """The size above which the launcher's log is rotated, both at start and while the cluster runs."""
 STARTUP_WAIT_MARGIN_S = 30.0
 """The extra seconds that `--detach` waits for the launcher's status report beyond the start-up deadline."""
-PROGRESS_DELAY_S = 3.0
+DELAY_BEFORE_SHOWING_PROGRESS_S = 3.0
 """The seconds after which the command shows what it waits for."""
 POLL_INTERVAL_S = 1.0
 
@@ -75,7 +75,7 @@ def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int])
     pid = os.fork()
     if pid:
         os.close(report_pipe)
-        return _await_start(
+        return _wait_for_cluster_startup(
             spec, pid, status_pipe=status_pipe, log=path, read_log=partial(_read_log, path, begins_at, log)
         )
     os.setsid()
@@ -85,7 +85,7 @@ def run_in_background(spec: ClusterSpec, launch: Callable[[ReadyCallback], int])
     if _is_memfd(2):
         # The last error comes after the launcher's last line.
         atexit.register(open_log_stream(path).write, "")
-    return launch(lambda status: _report_status(report_pipe, status))
+    return launch(lambda status: _send_startup_status_to_parent(report_pipe, status))
 
 
 def get_launcher_log_path(cluster: str) -> Path:
@@ -98,7 +98,7 @@ def open_log_stream(path: Path) -> TextIO:
 
     It rotates a log that is too long, and creates a new one if the log was removed or renamed.
     """
-    return wrap_nonblocking(sys.stderr, keep_file=partial(_reopen_or_rotate_log, path))
+    return make_stream_nonblocking(sys.stderr, keep_file=partial(_reopen_or_rotate_log, path))
 
 
 def _reopen_or_rotate_log(path: Path) -> None:
@@ -106,7 +106,7 @@ def _reopen_or_rotate_log(path: Path) -> None:
     with contextlib.suppress(OSError, OperationError):
         if _is_memfd(2):
             runtime_directory.make_private_directory(path.parent)
-            move_unlinked_output(2, path)
+            move_output_from_deleted_file(2, path)
         elif not _is_stderr_file(path):
             runtime_directory.make_private_directory(path.parent)
             _redirect_output(_open_log(path))
@@ -151,7 +151,7 @@ def _open_log(path: Path) -> int:
         raise OperationError(f"cannot write the log {path}: {error.strerror}") from error
 
 
-def _report_status(pipe: int, status: str) -> None:
+def _send_startup_status_to_parent(pipe: int, status: str) -> None:
     try:
         os.write(pipe, status.encode())
     except BrokenPipeError:
@@ -176,13 +176,13 @@ def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
     return written.decode(errors="replace")
 
 
-def _await_readable(descriptors: list[int], cluster: str, timeout_s: float) -> list[int]:
+def _wait_on_descriptors_with_progress(descriptors: list[int], cluster: str, timeout_s: float) -> list[int]:
     """Wait for descriptors to become readable, while showing what the cluster's start is waiting for.
 
     Return the readable descriptors, or an empty list at the timeout.
     """
     deadline = time.monotonic() + timeout_s
-    if ready := select.select(descriptors, [], [], PROGRESS_DELAY_S)[0]:
+    if ready := select.select(descriptors, [], [], DELAY_BEFORE_SHOWING_PROGRESS_S)[0]:
         return ready
     # The launcher has been forked by now, so it does not get these modules.
     from quaestor_actors.cli.terminal.following import create_stderr_progress
@@ -213,11 +213,13 @@ def _await_readable(descriptors: list[int], cluster: str, timeout_s: float) -> l
     return ready
 
 
-def _await_start(spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, read_log: Callable[[], str]) -> int:
+def _wait_for_cluster_startup(
+    spec: ClusterSpec, pid: int, *, status_pipe: int, log: Path, read_log: Callable[[], str]
+) -> int:
     launcher_pidfd = system_calls.pidfd_open(pid)
     timeout_s = readiness.compute_max_startup_s(spec) + STARTUP_WAIT_MARGIN_S
     try:
-        ready = _await_readable([status_pipe, launcher_pidfd], spec.name, timeout_s)
+        ready = _wait_on_descriptors_with_progress([status_pipe, launcher_pidfd], spec.name, timeout_s)
     except KeyboardInterrupt:
         click.echo(f"quaestor: {spec.name} keeps running in the background (pid {pid}); its log is {log}", err=True)
         return ExitCode.INTERRUPTED

@@ -20,7 +20,7 @@ from quaestor_actors.operations.queries.server_access import GrpcConnectionOptio
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableDetailLevel
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import DiscoverDocument, DiscoveredLocationDocument
+    from quaestor_actors.operations.views.documents.listings import DiscoverCommandDocument, DiscoveredLocationDocument
 
 DISCOVERY_GRPC_SERVICE = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
 
@@ -67,9 +67,9 @@ _COLUMNS: tuple[Column[FoundLocation], ...] = (
     Column(
         title="SCOPE",
         text=lambda one: one.scope or "-",
-        tsv_text=lambda one: one.scope,
+        format_tsv_cell=lambda one: one.scope,
         min_detail_level=TableDetailLevel.CONDENSED,
-        has_content_to_show=lambda one: bool(one.scope),
+        row_has_content=lambda one: bool(one.scope),
     ),
 )
 
@@ -109,7 +109,7 @@ def build_discover_listing(
             f"the balancer at {balancer} knows no server for {query.service!r}{scope}; "
             f"{_suggest_service(query.service, services)}"
         )
-    document: DiscoverDocument = {
+    document: DiscoverCommandDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "balancer": balancer,
         "service": query.service,
@@ -196,7 +196,7 @@ def discover(
             unranked=len(unranked),
         )
 
-    return ExitCode.OK if output.show(build_listing).rows else ExitCode.CONFLICT
+    return ExitCode.OK if output.print_or_watch_listing(build_listing).rows else ExitCode.CONFLICT
 
 
 def _find_cluster_balancer(name: str | None) -> tuple[str, Mapping[LocationKey, bool]]:

@@ -20,14 +20,14 @@ from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
-    ConfigurationReading,
+    ConfigurationReadResult,
     read_cluster_or_balancer_config,
     read_with_launcher_environment,
 )
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TextSpan
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import DoctorDocument
+    from quaestor_actors.operations.views.documents.listings import DoctorCommandDocument
 
 _NO_CONFIGURATION_TEXT = "not found in"
 """The text by which the error for a missing configuration is recognised."""
@@ -36,9 +36,9 @@ _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
 
 _COLUMNS: tuple[Column[Finding], ...] = (
     Column(title="SEVERITY", text=lambda one: one.severity.value, colour=lambda one: _COLOURS[one.severity]),
-    Column(title="CHECK", text=lambda one: one.check),
-    Column(title="WHAT", text=lambda one: one.what, has_flexible_width=True),
-    Column(title="WHERE", text=lambda one: one.where),
+    Column(title="CHECK", text=lambda one: one.check_name),
+    Column(title="WHAT", text=lambda one: one.problem_description, has_flexible_width=True),
+    Column(title="WHERE", text=lambda one: one.problem_place),
     Column(title="REMEDY", text=lambda one: one.remedy),
 )
 
@@ -56,7 +56,7 @@ def doctor(config_directory: Path | None, host: str | None, output: OutputOption
 
     Example: quaestor doctor -c conf
     """
-    listing = output.show(lambda: _run_checks(config_directory, host))
+    listing = output.print_or_watch_listing(lambda: _run_checks(config_directory, host))
     return ExitCode.NOT_HEALTHY if listing.rows else ExitCode.OK
 
 
@@ -64,11 +64,11 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
     # These two come first, because they fork: nothing here may have started a thread before.
     if (refusal := kernel.find_refused_system_call()) is not None:
         found = Finding(
-            check="kernel",
+            check_name="kernel",
             severity=Severity.ERROR,
-            what=refusal,
-            where="this machine",
-            remedy=kernel.KERNEL_REQUIREMENT_TEXT,
+            problem_description=refusal,
+            problem_place="this machine",
+            remedy=kernel.KERNEL_REQUIREMENT_MESSAGE,
         )
         return build_doctor_listing([found], remarks=("nothing else was checked",))
     reading, config_finding = _try_read_configuration(directory, host)
@@ -81,7 +81,7 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
     # Clusters of a login session, and those that cron or `su` have started, are in different directories.
     others = [
         each
-        for each in runtime_directory.list_other_runtime_base_dirs(os.environ)
+        for each in runtime_directory.list_alternative_runtime_base_dirs(os.environ)
         if os.access(each, os.R_OK | os.X_OK)
     ]
     findings = [
@@ -108,7 +108,7 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
 
 def _try_read_configuration(
     directory: Path | None, host: str | None
-) -> tuple[ConfigurationReading | None, Finding | None]:
+) -> tuple[ConfigurationReadResult | None, Finding | None]:
     try:
         return ConfigurationReader(
             partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), directory
@@ -119,7 +119,13 @@ def _try_read_configuration(
             options = (*(("-c", str(directory)) if directory else ()), *(("--host", host) if host else ()))
             remedy = f"{shlex.join(('quaestor', 'check', *options))} lists all its errors"
             where = "the configuration" if directory is None else str(directory)
-            found = Finding(check="configuration", severity=Severity.ERROR, what=first, where=where, remedy=remedy)
+            found = Finding(
+                check_name="configuration",
+                severity=Severity.ERROR,
+                problem_description=first,
+                problem_place=where,
+                remedy=remedy,
+            )
             return None, found
         if directory is not None:
             raise
@@ -129,14 +135,14 @@ def _try_read_configuration(
 def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = ()) -> OutputListing[Finding]:
     """Return the output listing of the doctor's findings, most severe first."""
     rows = sorted(findings, key=lambda one: list(Severity).index(one.severity))
-    document: DoctorDocument = {
+    document: DoctorCommandDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "findings": [
             {
-                "check": one.check,
+                "check": one.check_name,
                 "severity": one.severity.value,
-                "what": one.what,
-                "where": one.where,
+                "what": one.problem_description,
+                "where": one.problem_place,
                 "remedy": one.remedy,
             }
             for one in rows
@@ -152,6 +158,6 @@ def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = 
 
 
 def _render_finding(one: Finding) -> Iterator[tuple[TextSpan, ...]]:
-    yield (one.severity.value, _COLOURS[one.severity]), (f": {one.what}", None)
-    yield ((f"  where   {one.where}", None),)
+    yield (one.severity.value, _COLOURS[one.severity]), (f": {one.problem_description}", None)
+    yield ((f"  where   {one.problem_place}", None),)
     yield ((f"  remedy  {one.remedy}", None),)

@@ -30,9 +30,9 @@ from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import fetch_status_of_all_hosts, read_own_host_name
 from quaestor_actors.operations.waiting.shutdown import ClusterShutdown
-from quaestor_actors.transport.running_clusters import find_live_cluster, find_orphans_by_directory
+from quaestor_actors.transport.running_clusters import find_live_cluster, find_orphans_by_runtime_directory
 
-PROGRESS_DELAY_S = 1.0
+DELAY_BEFORE_SHOWING_PROGRESS_S = 1.0
 """The seconds before progress is shown. Most clusters stop within this time, so there is nothing to report."""
 
 
@@ -57,23 +57,23 @@ def down(name: str | None, *, with_members: bool, force: bool, timeout_s: float 
 
     Example: quaestor down --members
     """
-    wait = _ShutdownWait(deadline=None if timeout_s is None else time.monotonic() + timeout_s)
+    wait = _ShutdownWaitProgress(deadline=None if timeout_s is None else time.monotonic() + timeout_s)
     try:
         _stop_cluster(name, wait, with_members=with_members, force=force)
     except KeyboardInterrupt:
         wait.give_up("no longer watching", ExitCode.INTERRUPTED)
     finally:
-        wait.progress.clear()
+        wait.progress_reporter.clear()
 
 
 @dataclass(slots=True, kw_only=True)
-class _ShutdownWait:
+class _ShutdownWaitProgress:
     """The deadline and progress display of a command that waits for a cluster to stop."""
 
     deadline: float | None
-    progress_starts_at: float = field(default_factory=lambda: time.monotonic() + PROGRESS_DELAY_S)
-    progress: ProgressReporter = field(default_factory=create_stderr_progress)
-    exit_hint: str = "nothing has been asked to stop yet"
+    show_progress_from_time: float = field(default_factory=lambda: time.monotonic() + DELAY_BEFORE_SHOWING_PROGRESS_S)
+    progress_reporter: ProgressReporter = field(default_factory=create_stderr_progress)
+    message_if_wait_is_abandoned: str = "nothing has been asked to stop yet"
     """The message that says what happens to the cluster if this command exits now."""
 
     def show_progress(self, what: str, next_step: str = "") -> None:
@@ -81,21 +81,21 @@ class _ShutdownWait:
         left_s = None if self.deadline is None else self.deadline - time.monotonic()
         if left_s is not None and left_s <= 0:
             self.give_up(f"not done in time: {what}", ExitCode.TIMED_OUT)
-        if time.monotonic() >= self.progress_starts_at:
-            self.progress.show(what, left_s=left_s, next_step=next_step)
+        if time.monotonic() >= self.show_progress_from_time:
+            self.progress_reporter.show(what, left_s=left_s, next_step=next_step)
 
     def give_up(self, why: str, code: ExitCode) -> None:
         """Stop waiting and exit, after printing the reason and what the cluster does next."""
-        self.progress.clear()
-        click.echo(f"quaestor: {why}; {self.exit_hint}", err=True)
+        self.progress_reporter.clear()
+        click.echo(f"quaestor: {why}; {self.message_if_wait_is_abandoned}", err=True)
         raise click.exceptions.Exit(code)
 
 
-def _stop_cluster(name: str | None, wait: _ShutdownWait, *, with_members: bool, force: bool) -> None:
+def _stop_cluster(name: str | None, wait: _ShutdownWaitProgress, *, with_members: bool, force: bool) -> None:
     try:
         directory = find_live_cluster(os.environ, name)
     except NotRunningError:
-        orphans = find_orphans_by_directory(os.environ, name) if with_members else {}
+        orphans = find_orphans_by_runtime_directory(os.environ, name) if with_members else {}
         if not orphans:
             raise
         if len(orphans) > 1:
@@ -104,26 +104,28 @@ def _stop_cluster(name: str | None, wait: _ShutdownWait, *, with_members: bool, 
         for runtime_path, members in orphans.items():
             _stop_orphans(runtime_path, members, wait, force=force)
         return
-    hints = _collect_post_shutdown_hints(directory)
+    hints = _collect_hints_to_print_after_stop(directory)
 
     def on_stop_requested() -> None:
-        wait.exit_hint = f"{directory.name} continues to stop, and `quaestor down` waits for it again"
+        wait.message_if_wait_is_abandoned = (
+            f"{directory.name} continues to stop, and `quaestor down` waits for it again"
+        )
 
     ending = ClusterShutdown(
         directory=directory,
-        with_members=with_members,
-        force=force,
-        on_waiting=wait.show_progress,
-        on_accepted=on_stop_requested,
+        should_stop_all_members=with_members,
+        should_kill_members_at_once=force,
+        on_progress_message=wait.show_progress,
+        on_shutdown_accepted=on_stop_requested,
     )
     has_left = ending.stop_and_wait()
-    wait.progress.clear()
+    wait.progress_reporter.clear()
     click.echo(f"down {directory.name}: stopped")
     for hint in hints:
         click.echo(f"quaestor: {hint}", err=True)
     orphans = {
         runtime_path.absolute(): members
-        for runtime_path, members in find_orphans_by_directory(os.environ, directory.name).items()
+        for runtime_path, members in find_orphans_by_runtime_directory(os.environ, directory.name).items()
     }
     members = orphans.get(directory.absolute(), {})
     due = members if with_members else select_members_ending_with_cluster(directory, members) if has_left else {}
@@ -133,7 +135,7 @@ def _stop_cluster(name: str | None, wait: _ShutdownWait, *, with_members: bool, 
         click.echo(f"quaestor: {describe_leftover_members(running, directory.name)}", err=True)
 
 
-def _collect_post_shutdown_hints(directory: Path) -> list[str]:
+def _collect_hints_to_print_after_stop(directory: Path) -> list[str]:
     """Return the hints to print after a cluster has stopped, such as how to start it again.
 
     Call this while the cluster still runs.
@@ -157,7 +159,7 @@ def _collect_post_shutdown_hints(directory: Path) -> list[str]:
     return found
 
 
-def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _ShutdownWait, *, force: bool) -> None:
+def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _ShutdownWaitProgress, *, force: bool) -> None:
     """Stop members that no cluster supervises any more.
 
     Raises:
@@ -168,11 +170,11 @@ def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _ShutdownWa
         others = f" and {len(names) - 1} more" if len(names) > 1 else ""
         left = f"{names[0]}{others}"
         end = shlex.join(("quaestor", "down", "--members", "--force", "--cluster", directory.name))
-        wait.exit_hint = f"{left} may still end, `{end}` kills at once"
+        wait.message_if_wait_is_abandoned = f"{left} may still end, `{end}` kills at once"
         wait.show_progress(f"waiting for {left}", f"killed in {left_s:.0f} s")
 
     living = end_unsupervised_members(directory, members, force=force, on_waiting=on_waiting)
-    wait.progress.clear()
+    wait.progress_reporter.clear()
     for pid, member in members.items():
         if pid not in living:
             click.echo(f"down {member}: stopped")

@@ -16,13 +16,13 @@ from quaestor_actors.cli.terminal.output_options import OutputOptions, add_stati
 from quaestor_actors.core.event import Event
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.periods import Period
-from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, AllHostsEventReader
+from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_DISPLAY_LIMIT, AllHostsEventReader
 from quaestor_actors.operations.queries.group_events import GroupEventReader
-from quaestor_actors.operations.queries.host_records import HostRecords
+from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.records import (
-    describe_cluster_choice,
+    create_remote_log_fetcher_by_name,
+    explain_default_cluster_choice,
     find_log_directory,
-    open_host_records_by_name,
 )
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing, format_event_line
@@ -40,7 +40,7 @@ from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
     "count",
     type=click.IntRange(min=0),
     metavar="N",
-    help=f"Show only the newest N events. Default: {DEFAULT_EVENT_COUNT}, or all with --since or --until.",
+    help=f"Show only the newest N events. Default: {DEFAULT_EVENT_DISPLAY_LIMIT}, or all with --since or --until.",
 )
 @cluster_option
 @add_static_output_options
@@ -63,17 +63,19 @@ def events(
     logs = _choose_log_directory(name, selectors)
     cluster = "" if logs is None else logs.name
     if count is None and not period:
-        count = DEFAULT_EVENT_COUNT
+        count = DEFAULT_EVENT_DISPLAY_LIMIT
     try:
-        source = AllHostsEventReader(logs, open_host_records_by_name(cluster) if cluster else HostRecords(), selectors)
+        source = AllHostsEventReader(
+            logs, create_remote_log_fetcher_by_name(cluster) if cluster else RemoteLogFetcher(), selectors
+        )
         found = source.read_newest_events(period, count)
     except NotRunningError as error:
         emit_remark(f"these are the events of this host alone ({error})")
-        source = AllHostsEventReader(logs, HostRecords(), selectors)
+        source = AllHostsEventReader(logs, RemoteLogFetcher(), selectors)
         found = source.read_newest_events(period, count)
     if is_followed:
         _follow_events(source, found, cluster=cluster, output=output)
-    output.show(lambda: build_host_events_listing(found, cluster=cluster, remarks=source.warnings))
+    output.print_or_watch_listing(lambda: build_host_events_listing(found, cluster=cluster, remarks=source.warnings))
 
 
 def _choose_log_directory(name: str | None, selectors: Sequence[str]) -> Path | None:
@@ -86,15 +88,19 @@ def _choose_log_directory(name: str | None, selectors: Sequence[str]) -> Path | 
         return None
     except OperationError:
         # Several clusters run here, which does not matter for groups.
-        if not _are_all_group_selectors(selectors):
+        if not _are_all_selectors_peer_groups(selectors):
             raise
         return None
-    if name is None and (choice := describe_cluster_choice(directory)) and not _are_all_group_selectors(selectors):
+    if (
+        name is None
+        and (choice := explain_default_cluster_choice(directory))
+        and not _are_all_selectors_peer_groups(selectors)
+    ):
         emit_remark(choice)
     return directory
 
 
-def _are_all_group_selectors(selectors: Sequence[str]) -> bool:
+def _are_all_selectors_peer_groups(selectors: Sequence[str]) -> bool:
     return bool(selectors) and all(GroupEventReader().read_new_events([each], count=1) for each in selectors)
 
 

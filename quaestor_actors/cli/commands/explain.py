@@ -46,4 +46,4 @@ def explain(who: str | None, name: str | None, output: OutputOptions) -> None:
             raise click.UsageError("no member fails; name one, such as Worker/2: `quaestor status` lists them")
         return fetch_explain_listing(directory, found[0].members[0], width, other_problems=len(found) - 1)
 
-    output.show(build_listing)
+    output.print_or_watch_listing(build_listing)

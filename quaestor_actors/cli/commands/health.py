@@ -23,7 +23,7 @@ from quaestor_actors.operations.views.listing import (
 if TYPE_CHECKING:
     import grpc
 
-    from quaestor_actors.operations.views.documents.listings import HealthDocument
+    from quaestor_actors.operations.views.documents.listings import HealthCommandDocument
 
 EXIT_CODES_BY_STATUS = {
     HealthCheckStatus.SERVING: ExitCode.OK,
@@ -51,7 +51,7 @@ _COLUMNS: tuple[Column[HealthAnswer], ...] = (
     Column(
         title="SERVICE",
         text=lambda one: one.service or "-",
-        tsv_text=lambda one: one.service,
+        format_tsv_cell=lambda one: one.service,
         min_detail_level=TableDetailLevel.CONDENSED,
     ),
     Column(title="STATUS", text=lambda one: one.status.value, colour=lambda one: choose_state_colour(one.status)),
@@ -59,14 +59,14 @@ _COLUMNS: tuple[Column[HealthAnswer], ...] = (
         title="WHY",
         text=lambda one: one.reason,
         has_flexible_width=True,
-        has_content_to_show=lambda one: bool(one.reason),
+        row_has_content=lambda one: bool(one.reason),
     ),
 )
 
 
 def build_health_listing(answer: HealthAnswer) -> OutputListing[HealthAnswer]:
     """Return an output listing with one row for a health check's result."""
-    document: HealthDocument = {
+    document: HealthCommandDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "checks": [
             {
@@ -98,7 +98,7 @@ def health(address: str, service: str, access: GrpcConnectionOptions, output: Ou
 
     Example: quaestor health localhost:5161 Worker
     """
-    listing = output.show(lambda: build_health_listing(check_health(address, service, access)))
+    listing = output.print_or_watch_listing(lambda: build_health_listing(check_health(address, service, access)))
     return EXIT_CODES_BY_STATUS[listing.rows[0].status]
 
 

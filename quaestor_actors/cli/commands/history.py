@@ -10,7 +10,7 @@ from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.operations.queries.history import list_changed_files, load_cluster_history, require_history_entry
-from quaestor_actors.operations.queries.records import describe_cluster_choice
+from quaestor_actors.operations.queries.records import explain_default_cluster_choice
 from quaestor_actors.operations.views.history import HistoryRow, build_history_entry_listing, build_history_listing
 from quaestor_actors.operations.views.listing import OutputListing
 
@@ -46,16 +46,16 @@ def history(
     def build_listing() -> OutputListing[HistoryRow]:
         directory, past = load_cluster_history(name)
         if number is None:
-            choice = "" if name is not None else describe_cluster_choice(directory)
+            choice = "" if name is not None else explain_default_cluster_choice(directory)
             remarks = (*_describe_changed_files(past), *([choice] if choice else []))
             return build_history_listing(past, cluster=directory.name, remarks=remarks)
         entry = require_history_entry(past, number)
         width = output.measure_screen().width
         return build_history_entry_listing(
-            past, entry, _diff_against_previous(past, entry), cluster=directory.name, width=width
+            past, entry, _diff_against_previous_configuration(past, entry), cluster=directory.name, width=width
         )
 
-    output.show(build_listing)
+    output.print_or_watch_listing(build_listing)
 
 
 def _select_file_content(entry: HistoryEntry, name: str | None) -> bytes:
@@ -72,7 +72,7 @@ def _select_file_content(entry: HistoryEntry, name: str | None) -> bytes:
     return files[max(named, key=len)]
 
 
-def _diff_against_previous(past: ConfigurationHistory, entry: HistoryEntry) -> tuple[str, ...]:
+def _diff_against_previous_configuration(past: ConfigurationHistory, entry: HistoryEntry) -> tuple[str, ...]:
     previous = None if entry.former is None else past.find_entry(entry.former)
     if previous is None:
         return ()

@@ -23,19 +23,19 @@ from quaestor_actors.operations.actions.host_rollout import (
 )
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.hosts import THIS_HOST, fetch_local_status
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_local_status
 from quaestor_actors.operations.views.changes import format_config_change_lines
 from quaestor_actors.operations.views.plan import (
-    add_host_to_subjects,
     describe_empty_plan,
     format_plan_steps,
     list_unfinished_actions,
+    qualify_actions_with_host,
 )
 from quaestor_actors.operations.waiting.outcome import RequestedChange
 
-CHANGE_TIMEOUT_S = 300.0
+DEFAULT_CONFIG_CHANGE_TIMEOUT_S = 300.0
 
-_MAX_AUTO_CONFIRMATIONS = 3
+_MAX_PLAN_CHANGES_ACCEPTED_BY_YES = 3
 """The number of times that `--yes` confirms a plan anew when it changes before it could be carried out."""
 
 
@@ -46,7 +46,7 @@ class ChangeOptions:
     command_name: str
     skips_confirmation: bool
     """Whether to make the change without asking for confirmation."""
-    no_wait: bool = False
+    skips_waiting_for_completion: bool = False
     timeout_s: float | None = None
     """The seconds to wait for each host, or None for the default."""
     digest: str = ""
@@ -77,16 +77,18 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, file: str = "")
     _print_plans(rollout, plans, file)
     if not (options.skips_confirmation or options.digest) and any(plan.actions for plan in plans.values()):
         ask_for_confirmation()
-    if rollout.host_order == (THIS_HOST,):
-        change = _begin_confirmed_change(rollout, THIS_HOST, plans[THIS_HOST], options, file)
-        if not options.no_wait:
-            wait_for_local_change(change, rollout.directory.name, options.timeout_s)
+    if rollout.host_order == (LOCAL_HOST_PLACEHOLDER,):
+        change = _begin_confirmed_change(rollout, LOCAL_HOST_PLACEHOLDER, plans[LOCAL_HOST_PLACEHOLDER], options, file)
+        if not options.skips_waiting_for_completion:
+            wait_for_local_config_change(change, rollout.directory.name, options.timeout_s)
         return
     changes = [_change_host_and_wait(rollout, host, plans[host], options) for host in rollout.host_order]
     # A later host may be the coordinator, and have placed new floating members on an earlier one.
     for change in changes[:-1]:
         wait_for_change(
-            change, rollout.directory.name, CHANGE_TIMEOUT_S if options.timeout_s is None else options.timeout_s
+            change,
+            rollout.directory.name,
+            DEFAULT_CONFIG_CHANGE_TIMEOUT_S if options.timeout_s is None else options.timeout_s,
         )
     if rollout.skipped_hosts:
         raise OperationError("not all hosts have the configuration; name those that were left out when they are back")
@@ -96,10 +98,10 @@ def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: st
     """Print each host's planned actions, and on standard error the plan's steps or that nothing changes."""
     remarks = []
     for host, plan in plans.items():
-        for action in add_host_to_subjects(summarize_actions(plan.actions), host):
+        for action in qualify_actions_with_host(summarize_actions(plan.actions), host):
             click.echo(str(action))
         remarks += format_plan_steps(plan, host)
-    if THIS_HOST in plans and not plans[THIS_HOST].actions:
+    if LOCAL_HOST_PLACEHOLDER in plans and not plans[LOCAL_HOST_PLACEHOLDER].actions:
         tree = fetch_local_status(rollout.directory).tree
         remarks = [
             describe_empty_plan(file, list_unfinished_actions(tree)),
@@ -116,7 +118,7 @@ def _begin_confirmed_change(
 
     If the plan has changed since then, show the new one and ask the user to confirm it, which needs a terminal.
     """
-    confirmations_left = _MAX_AUTO_CONFIRMATIONS if options.skips_confirmation else 0
+    confirmations_left = _MAX_PLAN_CHANGES_ACCEPTED_BY_YES if options.skips_confirmation else 0
     while True:
         try:
             return request_host_config_change(rollout, host, plan, options.command_name)
@@ -145,7 +147,9 @@ def _change_host_and_wait(rollout: HostRollout, host: str, plan: ChangePlan, opt
     try:
         change = _begin_confirmed_change(rollout, host, plan, options)
         wait_for_change(
-            change, rollout.directory.name, CHANGE_TIMEOUT_S if options.timeout_s is None else options.timeout_s
+            change,
+            rollout.directory.name,
+            DEFAULT_CONFIG_CHANGE_TIMEOUT_S if options.timeout_s is None else options.timeout_s,
         )
     except (click.exceptions.Exit, click.Abort, KeyboardInterrupt):
         click.echo(f"quaestor: {rest}", err=True)
@@ -171,12 +175,14 @@ def _describe_other_hosts(order: tuple[str, ...], current: str) -> str:
     return "; ".join(parts) or "there is no other host"
 
 
-def wait_for_local_change(change: RequestedChange, cluster: str, timeout_s: float | None) -> None:
+def wait_for_local_config_change(change: RequestedChange, cluster: str, timeout_s: float | None) -> None:
     """Wait for a change of this host's configuration, and print each member as it finishes.
 
     If `timeout_s` is None, the default timeout applies.
     """
-    wait_for_change(change, cluster, CHANGE_TIMEOUT_S if timeout_s is None else timeout_s, print_member_change)
+    wait_for_change(
+        change, cluster, DEFAULT_CONFIG_CHANGE_TIMEOUT_S if timeout_s is None else timeout_s, print_member_change
+    )
 
 
 def ask_for_confirmation() -> None:

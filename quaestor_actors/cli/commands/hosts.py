@@ -21,4 +21,4 @@ def hosts(name: str | None, output: OutputOptions) -> None:
 
     Example: quaestor hosts -w
     """
-    output.show(lambda: fetch_hosts_listing(find_running_cluster(name)))
+    output.print_or_watch_listing(lambda: fetch_hosts_listing(find_running_cluster(name)))

@@ -156,10 +156,10 @@ def build_initial_config(
         program=_resolve_program(words[0], directory=directory, here=here, environ=environ),
         arguments=words[1:],
         environment_variables=tuple((found[1], found[2]) for found in assignments),
-        working_directory=_make_relative(directory, here, here=here),
+        working_directory=_make_path_relative_to_config_dir(directory, here, here=here),
         services=tuple(dict.fromkeys(services)),
         count=count,
-        existing_balancer_file=balancer_file,
+        existing_balancer_config_file=balancer_file,
         known_stateful_program=detect_single_instance_program(words),
     )
     _validate_initial_config(starter)
@@ -171,7 +171,7 @@ def _validate_initial_config(starter: InitialConfig) -> None:
     # Imported late for the same reason as in `init`.
     from pydantic import TypeAdapter, ValidationError
 
-    from quaestor_actors.config.keys.value_rules import Arguments, FileName, ServiceName
+    from quaestor_actors.config.keys.value_rules import FileName, ServiceName, ValidatedCommandArguments
     from quaestor_actors.config.keys.variables import find_variable_placeholder
 
     for word in (starter.program, *starter.arguments, *dict(starter.environment_variables).values(), *starter.services):
@@ -180,7 +180,7 @@ def _validate_initial_config(starter: InitialConfig) -> None:
     texts: list[tuple[Any, str]] = [
         (FileName, starter.program),
         (FileName, starter.working_directory),
-        *((Arguments, shlex.quote(argument)) for argument in starter.arguments),
+        *((ValidatedCommandArguments, shlex.quote(argument)) for argument in starter.arguments),
         *((ServiceName, service) for service in starter.services),
     ]
     for rule, text in texts:
@@ -205,7 +205,7 @@ def _validate_initial_config(starter: InitialConfig) -> None:
 def _resolve_program(word: str, *, directory: Path, here: Path, environ: Mapping[str, str]) -> str:
     """Check that the program exists, and return the name or path to write into the configuration."""
     # Imported late for the same reason as in `init`.
-    from quaestor_actors.config.checks.process import ExecutableNotFoundError, ExecutableNotUsableError, find_executable
+    from quaestor_actors.config.checks.process import ExecutableNotFoundError, ProgramCannotStartError, find_executable
 
     try:
         found = find_executable(word, directories=[here], links={}, search_path=environ.get("PATH", os.defpath))
@@ -214,17 +214,17 @@ def _resolve_program(word: str, *, directory: Path, here: Path, environ: Mapping
         # Debian has no `python`.
         other = f"; did you mean {word}3?" if shutil.which(f"{word}3", path=environ.get("PATH")) else ""
         raise click.UsageError(f"there is no program {word} in {here}{where}{other}") from error
-    except ExecutableNotUsableError as error:
+    except ProgramCannotStartError as error:
         raise click.UsageError(str(error)) from error
     environment = environ.get("VIRTUAL_ENV", "")
     # Without its directory, a program of a virtual environment is found only where that is active.
     is_of_environment = bool(environment) and PurePath(found).is_relative_to(environment)
     if os.path.isabs(word) or not (os.sep in word or PurePath(found).parent == here or is_of_environment):  # noqa: PTH117
         return word
-    return _make_relative(directory, Path(found), here=here)
+    return _make_path_relative_to_config_dir(directory, Path(found), here=here)
 
 
-def _make_relative(directory: Path, path: Path, *, here: Path) -> str:
+def _make_path_relative_to_config_dir(directory: Path, path: Path, *, here: Path) -> str:
     """Return a path relative to the configuration's directory, if both are under the current directory.
 
     Otherwise the path is returned unchanged.

@@ -20,7 +20,7 @@ import click
 
 from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.machine.kernel import require_system_calls
-from quaestor_actors.adapters.output.own_output import wrap_nonblocking
+from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.cli.options import config_option, host_option
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
@@ -37,16 +37,16 @@ from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.exit_codes import choose_exit_code
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
-    ConfigurationReading,
+    ConfigurationReadResult,
     read_cluster_config,
     read_load_balancer_config,
 )
 from quaestor_actors.util import bounded, paths, running_code
 from quaestor_actors.util.directory_names import (
-    build_stable_path,
     find_current_directory,
-    remember_current_directory,
-    substitute_link_targets,
+    make_absolute_keeping_symlinks,
+    replace_symlinks_with_targets,
+    save_current_directory_identity,
 )
 
 log_format_option = click.option(
@@ -69,10 +69,10 @@ detach_option = click.option(
 )
 
 
-def _launch_and_report_errors(
-    read: Callable[..., ConfigurationReading], directory: Path | None, log_format: LogFormat, *, detach: bool
+def _launch_cluster_and_report_errors(
+    read: Callable[..., ConfigurationReadResult], directory: Path | None, log_format: LogFormat, *, detach: bool
 ) -> int:
-    console = create_console(log_format, wrap_nonblocking(sys.stderr))
+    console = create_console(log_format, make_stream_nonblocking(sys.stderr))
     if log_format is not LogFormat.CONSOLE:
         log_errors_as_json(sys.stderr)
     # SIGHUP asks for the files to be read again. It stays blocked until the launcher handles signals.
@@ -89,7 +89,7 @@ def _launch_and_report_errors(
 
 
 def _read_config_and_launch(
-    read: Callable[..., ConfigurationReading],
+    read: Callable[..., ConfigurationReadResult],
     directory: Path | None,
     console: Console,
     log_format: LogFormat,
@@ -112,20 +112,22 @@ def _read_config_and_launch(
     launch = LaunchCommand(
         read_configuration=read,
         directory=directory,
-        is_balancer=read is read_load_balancer_config,
+        runs_only_a_balancer=read is read_load_balancer_config,
         writers=FileWriteDetector(),
-        warn=lambda text: _print_remarks((f"{LOGGER_NAME}: {text}",), console),
+        print_warning=lambda text: _print_configuration_warnings((f"{LOGGER_NAME}: {text}",), console),
     )
     start = launch.choose_start_configuration(reader)
     reading = start.loaded_configuration
-    _print_remarks(reading.remarks, console)
+    _print_configuration_warnings(reading.warnings, console)
     if start.refusal:
-        launch.warn(f"running {reading.spec.name} from its history, because the files cannot be used:\n{start.refusal}")
+        launch.print_warning(
+            f"running {reading.spec.name} from its history, because the files cannot be used:\n{start.refusal}"
+        )
     else:
-        file = f"{reading.watched_files[0]}{_describe_sample_use(reading, directory)}"
+        file = f"{reading.watched_files[0]}{_explain_fallback_to_sample_config(reading, directory)}"
         console(ConsoleLine(text=f"{LOGGER_NAME}: running {reading.spec.name} from {file}"))
     # Later readings use the directory by its name, not by where its links lead today: that may become the next release.
-    place = build_stable_path(reading.watched_files[0].parent)
+    place = make_absolute_keeping_symlinks(reading.watched_files[0].parent)
     here = _find_launch_directory(place)
     if (
         systemd.is_started_by_systemd(os.getpid(), os.environ)
@@ -133,13 +135,13 @@ def _read_config_and_launch(
         and not paths.is_directory(place)
     ):
         # The unit's WorkingDirectory is a link that leads nowhere. The release in force may still be there.
-        here, release = place, substitute_link_targets(str(place), reading.configuration.links)
+        here, release = place, replace_symlinks_with_targets(str(place), reading.configuration.links)
         with contextlib.suppress(OSError):
             bounded.write_with_timeout(release, os.chdir, release)
     # Members without a workingDirectory start here.
-    remember_current_directory(here)
+    save_current_directory_identity(here)
 
-    def reread_configuration(directory: Path | None, previous: Configuration | None) -> ConfigurationReading:
+    def reread_configuration(directory: Path | None, previous: Configuration | None) -> ConfigurationReadResult:
         # A process group of its own: cancelling the reader also ends the processes that it has started.
         os.setpgid(0, 0)
         # If the directory has gone, a configuration that needs no files there is still valid.
@@ -151,14 +153,16 @@ def _read_config_and_launch(
         # Programs may be missing only for files that were in force before.
         return read(directory, previous=previous, is_tolerant=bool(previous.digest))
 
-    def start_configuration_reader(previous: Configuration | None) -> _ReloadReader:
-        return _ReloadReader(ConfigurationReader(partial(reread_configuration, previous=previous), place), console)
+    def start_configuration_reader(previous: Configuration | None) -> _ConfigurationReloadReader:
+        return _ConfigurationReloadReader(
+            ConfigurationReader(partial(reread_configuration, previous=previous), place), console
+        )
 
     source = ConfigurationSource(
         files=tuple(place / file.name for file in reading.watched_files),
         begin_reading=start_configuration_reader,
         watched_patterns=reading.configuration.watched,
-        read_at_ns=reader.began_at_ns,
+        read_at_ns=reader.reading_started_at_ns,
         writers=launch.writers,
         refusal=start.refusal,
     )
@@ -174,7 +178,7 @@ def _read_config_and_launch(
     return run_in_background(spec, lambda ready: run(console=console, ready=ready))
 
 
-def _describe_sample_use(reading: ConfigurationReading, directory: Path | None) -> str:
+def _explain_fallback_to_sample_config(reading: ConfigurationReadResult, directory: Path | None) -> str:
     """Return the text that explains why the sample configuration runs, or an empty string if it does not."""
     here = find_current_directory()
     if directory is not None or reading.watched_files[0].parent.resolve() == here.resolve():
@@ -192,7 +196,7 @@ def _find_launch_directory(place: Path) -> Path:
     return place if here == here.resolve() == place.resolve() else here
 
 
-class _ReloadReader:
+class _ConfigurationReloadReader:
     """Rereads a running cluster's configuration, prints its remarks, and returns only the specification."""
 
     def __init__(self, reader: ConfigurationReader, console: Console) -> None:
@@ -202,11 +206,11 @@ class _ReloadReader:
 
     def wait_for_result(self) -> ClusterSpec:
         reading = self._reader.wait_for_result()
-        _print_remarks(reading.remarks, self._console)
+        _print_configuration_warnings(reading.warnings, self._console)
         return replace(reading.spec, origin=reading.configuration)
 
 
-def _print_remarks(remarks: tuple[str, ...], console: Console) -> None:
+def _print_configuration_warnings(remarks: tuple[str, ...], console: Console) -> None:
     for remark in remarks:
         console(ConsoleLine(text=remark, level=logging.WARNING))
 
@@ -231,7 +235,7 @@ def cluster(config_directory: Path | None, host: str | None, detach: bool, log_f
     # Secrets are removed from the environment of this process; later readings still check whether they are set.
     environ = dict(os.environ)
     read = partial(read_cluster_config, host=host, environ=environ)
-    return _launch_and_report_errors(read, config_directory, LogFormat(log_format), detach=detach)
+    return _launch_cluster_and_report_errors(read, config_directory, LogFormat(log_format), detach=detach)
 
 
 @click.command("load-balancer")
@@ -245,4 +249,6 @@ def load_balancer(config_directory: Path | None, detach: bool, log_format: str) 
 
     Example: quaestor load-balancer -c conf
     """
-    return _launch_and_report_errors(read_load_balancer_config, config_directory, LogFormat(log_format), detach=detach)
+    return _launch_cluster_and_report_errors(
+        read_load_balancer_config, config_directory, LogFormat(log_format), detach=detach
+    )

@@ -16,13 +16,13 @@ from quaestor_actors.operations.queries.server_access import GrpcConnectionOptio
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableDetailLevel
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import LoadDocument, ServiceLoadDocument
+    from quaestor_actors.operations.views.documents.listings import LoadCommandDocument, ServiceLoadDocument
     from quaestor_actors.rpc.load_reporting_pb2 import LoadReportResponse
 
 LOAD_REPORTING_GRPC_SERVICE = "Quaestor.LoadReporting.LoadReportingGrpc"
 TICKS_PER_MICROSECOND = 10
 _DOTNET_EPOCH = datetime(1, 1, 1, tzinfo=UTC)
-_MAX_TIMESTAMP_TICKS = (
+_MAX_DOTNET_TIMESTAMP_TICKS = (
     (datetime.max.replace(tzinfo=UTC) - _DOTNET_EPOCH) // timedelta(microseconds=1) * TICKS_PER_MICROSECOND
 )
 
@@ -50,7 +50,7 @@ class ServiceLoadRow:
     def changed_at(self) -> str | None:
         """The time at which the load report last changed, as ISO 8601, or None if never or unknown."""
         ticks = self.report.timestamp_ticks
-        if not 0 < ticks <= _MAX_TIMESTAMP_TICKS:
+        if not 0 < ticks <= _MAX_DOTNET_TIMESTAMP_TICKS:
             return None
         return (_DOTNET_EPOCH + timedelta(microseconds=ticks // TICKS_PER_MICROSECOND)).isoformat(
             timespec="milliseconds"
@@ -71,7 +71,7 @@ _COLUMNS: tuple[Column[ServiceLoadRow], ...] = (
     Column(
         title="SCOPE",
         text=lambda one: one.scope or "-",
-        tsv_text=lambda one: one.scope,
+        format_tsv_cell=lambda one: one.scope,
         min_detail_level=TableDetailLevel.WIDE,
     ),
     Column(title="LOAD", text=lambda one: _format_decimal(one.load)),
@@ -98,7 +98,7 @@ _COLUMNS: tuple[Column[ServiceLoadRow], ...] = (
 
 def build_load_listing(load: ServiceLoadRow) -> OutputListing[ServiceLoadRow]:
     """Return an output listing with one row for a service's load."""
-    document: LoadDocument = {"schemaVersion": SCHEMA_VERSION, "loads": [_build_load_document(load)]}
+    document: LoadCommandDocument = {"schemaVersion": SCHEMA_VERSION, "loads": [_build_load_document(load)]}
     return OutputListing(columns=_COLUMNS, rows=(load,), document=document)
 
 
@@ -133,7 +133,7 @@ def load(address: str, service: str, scope: str, access: GrpcConnectionOptions, 
 
     Example: quaestor load localhost:5161 Worker
     """
-    output.show(lambda: build_load_listing(fetch_load(address, service, scope, access)))
+    output.print_or_watch_listing(lambda: build_load_listing(fetch_load(address, service, scope, access)))
 
 
 def fetch_load(address: str, service: str, scope: str, access: GrpcConnectionOptions) -> ServiceLoadRow:

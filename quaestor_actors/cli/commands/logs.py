@@ -14,7 +14,7 @@ from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.screen import ColourChoice, inspect_screen
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
-from quaestor_actors.operations.queries.host_records import HostRecords
+from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.output_of_hosts import (
     DEFAULT_LINE_COUNT,
     LINE_COUNT_WITHOUT_SELECTOR,
@@ -24,9 +24,9 @@ from quaestor_actors.operations.queries.output_of_hosts import (
     encode_json_lines,
 )
 from quaestor_actors.operations.queries.records import (
-    describe_cluster_choice,
+    create_remote_log_fetcher_by_name,
+    explain_default_cluster_choice,
     find_log_directory,
-    open_host_records_by_name,
 )
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.text import (
@@ -99,20 +99,20 @@ def logs(
     elif count is None:
         count = choose_default_line_count(selectors, period)
     directory = find_log_directory(name)
-    if name is None and (choice := describe_cluster_choice(directory)):
+    if name is None and (choice := explain_default_cluster_choice(directory)):
         emit_remark(choice)
     try:
         output = AllHostsOutputReader(
-            directory, open_host_records_by_name(directory.name), selectors, count=count, period=period
+            directory, create_remote_log_fetcher_by_name(directory.name), selectors, count=count, period=period
         )
     except NotRunningError as error:
         emit_remark(f"this is the output of this host alone ({error})")
-        output = AllHostsOutputReader(directory, HostRecords(), selectors, count=count, period=period)
+        output = AllHostsOutputReader(directory, RemoteLogFetcher(), selectors, count=count, period=period)
     writer = LogLineWriter(output.members, is_json=form == "json", has_times=has_times)
-    writer.write(output.read_newest_lines(has_times=writer.needs_times, is_following=is_followed))
+    writer.write(output.read_newest_lines(has_times=writer.needs_line_timestamps, is_following=is_followed))
     while is_followed:
-        if not output.members_with_backlog:
-            time.sleep(output.poll_interval_s)
+        if not output.members_with_unread_lines:
+            time.sleep(output.new_lines_poll_interval_s)
         for lines in output.read_new_lines():
             writer.write([lines])
 
@@ -130,7 +130,7 @@ class LogLineWriter:
         self._is_for_terminal = inspect_screen(sys.stdout, ColourChoice.AUTO, os.environ).is_terminal
         self._is_json = is_json
         self._has_times = self._is_for_terminal if has_times is None else has_times
-        self.needs_times = is_json or self._has_times or self._name_width > 0
+        self.needs_line_timestamps = is_json or self._has_times or self._name_width > 0
         """Whether the log lines must be read with timestamps, for display or for sorting."""
 
     def write(self, found: Iterable[OutputLines]) -> None:
@@ -155,7 +155,7 @@ class LogLineWriter:
         if self._is_json:
             return encode_json_lines(lines).encode()
         prefix = f"{lines.member:{self._name_width}} | " if self._name_width else ""
-        start = (f"{self._format_time(lines.at)} {prefix}" if self._has_times else prefix).encode()
+        start = (f"{self._format_time(lines.written_at)} {prefix}" if self._has_times else prefix).encode()
         texts = lines.texts
         if self._is_for_terminal:
             texts = [sanitize_for_terminal(text.decode(errors="replace")).encode() for text in texts]

@@ -30,7 +30,7 @@ from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Col
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import NotifyDocument
+    from quaestor_actors.operations.views.documents.listings import NotifyCommandDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,7 +68,7 @@ _COLUMNS: tuple[Column[NotifyRow], ...] = (
         title="TRIAL",
         text=lambda one: "failed" if _has_test_message_failed(one) else "arrived",
         colour=lambda one: Colour.RED if _has_test_message_failed(one) else Colour.GREEN,
-        has_content_to_show=lambda one: one.test_outcome is not None,
+        row_has_content=lambda one: one.test_outcome is not None,
     ),
     Column(title="UNSENT", text=lambda one: str(one.unsent_count)),
     Column(
@@ -80,7 +80,7 @@ _COLUMNS: tuple[Column[NotifyRow], ...] = (
         title="PROBLEM",
         text=lambda one: one.problem_text or MISSING_VALUE_TEXT,
         has_flexible_width=True,
-        has_content_to_show=lambda one: bool(one.problem_text),
+        row_has_content=lambda one: bool(one.problem_text),
     ),
 )
 
@@ -98,7 +98,7 @@ def notify(config_directory: Path | None, host: str | None, output: OutputOption
 
     Example: quaestor notify --test
     """
-    listing = output.show(lambda: _inspect_receivers(config_directory, host, is_test=is_test))
+    listing = output.print_or_watch_listing(lambda: _inspect_receivers(config_directory, host, is_test=is_test))
     return ExitCode.FAILED if any(map(_has_test_message_failed, listing.rows)) else ExitCode.OK
 
 
@@ -154,7 +154,7 @@ def _send_test_messages(spec: ClusterSpec) -> Iterator[tuple[str, DeliveryOutcom
 
 def build_notify_listing(rows: list[NotifyRow]) -> OutputListing[NotifyRow]:
     """Return the listing of the receivers, in the order of the configuration."""
-    document: NotifyDocument = {
+    document: NotifyCommandDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "receivers": [
             {

@@ -78,7 +78,7 @@ def peers(group: str | None, output: OutputOptions) -> None:
 
     Example: quaestor peers shop
     """
-    output.show(lambda: _wrap_header_lines(fetch_peers_listing(group), output))
+    output.print_or_watch_listing(lambda: _wrap_header_lines(fetch_peers_listing(group), output))
 
 
 def _wrap_header_lines(listing: OutputListing[PeerRow], output: OutputOptions) -> OutputListing[PeerRow]:

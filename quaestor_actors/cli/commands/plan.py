@@ -83,9 +83,9 @@ def plan(
             reply.plan,
             cluster=directory.name,
             file=str(reading.watched_files[0]),
-            remarks=(*reading.remarks, *format_config_change_lines(tree.change, tree.agents, time.time())),
+            remarks=(*reading.warnings, *format_config_change_lines(tree.change, tree.agents, time.time())),
             unfinished_actions=list_unfinished_actions(tree),
             width=output.measure_screen().width,
         )
 
-    output.show(build_listing)
+    output.print_or_watch_listing(build_listing)

@@ -22,7 +22,7 @@ from quaestor_actors.operations.queries.configuration import ConfigurationReader
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.registry import fetch_registry_contents, fetch_registry_state
 from quaestor_actors.operations.queries.registry_store import (
-    RemovalTarget,
+    RegistryEntryToRemove,
     build_removal_target_for_key,
     build_removal_target_for_location,
     find_entries_to_remove,
@@ -31,11 +31,11 @@ from quaestor_actors.operations.queries.registry_store import (
     read_registry_contents,
     remove_entry,
 )
-from quaestor_actors.operations.queries.registry_watch import EtcdRegistryWatcher, watch_cluster_registry
+from quaestor_actors.operations.queries.registry_watch import EtcdRegistryWatcher, poll_and_print_registry_changes
 from quaestor_actors.operations.queries.service_health import (
     check_services_health,
-    collect_tls_by_service,
-    read_cluster_service_tls,
+    collect_tls_files_by_service,
+    read_tls_files_of_cluster_services,
 )
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 from quaestor_actors.operations.views.registry import (
@@ -119,7 +119,7 @@ def list_(config_directory: Path | None, name: str | None, output: OutputOptions
 
     Example: quaestor registry list -c conf -o json
     """
-    output.show(_RegistryLister(*_find_source_and_spec(config_directory, name)).build_listing)
+    output.print_or_watch_listing(_RegistryLister(*_find_source_and_spec(config_directory, name)).build_listing)
 
 
 class _RegistryLister:
@@ -128,7 +128,7 @@ class _RegistryLister:
     def __init__(self, source: RegistrySource, spec: ClusterSpec | None) -> None:
         """Store the registry's source, and the TLS settings of the configuration if one was named."""
         self._source = source
-        self._tls = None if spec is None else collect_tls_by_service(spec)
+        self._tls_settings_by_service = None if spec is None else collect_tls_files_by_service(spec)
 
     def build_listing(self) -> OutputListing[RegistryRow]:
         """Read the registry, check each service's health, and return the output listing."""
@@ -137,17 +137,19 @@ class _RegistryLister:
             fetch_registry_contents(source) if isinstance(source, Path) else asyncio.run(_read_store_contents(source))
         )
         locations = [entry.location for entry in contents.entries]
-        if self._tls is None:
+        if self._tls_settings_by_service is None:
             # Only now: reading the configuration forks this process, and gRPC starts threads in it.
             has_tls = any(location.use_tls for location in locations)
-            self._tls = _read_tls_or_warn(source) if has_tls and isinstance(source, Path) else {}
+            self._tls_settings_by_service = _read_tls_or_warn(source) if has_tls and isinstance(source, Path) else {}
         remarks = _describe_registry_source(source) if isinstance(source, Path) else ()
-        return build_registry_listing(contents, check_services_health(locations, self._tls), extra_remarks=remarks)
+        return build_registry_listing(
+            contents, check_services_health(locations, self._tls_settings_by_service), extra_remarks=remarks
+        )
 
 
 def _read_tls_or_warn(directory: Path) -> dict[str, ClientTls]:
     try:
-        return read_cluster_service_tls(directory)
+        return read_tls_files_of_cluster_services(directory)
     except ConfigError as error:
         first = str(error).splitlines()[0]
         click.echo(f"quaestor: services are asked without the certificates of the configuration ({first})", err=True)
@@ -197,7 +199,9 @@ def watch(config_directory: Path | None, name: str | None, form: OutputFormat) -
             click.echo(line(change, datetime.now().astimezone()))
 
     if isinstance(source, Path):
-        watch_cluster_registry(lambda: fetch_registry_contents(source), print_changes=show, report=_print_timestamped)
+        poll_and_print_registry_changes(
+            lambda: fetch_registry_contents(source), print_changes=show, report=_print_timestamped
+        )
     asyncio.run(_watch_stores(source, show))
 
 
@@ -247,7 +251,7 @@ def remove_(
     click.echo(f"removed {escape_unprintable(key)}")
 
 
-async def _remove_from_stores(specs: tuple[StoreSpec, ...], target: RemovalTarget, *, is_forced: bool) -> str:
+async def _remove_from_stores(specs: tuple[StoreSpec, ...], target: RegistryEntryToRemove, *, is_forced: bool) -> str:
     async with query_first_available_store(specs, lambda store: find_entries_to_remove(store, target)) as (
         store,
         found,
@@ -265,16 +269,18 @@ def _explain_impossible_removal(directory: Path) -> str:
     return f"the registry of {directory.name} is in {registry_view.store}: name its configuration directory with -c"
 
 
-def _parse_removal_target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> RemovalTarget:
+def _parse_removal_target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> RegistryEntryToRemove:
     match what:
-        case (key,) if key.startswith(location_key.PREFIX):
+        case (key,) if key.startswith(location_key.LOCATION_KEY_PREFIX):
             if scope is not None or use_tls is not None:
                 raise click.UsageError("a key needs no --scope, --tls or --no-tls")
             return build_removal_target_for_key(key)
         case (service, address):
             return build_removal_target_for_location(_parse_location(service, address, scope or ""), use_tls=use_tls)
         case _:
-            raise click.UsageError(f"name SERVICE and HOST:PORT, or a key that begins with {location_key.PREFIX}")
+            raise click.UsageError(
+                f"name SERVICE and HOST:PORT, or a key that begins with {location_key.LOCATION_KEY_PREFIX}"
+            )
 
 
 def _parse_location(service: str, address: str, scope: str) -> Location:

@@ -40,7 +40,9 @@ def rollback(
     Example: quaestor rollback 7
     """
     directory = find_running_cluster(name)
-    options = ChangeOptions(command_name="rollback", skips_confirmation=yes, no_wait=no_wait, timeout_s=timeout_s)
+    options = ChangeOptions(
+        command_name="rollback", skips_confirmation=yes, skips_waiting_for_completion=no_wait, timeout_s=timeout_s
+    )
     if hosts is not None:
         if number is not None or no_wait:
             raise click.UsageError("--hosts takes one host after the other: leave out NUMBER and --no-wait")

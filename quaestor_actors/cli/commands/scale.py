@@ -10,7 +10,7 @@ from quaestor_actors.cli.commands.control import add_wait_options
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.shell_completion import complete_agent_names
 from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, wait_for_change
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.states import (
     DisplayState,
     PlanActionKind,
@@ -20,7 +20,7 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.views.text import format_state
-from quaestor_actors.operations.waiting.goals import GoalState, WantedState
+from quaestor_actors.operations.waiting.goals import GoalCheckResult, WantedState
 from quaestor_actors.operations.waiting.outcome import RequestedChange
 
 
@@ -68,14 +68,19 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
     )
     if no_wait:
         for action in scaled.actions:
-            click.echo(f"{action.verb} {qualify_with_host(action.subject, scaled.host)}: requested")
+            click.echo(f"{action.verb} {append_host_to_member_name(action.subject, scaled.host)}: requested")
         return
     limit_s = DEFAULT_WAIT_TIMEOUT_S if timeout_s is None else timeout_s
     title = f"scale {scaled.agent} {count}"
-    wait_for_change(RequestedChange(title=title, goals=scaled.goals), directory.name, limit_s, print_member_change)
+    wait_for_change(
+        RequestedChange(display_name=title, goals=scaled.member_states_to_wait_for),
+        directory.name,
+        limit_s,
+        print_member_change,
+    )
 
 
-def print_member_change(state: GoalState) -> None:
+def print_member_change(state: GoalCheckResult) -> None:
     """Print the result for one member that the scaling starts, stops or replaces."""
     actions = {WantedState.GONE: PlanActionKind.STOP, WantedState.RESTARTED: PlanActionKind.REPLACE}
     is_gone = state.state == DisplayState.NOT_THERE

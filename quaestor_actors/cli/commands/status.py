@@ -41,7 +41,7 @@ def status(selectors: tuple[str, ...], name: str | None, output: OutputOptions) 
 
     Example: quaestor status -o json
     """
-    output.show(lambda: _build_status_output(name, selectors, output))
+    output.print_or_watch_listing(lambda: _build_status_output(name, selectors, output))
 
 
 def _build_status_output(name: str | None, selectors: tuple[str, ...], output: OutputOptions) -> OutputListing[Any]:
@@ -97,4 +97,4 @@ def tree(name: str | None, output: OutputOptions) -> None:
     # `quaestor status` does not need this.
     from quaestor_actors.operations.views.tree import build_tree_listing
 
-    output.show(lambda: build_tree_listing(fetch_status_with_loads(find_running_cluster(name))))
+    output.print_or_watch_listing(lambda: build_tree_listing(fetch_status_with_loads(find_running_cluster(name))))

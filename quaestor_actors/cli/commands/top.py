@@ -43,7 +43,7 @@ def top(selectors: tuple[str, ...], name: str | None, every_s: float, output: Ou
     Example: quaestor top -n 5
     """
     if once or not (output.output_format.is_human_readable and output.measure_screen().is_terminal):
-        output.show(lambda: fetch_top_listing(find_running_cluster(name), selectors))
+        output.print_or_watch_listing(lambda: fetch_top_listing(find_running_cluster(name), selectors))
         return
     # Imported late: printing the list once does not need this.
     from quaestor_actors.cli.commands.top_terminal import TopTerminal

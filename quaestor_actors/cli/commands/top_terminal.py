@@ -16,17 +16,17 @@ from quaestor_actors.cli.terminal.background import BackgroundRunner
 from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S
 from quaestor_actors.cli.terminal.keyboard import Keyboard
 from quaestor_actors.cli.terminal.output_options import OutputOptions
-from quaestor_actors.cli.terminal.screen import Canvas
+from quaestor_actors.cli.terminal.screen import FullScreenDisplay
 from quaestor_actors.cli.terminal.top_screen import (
-    KeyEffect,
+    KeyPressEffect,
+    ScrollableContent,
     TopPage,
     TopState,
-    Viewport,
     compute_members_page_size,
     compute_text_page_size,
     format_row_name,
     handle_key,
-    move_advice_to_top,
+    move_advice_section_above_events,
     render_help_page,
     render_members_page,
     render_text_page,
@@ -36,18 +36,18 @@ from quaestor_actors.core.states import (
     MemberState,
 )
 from quaestor_actors.errors import NotRunningError, OperationError, QuaestorError
-from quaestor_actors.operations.actions.members import WANTED_STATE_BY_COMMAND, send_command
+from quaestor_actors.operations.actions.members import WANTED_STATE_BY_COMMAND, send_member_command_to_hosts
 from quaestor_actors.operations.queries.hosts import (
     explain_unreachable_host,
-    fall_back_to_local_status,
     fetch_host_views,
+    fetch_local_status_as_fallback,
     fetch_status_of_all_hosts,
     find_running_cluster,
     index_hosts_by_name,
 )
 from quaestor_actors.operations.queries.loads import add_member_loads
 from quaestor_actors.operations.queries.measurements import UsageSampler
-from quaestor_actors.operations.queries.member_log import INITIAL_LINE_COUNT, MemberLogReader
+from quaestor_actors.operations.queries.member_log import MAX_RECENT_LOG_LINES, MemberLogReader
 from quaestor_actors.operations.queries.selection import restrict_status_to_selectors
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus
@@ -84,9 +84,9 @@ class _TextPage:
     appends_lines: bool
     """Whether newly read lines are appended to the page instead of replacing its lines."""
     refresh_interval_s: float
-    lines: list[str] = field(default_factory=list)
-    dropped_line_count: int = 0
-    """The number of old lines that were dropped from the start of `lines`."""
+    content_lines: list[str] = field(default_factory=list)
+    discarded_old_line_count: int = 0
+    """The number of old lines that were dropped from the start of `content_lines`."""
     last_error: str = ""
     next_read_at: float = 0.0
     """The monotonic time at which the page's lines are next read."""
@@ -109,16 +109,16 @@ class TopTerminal:
             ConflictError: a selector names no member and no agent.
         """
         self._selectors = selectors
-        self._output = output
-        self._interval_s = every_s
+        self._output_options = output
+        self._poll_interval_s = every_s
         self._cluster = find_running_cluster(name).name
-        self._usage_sampler = UsageSampler()
+        self._resource_usage_sampler = UsageSampler()
         self._keyboard = Keyboard()
-        self._state = TopState(has_keyboard=self._keyboard.is_terminal)
+        self._ui_state = TopState(can_read_key_presses=self._keyboard.is_terminal)
         self._text_page: _TextPage | None = None
         self._command_label = ""
         """The last command and the member it was sent to, as text for the status message."""
-        self._command_goals: tuple[MemberGoal, ...] = ()
+        self._goals_of_last_command: tuple[MemberGoal, ...] = ()
         """The member states that the last command should lead to.
 
         They are kept until they are reached or `DEFAULT_WAIT_TIMEOUT_S` has passed.
@@ -129,17 +129,17 @@ class TopTerminal:
         """The start time of the poll that is in progress, or None if there is none."""
         self._next_poll_at = 0.0
         self._on_poll_result(self._fetch_status())
-        self._background_runner = BackgroundRunner(self._keyboard.wake)
+        self._background_runner = BackgroundRunner(self._keyboard.interrupt_wait_for_keys)
 
     def run(self) -> NoReturn:
         """Show the members until q or Ctrl+C."""
-        with Canvas(sys.stdout, self._keyboard) as canvas:
+        with FullScreenDisplay(sys.stdout, self._keyboard) as canvas:
             while True:
                 wait_s = self._start_due_polls()
                 self._draw(canvas)
                 for key in self._keyboard.wait_for_keys(wait_s):
                     self._handle_key(key)
-                self._background_runner.deliver_results()
+                self._background_runner.pass_results_to_callbacks()
         raise AssertionError("only a key or a signal ends the loop")
 
     # Polling the members
@@ -154,31 +154,31 @@ class TopTerminal:
         try:
             status = fetch_status_of_all_hosts(directory)
         except NotRunningError as error:
-            status = fall_back_to_local_status(directory, error)
+            status = fetch_local_status_as_fallback(directory, error)
             problems = (f"this host alone answers, without the others: {error}",)
         status = add_member_loads(directory, restrict_status_to_selectors(status, self._selectors))
-        return status, replace(self._usage_sampler.measure(status), errors=problems)
+        return status, replace(self._resource_usage_sampler.measure(status), errors=problems)
 
     def _on_poll_result(self, answer: tuple[ClusterStatus, TopMeasurements] | QuaestorError) -> None:
         """Show the result of a poll, and schedule the next poll."""
         now = time.monotonic()
         # CPU use is known only from the second poll on.
-        is_soon = bool(self._command_goals) or not self._next_poll_at
+        is_soon = bool(self._goals_of_last_command) or not self._next_poll_at
         self._next_poll_at, self._poll_started_at = (
-            now + (min(FAST_POLL_INTERVAL_S, self._interval_s) if is_soon else self._interval_s),
+            now + (min(FAST_POLL_INTERVAL_S, self._poll_interval_s) if is_soon else self._poll_interval_s),
             None,
         )
         if isinstance(answer, QuaestorError):
             self._last_error = f"this is the last answer: {answer}"
             return
-        self._status, self._latest_measurements = answer
+        self._status, self._latest_usage_measurements = answer
         self._last_error = ""
         self._rebuild_listing()
-        if self._command_goals:
+        if self._goals_of_last_command:
             self._show_command_progress()
 
     def _rebuild_listing(self) -> None:
-        self._listing = build_top_listing(self._status, self._latest_measurements, self._state.sort_order)
+        self._member_table = build_top_listing(self._status, self._latest_usage_measurements, self._ui_state.sort_order)
 
     def _start_due_polls(self) -> float:
         """Start the polls that are due, and return the seconds until the screen next needs an update."""
@@ -198,37 +198,39 @@ class TopTerminal:
     # Keys
 
     def _handle_key(self, key: str) -> None:
-        before = self._state
-        self._state, effect = handle_key(before, key, self._build_viewport())
-        if effect is KeyEffect.QUIT:
+        before = self._ui_state
+        self._ui_state, effect = handle_key(before, key, self._build_viewport())
+        if effect is KeyPressEffect.QUIT:
             raise click.exceptions.Exit(0)
-        if effect is KeyEffect.COMMAND:
-            self._send_chosen_command()
-        if self._state.sort_order is not before.sort_order:
+        if effect is KeyPressEffect.COMMAND:
+            self._send_confirmed_member_command()
+        if self._ui_state.sort_order is not before.sort_order:
             self._rebuild_listing()
-        if self._state.page is not before.page:
+        if self._ui_state.current_page is not before.current_page:
             self._text_page = self._open_text_page()
 
-    def _build_viewport(self) -> Viewport:
-        screen = self._output.measure_screen()
+    def _build_viewport(self) -> ScrollableContent:
+        screen = self._output_options.measure_screen()
         width, height = screen.width or 80, screen.height or 24
-        members = [format_row_name(row) for row in self._listing.rows]
+        members = [format_row_name(row) for row in self._member_table.rows]
         if self._text_page is None:
-            return Viewport(members=members, page_size=compute_members_page_size(height))
-        rows = wrap_text_rows(self._text_page.lines, width, first=self._text_page.dropped_line_count)
-        return Viewport(members=members, rows=rows, page_size=compute_text_page_size(height))
+            return ScrollableContent(member_names=members, visible_row_count=compute_members_page_size(height))
+        rows = wrap_text_rows(self._text_page.content_lines, width, first=self._text_page.discarded_old_line_count)
+        return ScrollableContent(member_names=members, rows=rows, visible_row_count=compute_text_page_size(height))
 
     def _find_selected_row(self) -> TopRow | None:
-        return next((row for row in self._listing.rows if format_row_name(row) == self._state.selected_member), None)
+        return next(
+            (row for row in self._member_table.rows if format_row_name(row) == self._ui_state.selected_member), None
+        )
 
     # Commands
 
-    def _send_chosen_command(self) -> None:
+    def _send_confirmed_member_command(self) -> None:
         """Send the chosen command to the selected member."""
-        row, command = self._find_selected_row(), self._state.pending_command
-        self._command_label = f"{command} {self._state.selected_member}"
-        self._command_goals = ()
-        self._state = replace(self._state, pending_command=None)
+        row, command = self._find_selected_row(), self._ui_state.command_awaiting_confirmation
+        self._command_label = f"{command} {self._ui_state.selected_member}"
+        self._goals_of_last_command = ()
+        self._ui_state = replace(self._ui_state, command_awaiting_confirmation=None)
         if row is None or command is None:
             self._set_status_message("it is gone", is_settled=True)
             return
@@ -243,23 +245,23 @@ class TopTerminal:
             self._set_status_message(str(answer), is_settled=True)
             return
         self._set_status_message("requested", is_settled=False)
-        self._command_goals, self._command_sent_at = answer, time.monotonic()
+        self._goals_of_last_command, self._command_sent_at = answer, time.monotonic()
         self._next_poll_at = 0.0
 
     def _show_command_progress(self) -> None:
         """Show the progress of the last command."""
         is_late = time.monotonic() > self._command_sent_at + DEFAULT_WAIT_TIMEOUT_S
-        for state in check_goals(index_hosts_by_name(self._status).values(), self._command_goals):
+        for state in check_goals(index_hosts_by_name(self._status).values(), self._goals_of_last_command):
             has_failed = state.progress is GoalProgress.FAILED or state.state == MemberState.BACKING_OFF
             reason = f": {state.reason}" if has_failed else ""
             is_settled = is_late or state.progress is not GoalProgress.OPEN
             self._set_status_message(f"{format_state(state.state)}{reason}", is_settled=is_settled)
-        if self._state.is_message_final:
-            self._command_goals = ()
+        if self._ui_state.is_status_message_final:
+            self._goals_of_last_command = ()
 
     def _set_status_message(self, outcome: str, *, is_settled: bool) -> None:
-        self._state = replace(
-            self._state, status_message=f"{self._command_label}: {outcome}", is_message_final=is_settled
+        self._ui_state = replace(
+            self._ui_state, status_message=f"{self._command_label}: {outcome}", is_status_message_final=is_settled
         )
 
     # Texts about a member
@@ -267,16 +269,16 @@ class TopTerminal:
     def _open_text_page(self) -> _TextPage | None:
         """Create the log or explanation page that the user has just switched to; return None for other pages."""
         row = self._find_selected_row()
-        if row is None or self._state.page not in {TopPage.LOG, TopPage.WHY}:
+        if row is None or self._ui_state.current_page not in {TopPage.LOG, TopPage.WHY}:
             return None
         name = format_row_name(row)
-        if self._state.page is TopPage.WHY:
-            why = partial(_explain_member, self._cluster, name, self._output)
+        if self._ui_state.current_page is TopPage.WHY:
+            why = partial(_fetch_member_explanation_lines, self._cluster, name, self._output_options)
             return _TextPage(
                 title=f"quaestor explain {name}",
                 read_lines=why,
                 appends_lines=False,
-                refresh_interval_s=self._interval_s,
+                refresh_interval_s=self._poll_interval_s,
             )
         host = "" if row.host == self._status.own_host else row.host
         log = MemberLogReader(cluster=self._cluster, member=row.member.member, host=host)
@@ -294,47 +296,47 @@ class TopTerminal:
             text.last_error = f": {answer}"
             return
         text.last_error, text.has_been_read = "", True
-        lines = [*text.lines, *answer] if text.appends_lines else answer
-        text.dropped_line_count += max(0, len(lines) - INITIAL_LINE_COUNT)
-        text.lines = lines[-INITIAL_LINE_COUNT:]
+        lines = [*text.content_lines, *answer] if text.appends_lines else answer
+        text.discarded_old_line_count += max(0, len(lines) - MAX_RECENT_LOG_LINES)
+        text.content_lines = lines[-MAX_RECENT_LOG_LINES:]
 
     # The screen
 
-    def _draw(self, canvas: Canvas) -> None:
-        screen = self._output.measure_screen()
+    def _draw(self, canvas: FullScreenDisplay) -> None:
+        screen = self._output_options.measure_screen()
         width, height = screen.width or 80, screen.height or 24
-        if self._state.page is TopPage.HELP:
-            lines = render_help_page(self._state, width=width, height=height)
+        if self._ui_state.current_page is TopPage.HELP:
+            lines = render_help_page(self._ui_state, width=width, height=height)
         elif (text := self._text_page) is not None:
             title = f"{text.title}{text.last_error}"
-            if not text.lines and not text.last_error:
+            if not text.content_lines and not text.last_error:
                 title += ": it has written nothing yet" if text.has_been_read else ": reading"
-            lines = render_text_page(title, self._state, self._build_viewport(), width=width, height=height)
+            lines = render_text_page(title, self._ui_state, self._build_viewport(), width=width, height=height)
         else:
             lines = render_members_page(
-                self._listing,
-                self._state,
+                self._member_table,
+                self._ui_state,
                 heading=self._format_heading(),
                 now=self._status.now,
                 width=width,
                 height=height,
                 has_colours=screen.has_colours,
-                is_wide=self._output.output_format is OutputFormat.WIDE,
+                is_wide=self._output_options.output_format is OutputFormat.WIDE,
             )
-        canvas.show(lines, render_final_text=self._render_final_page)
+        canvas.draw_full_screen_lines(lines, render_final_text=self._render_text_to_leave_on_exit)
 
-    def _render_final_page(self) -> str:
+    def _render_text_to_leave_on_exit(self) -> str:
         """Return the text that stays in the terminal after `top` exits."""
-        screen = self._output.measure_screen()
+        screen = self._output_options.measure_screen()
         return render_listing(
-            self._listing, self._output.output_format, width=screen.width, has_colours=screen.has_colours
+            self._member_table, self._output_options.output_format, width=screen.width, has_colours=screen.has_colours
         )
 
     def _format_heading(self) -> str:
         waited_s = 0.0 if self._poll_started_at is None else time.monotonic() - self._poll_started_at
         remark = (
             self._last_error
-            or f"every {self._interval_s:g} s, sorted by {self._state.sort_order.value} (keys w c m l n)"
+            or f"every {self._poll_interval_s:g} s, sorted by {self._ui_state.sort_order.value} (keys w c m l n)"
         )
         if waited_s >= SLOW_POLL_THRESHOLD_S and not self._last_error:
             remark = f"this is the last answer: the cluster has been silent for {waited_s:.0f} s"
@@ -351,7 +353,7 @@ def _send_member_command(cluster: str, command: MemberCommand, member: str, host
     view = fetch_host_views(directory)[host]
     if view.tree is None or not view.is_current:
         raise OperationError(f"nothing was done, as it is on {explain_unreachable_host(view)}")
-    reply = send_command(directory, command, {host: (member,)}).get(host)
+    reply = send_member_command_to_hosts(directory, command, {host: (member,)}).get(host)
     if reply is None:
         raise OperationError(f"{host} does not answer, and may have got the command or not")
     if reply.unknown:
@@ -372,7 +374,7 @@ def _format_log_line(text: bytes) -> str:
     return line + ELLIPSIS if len(text) > MAX_LINE_BYTES else line
 
 
-def _explain_member(cluster: str, name: str, output: OutputOptions) -> list[str]:
+def _fetch_member_explanation_lines(cluster: str, name: str, output: OutputOptions) -> list[str]:
     """Return the lines that `quaestor explain` prints for a member."""
     # Only this page needs it.
     from quaestor_actors.operations.reports.explain import fetch_explanation
@@ -384,4 +386,4 @@ def _explain_member(cluster: str, name: str, output: OutputOptions) -> list[str]
     screen = output.measure_screen()
     listing = build_explain_listing(known, width=screen.width, is_wide=False)
     text = render_listing(listing, OutputFormat.TABLE, width=screen.width, has_colours=screen.has_colours)
-    return move_advice_to_top(text.split("\n"))
+    return move_advice_section_above_events(text.split("\n"))

@@ -36,7 +36,9 @@ class VersionedComponent:
 
 _COLUMNS: tuple[Column[VersionedComponent], ...] = (
     Column(title="PART", text=lambda one: one.name),
-    Column(title="VERSION", text=lambda one: one.version or "not installed", tsv_text=lambda one: one.version or ""),
+    Column(
+        title="VERSION", text=lambda one: one.version or "not installed", format_tsv_cell=lambda one: one.version or ""
+    ),
 )
 
 
@@ -50,11 +52,11 @@ def _read_package_version(package: str) -> str | None:
 
 def _find_etcd_version() -> str | None:
     """Return the version of the etcd that a new cluster or group would get."""
-    from quaestor_actors.adapters.etcd.program import select_etcd
+    from quaestor_actors.adapters.etcd.program import select_etcd_program
     from quaestor_actors.core.etcd.choice import EtcdDataDirectory, NoSuitableEtcdError, format_version
 
     try:
-        program = select_etcd(EtcdDataDirectory(directory=""), search_path=os.environ.get("PATH", os.defpath))
+        program = select_etcd_program(EtcdDataDirectory(directory=""), search_path=os.environ.get("PATH", os.defpath))
     except NoSuitableEtcdError:
         return None
     return format_version(program.version) or "unknown"
@@ -79,4 +81,4 @@ def version(output: OutputOptions) -> None:
 
     Example: quaestor version -o json
     """
-    output.show(build_version_listing)
+    output.print_or_watch_listing(build_version_listing)

@@ -29,7 +29,7 @@ def xds(services: tuple[str, ...], name: str | None, output: OutputOptions) -> N
 
     Example: quaestor xds -w
     """
-    output.show(lambda: fetch_xds_listing(*_find_xds_cluster(name), services))
+    output.print_or_watch_listing(lambda: fetch_xds_listing(*_find_xds_cluster(name), services))
 
 
 def _find_xds_cluster(name: str | None) -> tuple[Path, ClusterStatus]:

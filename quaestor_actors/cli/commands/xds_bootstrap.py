@@ -27,7 +27,7 @@ from quaestor_actors.core.xds.bootstrap import (
 from quaestor_actors.errors import ConfigError, ConfigFault
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
-    ConfigurationReading,
+    ConfigurationReadResult,
     read_cluster_or_balancer_config,
     read_with_launcher_environment,
 )
@@ -37,7 +37,7 @@ from quaestor_actors.util.paths import make_absolute
 XDS_CONFIG_EXAMPLE = "xds: {port: 18000}"
 
 
-def _make_absolute(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
+def _make_option_path_absolute(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
     """Make a file option's path absolute without resolving links, which may later point at a renewed file."""
     return None if name is None else make_absolute(name)
 
@@ -59,7 +59,7 @@ def _add_client_tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
         )
         return command(tls=tls, **others)
 
-    file = partial(click.option, callback=_make_absolute, type=click.Path(), metavar="FILE")
+    file = partial(click.option, callback=_make_option_path_absolute, type=click.Path(), metavar="FILE")
     ca_option = file("--ca-certificate", help="PEM file with the CA certificates that the client trusts.")
     certificate = file("--client-certificate", help="PEM file with the client certificate.")
     key = file("--client-key", help="PEM file with the client's private key. Default: the certificate file.")
@@ -120,7 +120,9 @@ def xds_bootstrap(
     if balancer.enforce_mutual_tls and tls.client_certificate is None:
         raise click.UsageError("the balancer asks clients for a certificate: name it with --client-certificate")
     _warn_about_missing_tls_files(reading.spec, tls)
-    plane = build_control_plane_target(reading.spec, balancer, spec, system_roots=_find_system_roots, own=tls)
+    plane = build_control_plane_target(
+        reading.spec, balancer, spec, system_roots=_find_system_ca_certificates_file, own=tls
+    )
     servers = tuple(_parse_server_address(each, spec.port) for each in addresses) or plane.servers
     plane = replace(plane, servers=servers, node=node or socket.gethostname())
     if is_for_envoy:
@@ -159,14 +161,14 @@ def _print_warning(text: str) -> None:
     click.echo(f"quaestor: {text}", err=True)
 
 
-def _find_system_roots() -> str | None:
+def _find_system_ca_certificates_file() -> str | None:
     # This module imports gRPC, which takes long.
     from quaestor_actors.adapters.connections.tls import find_system_roots
 
     return find_system_roots()
 
 
-def _require_xds_specs(reading: ConfigurationReading) -> tuple[BalancerSpec, XdsSpec]:
+def _require_xds_specs(reading: ConfigurationReadResult) -> tuple[BalancerSpec, XdsSpec]:
     """Return the balancer's settings and its xDS settings from a configuration.
 
     Raises:
@@ -184,7 +186,9 @@ def _require_xds_specs(reading: ConfigurationReading) -> tuple[BalancerSpec, Xds
             "agents",
             f"no LoadBalancer runs on this host; add it, and `{XDS_CONFIG_EXAMPLE}` to loadBalancerConfig",
         )
-    raise ConfigError((ConfigFault(file=str(reading.loaded_files[-1]), line=0, column=0, path=path, message=what),))
+    raise ConfigError(
+        (ConfigFault(file=str(reading.loaded_file_paths[-1]), line=0, column=0, path=path, message=what),)
+    )
 
 
 def _parse_server_address(text: str, port: int) -> str:

@@ -36,14 +36,14 @@ from quaestor_actors.transport.running_clusters import (
     is_cluster_directory_readable,
 )
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
+from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
 _FAILING_STATES = frozenset({MemberState.FAILED, MemberState.BACKING_OFF, MemberState.DEGRADED})
 """The member states that `quaestor doctor` reports as failing.
 
 The other states are no problem: they are temporary, or an operator has asked for them.
 """
-_DESCRIPTOR_USAGE_THRESHOLD = 0.9
+_OPEN_FILES_ALARM_FRACTION = 0.9
 """The fraction of its file descriptor limit at which a process is reported as a finding."""
 
 
@@ -53,10 +53,10 @@ def check_clusters(base: Path) -> Iterator[Finding]:
         found = sorted(each for each in (base.iterdir() if base.is_dir() else ()) if each.is_dir())
     except PermissionError as error:
         yield Finding(
-            check="folder",
+            check_name="folder",
             severity=Severity.ERROR,
-            what=f"cannot read the runtime directory: {error.strerror}",
-            where=str(base),
+            problem_description=f"cannot read the runtime directory: {error.strerror}",
+            problem_place=str(base),
             remedy=f"ask as {get_owner_name(base)}, who runs them, or name another directory in QUAESTOR_RUNTIME_DIR",
         )
         return
@@ -65,7 +65,11 @@ def check_clusters(base: Path) -> Iterator[Finding]:
     unreachable = {each.directory: each for each in find_unreachable_clusters(base)}
     for each in unreachable.values():
         yield Finding(
-            check="folder", severity=Severity.ERROR, what=each.problem, where=str(each.directory), remedy=each.remedy
+            check_name="folder",
+            severity=Severity.ERROR,
+            problem_description=each.problem,
+            problem_place=str(each.directory),
+            remedy=each.remedy,
         )
     for directory in directories:
         if directory.absolute() in unreachable:
@@ -78,10 +82,12 @@ def check_clusters(base: Path) -> Iterator[Finding]:
     for cluster, members in find_orphans_under(base).items():
         if (base / cluster).absolute() not in unreachable:
             yield Finding(
-                check="orphans",
+                check_name="orphans",
                 severity=Severity.WARNING,
-                what=f"members of {cluster} are running without a supervisor: pid {', '.join(map(str, members))}",
-                where=str(base / cluster),
+                problem_description=(
+                    f"members of {cluster} are running without a supervisor: pid {', '.join(map(str, members))}"
+                ),
+                problem_place=str(base / cluster),
                 remedy=f"{format_launch_command(base / cluster)} adopts them; or stop them: "
                 f"{_format_down_command(base / cluster, '--members')}",
             )
@@ -93,10 +99,10 @@ def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
     errors = find_disk_errors(directory)
     for disk_error in errors:
         yield Finding(
-            check="disk",
+            check_name="disk",
             severity=Severity.ERROR,
-            what=f"{disk_error}; members may fail, and their output is lost",
-            where=directory.name,
+            problem_description=f"{disk_error}; members may fail, and their output is lost",
+            problem_place=directory.name,
             remedy="free some space, or mount the disk again; the cluster recovers by itself",
         )
     if str(UnresponsiveError(logs)) in errors:
@@ -106,10 +112,12 @@ def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
             output = build_log_path(logs, member.member_id)
             if member.process is not None and writes_to_removed_file(output, member.process):
                 yield Finding(
-                    check="logs",
+                    check_name="logs",
                     severity=Severity.WARNING,
-                    what=f"the log of {member.member_id} was removed, or could not be created; quaestor copies to it",
-                    where=str(output),
+                    problem_description=(
+                        f"the log of {member.member_id} was removed, or could not be created; quaestor copies to it"
+                    ),
+                    problem_place=str(output),
                     remedy=f"quaestor restart {member.member_id}; later, empty logs (logrotate: copytruncate) instead",
                 )
 
@@ -128,10 +136,10 @@ def _check_stale_files(directory: Path) -> Iterator[Finding]:
     stale += [file for file in sorted((directory / "agents").glob("*.json")) if not _has_running_process(file)]
     for file in stale:
         yield Finding(
-            check="stale",
+            check_name="stale",
             severity=Severity.WARNING,
-            what=f"a file of {directory.name} is left, but all its processes have ended",
-            where=str(file),
+            problem_description=f"a file of {directory.name} is left, but all its processes have ended",
+            problem_place=str(file),
             remedy=f"the next start of {directory.name} replaces it; or remove it: rm {shlex.quote(str(file))}",
         )
 
@@ -145,10 +153,10 @@ def _has_running_process(file: Path) -> bool:
 def _check_running_cluster(directory: Path) -> Iterator[Finding]:
     if runtime_directory.find_launcher_pid(directory) is None:
         yield Finding(
-            check="launcher",
+            check_name="launcher",
             severity=Severity.WARNING,
-            what=f"the launcher of {directory.name} was killed; its actors and members keep running",
-            where=str(directory),
+            problem_description=f"the launcher of {directory.name} was killed; its actors and members keep running",
+            problem_place=str(directory),
             remedy=f"start it again: {format_launch_command(directory)}; or stop it: {_format_down_command(directory)}",
         )
     record = runtime_directory.read_system_record(directory)
@@ -156,29 +164,29 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
     digits = os.environ.get(COOKIE_VARIABLE)
     if digits is not None and cookie.exists() and _has_different_cookie(cookie, digits):
         yield Finding(
-            check="cookie",
+            check_name="cookie",
             severity=Severity.ERROR,
-            what=f"{COOKIE_VARIABLE} in the environment differs from the cookie of {directory.name}",
-            where=str(cookie),
+            problem_description=f"{COOKIE_VARIABLE} in the environment differs from the cookie of {directory.name}",
+            problem_place=str(cookie),
             remedy=f"unset {COOKIE_VARIABLE}; or set it to the value with which the cluster was launched",
         )
     try:
         reply = ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply)
     except NotRunningError as error:
         yield Finding(
-            check="answer",
+            check_name="answer",
             severity=Severity.ERROR,
-            what=f"{directory.name} does not answer: its root hangs, or the cookie has changed: {error}",
-            where=str(cookie),
+            problem_description=f"{directory.name} does not answer: its root hangs, or the cookie has changed: {error}",
+            problem_place=str(cookie),
             remedy="restore the cookie with which it was launched; or stop the cluster, and start it again: "
             f"{_format_down_command(directory)}",
         )
     except OperationError as error:
         yield Finding(
-            check="cookie",
+            check_name="cookie",
             severity=Severity.ERROR,
-            what=str(error),
-            where=str(cookie),
+            problem_description=str(error),
+            problem_place=str(cookie),
             remedy="restore the cookie with which it was launched, mode 600; or stop the cluster, and start it again: "
             f"{_format_down_command(directory)}",
         )
@@ -200,10 +208,10 @@ def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
     known = {each.agent for each in tree.agents} | {each.agent for each in tree.members}
     for name, pid in find_unconfigured_members(known, directory / "agents").items():
         yield Finding(
-            check="orphans",
+            check_name="orphans",
             severity=Severity.WARNING,
-            what=f"{name} is running without a supervisor: its agent is no longer configured",
-            where=f"pid {pid}",
+            problem_description=f"{name} is running without a supervisor: its agent is no longer configured",
+            problem_place=f"pid {pid}",
             remedy=f"stop it: {build_kill_command([pid])}; or configure its agent again",
         )
 
@@ -211,32 +219,36 @@ def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
 def _check_failing_members(directory: Path, tree: TreeView) -> Iterator[Finding]:
     if unknown := [member.member for member in tree.members if member.state == UNKNOWN_MEMBER_STATE]:
         yield Finding(
-            check="members",
+            check_name="members",
             severity=Severity.ERROR,
-            what=f"the state of {format_member_list(unknown)} of {directory.name} is unknown: an actor does not answer",
-            where=directory.name,
+            problem_description=(
+                f"the state of {format_member_list(unknown)} of {directory.name} is unknown: an actor does not answer"
+            ),
+            problem_place=directory.name,
             remedy=f"{shlex.join(('quaestor', 'events', '--cluster', directory.name))} shows whether it is replaced",
         )
     if waiting := [
         each for each in tree.members if each.state == MemberState.PENDING and "does not answer;" in each.reason
     ]:
         yield Finding(
-            check="members",
+            check_name="members",
             severity=Severity.ERROR,
-            what=(
+            problem_description=(
                 f"{format_member_list([each.member for each in waiting])} of {directory.name} cannot start: "
                 f"{waiting[0].reason}"
             ),
-            where=directory.name,
+            problem_place=directory.name,
             remedy=f"see {shlex.join(('quaestor', 'explain', waiting[0].member, '--cluster', directory.name))}",
         )
     failing = [member.member for member in tree.members if member.state in _FAILING_STATES]
     if failing:
         yield Finding(
-            check="members",
+            check_name="members",
             severity=Severity.ERROR,
-            what=f"{format_member_list(failing)} of {directory.name} {'fail' if len(failing) > 1 else 'fails'}",
-            where=directory.name,
+            problem_description=(
+                f"{format_member_list(failing)} of {directory.name} {'fail' if len(failing) > 1 else 'fails'}"
+            ),
+            problem_place=directory.name,
             remedy=f"{shlex.join(('quaestor', 'status', '--cluster', directory.name))} says why, and what to do",
         )
 
@@ -249,10 +261,10 @@ def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
     for member in tree.members:
         if member.pid is not None and is_stopped(member.pid):
             yield Finding(
-                check="suspended",
+                check_name="suspended",
                 severity=Severity.ERROR,
-                what=f"{member.member} is suspended (SIGSTOP), and answers no request",
-                where=f"pid {member.pid}",
+                problem_description=f"{member.member} is suspended (SIGSTOP), and answers no request",
+                problem_place=f"pid {member.pid}",
                 remedy=f"kill -CONT {member.pid}",
             )
 
@@ -262,17 +274,19 @@ def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
     copy = directory / runtime_directory.COOKIE_COPY_FILE_NAME
     if file.parent != directory and copy.exists() and _has_different_cookie(file, copy.read_bytes().hex()):
         yield Finding(
-            check="cookie",
+            check_name="cookie",
             severity=Severity.WARNING,
-            what=f"the cookie file does not have the cookie with which {directory.name} was started, or cannot be read",
-            where=str(file),
+            problem_description=(
+                f"the cookie file does not have the cookie with which {directory.name} was started, or cannot be read"
+            ),
+            problem_place=str(file),
             remedy=f"restore it from {copy}; or copy the new one to all hosts, and restart the cluster on each",
         )
 
 
 def _has_different_cookie(file: Path, digits: str) -> bool:
     try:
-        return load_secret(file, UNCHECKED_FILE_RULES) != bytes.fromhex(digits)
+        return load_secret(file, ALLOW_ALL_FLAWS_RULES) != bytes.fromhex(digits)
     except (OSError, ValueError):
         return True
 
@@ -283,13 +297,15 @@ def _check_descriptor_use(tree: TreeView) -> Iterator[Finding]:
     members = [(each.member, each.pid, each.agent) for each in tree.members]
     for name, pid, agent in (*actors, *members):
         used, most = (0, 1) if pid is None else _count_descriptors(pid)
-        if used < _DESCRIPTOR_USAGE_THRESHOLD * most:
+        if used < _OPEN_FILES_ALARM_FRACTION * most:
             continue
         yield Finding(
-            check="descriptors",
+            check_name="descriptors",
             severity=Severity.ERROR,
-            what=f"{name} has {used} of at most {most} files and connections open; it can hardly open another one",
-            where=f"pid {pid}",
+            problem_description=(
+                f"{name} has {used} of at most {most} files and connections open; it can hardly open another one"
+            ),
+            problem_place=f"pid {pid}",
             remedy=f"set rlimits: {{nofile: {4 * most}}} of {agent}, unless it forgets to close them"
             if agent
             else "start the cluster with a higher limit: ulimit -n, or LimitNOFILE= in its unit",

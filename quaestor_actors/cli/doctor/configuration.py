@@ -53,8 +53,8 @@ def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
     yield from _check_certificates(spec)
     yield from _check_receivers(spec, directory)
     yield from _check_resource_limits(spec, directory)
-    yield from _check_successor_risks(spec)
-    yield from _check_etcds(spec, directory)
+    yield from _check_agents_unsafe_to_run_twice(spec)
+    yield from _check_configured_etcd_servers(spec, directory)
     members = sum(len(agent.members) for agent in (*spec.agents, *spec.static_agents))
     launcher = runtime_directory.find_launcher_pid(directory)
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -69,7 +69,7 @@ def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
         yield found
 
 
-def _check_etcds(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+def _check_configured_etcd_servers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     configured = find_unprotected_addresses(spec, os.environ)
     agent = find_etcd_agent(spec)
     # An etcd that the cluster itself runs starts with the cluster.
@@ -81,13 +81,19 @@ def _check_etcds(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         yield from check_etcd_exposure_and_space(store, derive_quota_settings(spec), configured_addresses=configured)
 
 
-def _check_successor_risks(spec: ClusterSpec) -> Iterator[Finding]:
+def _check_agents_unsafe_to_run_twice(spec: ClusterSpec) -> Iterator[Finding]:
     """Warn of each agent, such as a database, that must not run twice but would when its process is replaced."""
     for agent in spec.agents:
         if (risk := describe_second_process_risk(agent)) is not None:
             what, remedy = risk
             where = f"agent {agent.agent_type}"
-            yield Finding(check="configuration", severity=Severity.WARNING, what=what, where=where, remedy=remedy)
+            yield Finding(
+                check_name="configuration",
+                severity=Severity.WARNING,
+                problem_description=what,
+                problem_place=where,
+                remedy=remedy,
+            )
 
 
 def _check_resource_limits(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
@@ -95,11 +101,15 @@ def _check_resource_limits(spec: ClusterSpec, directory: Path) -> Iterator[Findi
     if not any(agent.has_limits for agent in spec.agents):
         return
     launcher, agents = runtime_directory.find_launcher_pid(directory), directory / "agents"
-    rights = limit_rights.detect_cgroup_rights(launcher or os.getpid(), agents)
+    rights = limit_rights.detect_launcher_cgroup_permissions(launcher or os.getpid(), agents)
     hindered = limit_rights.find_unenforceable_limits(spec, rights, is_running=launcher is not None)
     for each in (*hindered, *limit_rights.find_unapplied_limits(spec, rights, agents)):
         yield Finding(
-            check="limits", severity=Severity.WARNING, what=each.problem, where=each.where, remedy=each.remedy
+            check_name="limits",
+            severity=Severity.WARNING,
+            problem_description=each.problem,
+            problem_place=each.where,
+            remedy=each.remedy,
         )
 
 
@@ -110,7 +120,7 @@ def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     if spec.has_other_hosts:
         endpoint = build_host_endpoint(spec)
         actors_at = endpoint.interface.address
-        wanted.append((f"the actors of {endpoint.name}", actors_at, endpoint.choose_admin_port()))
+        wanted.append((f"the actors of {endpoint.name}", actors_at, endpoint.choose_thespian_admin_port()))
     own = {process.pid for process in processes.find_tagged_processes(f"{directory}/")}
     admin = runtime_directory.find_running_actor_system(directory)
     for who, host, port in wanted:
@@ -125,10 +135,10 @@ def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
             end = f"quaestor down --cluster {alone.name}"
             remedy = f"that is `quaestor load-balancer`; stop it (`{end}`), or remove the agent LoadBalancer"
         yield Finding(
-            check="ports",
+            check_name="ports",
             severity=Severity.ERROR,
-            what=f"port {port} of {who} is taken by {holder}",
-            where=join_address(host, port),
+            problem_description=f"port {port} of {who} is taken by {holder}",
+            problem_place=join_address(host, port),
             remedy=remedy,
         )
 
@@ -167,7 +177,13 @@ def _check_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     except OperationError as error:
         where = endpoint.cookie_file or f"{COOKIE_VARIABLE} in the environment"
         remedy = f"give all hosts the same {COOKIE_BYTES} random bytes"
-        yield Finding(check="secrets", severity=Severity.ERROR, what=str(error), where=where, remedy=remedy)
+        yield Finding(
+            check_name="secrets",
+            severity=Severity.ERROR,
+            problem_description=str(error),
+            problem_place=where,
+            remedy=remedy,
+        )
     finally:
         if digits is not None:
             os.environ[COOKIE_VARIABLE] = digits
@@ -190,17 +206,23 @@ def _check_secret_files(spec: ClusterSpec) -> Iterator[Finding]:
             file = read_secret_file(name, rules, max_bytes=0)
         except OSError as error:
             if not (isinstance(error, FileNotFoundError) and name == made_by_start):
-                yield _build_secret_finding(f"{what}: {describe_read_error(name, error)}", name)
+                yield _build_secret_file_mode_finding(f"{what}: {describe_read_error(name, error)}", name)
             continue
         mode = stat.S_IMODE(file.status.st_mode)
         # systemd's credentials and Debian's keys belong to root, who lets this user read them by an ACL or a group.
         granted = stat.S_IRGRP if file.status.st_uid == 0 != os.geteuid() else 0
         if mode & 0o077 & ~granted:
-            yield _build_secret_finding(f"{what} can be read or replaced by others (mode {mode:03o})", name)
+            yield _build_secret_file_mode_finding(f"{what} can be read or replaced by others (mode {mode:03o})", name)
             continue
         for warning in file.warnings:
             flaw, _, remedy = warning.rpartition("; ")
-            yield Finding(check="secrets", severity=Severity.WARNING, what=f"{what}: {flaw}", where=name, remedy=remedy)
+            yield Finding(
+                check_name="secrets",
+                severity=Severity.WARNING,
+                problem_description=f"{what}: {flaw}",
+                problem_place=name,
+                remedy=remedy,
+            )
 
 
 def _list_secret_files(spec: ClusterSpec) -> Iterator[tuple[str | None, str, SecretFileRules]]:
@@ -227,9 +249,11 @@ def _get_private_key_file(tls: ClientTls) -> str | None:
     return tls.client_private_key_file or tls.client_certificate
 
 
-def _build_secret_finding(what: str, file: str) -> Finding:
+def _build_secret_file_mode_finding(what: str, file: str) -> Finding:
     remedy = f"chmod 600 {shlex.quote(file)}; its owner must be the user that runs the cluster"
-    return Finding(check="secrets", severity=Severity.ERROR, what=what, where=file, remedy=remedy)
+    return Finding(
+        check_name="secrets", severity=Severity.ERROR, problem_description=what, problem_place=file, remedy=remedy
+    )
 
 
 def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
@@ -240,13 +264,25 @@ def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
             runtime_directory.find_log_directory(os.environ, directory)
         ).pending_notifications
     except OperationError as error:
-        yield Finding(check="alerts", severity=Severity.ERROR, what=str(error), where="notify", remedy=remedy)
+        yield Finding(
+            check_name="alerts",
+            severity=Severity.ERROR,
+            problem_description=str(error),
+            problem_place="notify",
+            remedy=remedy,
+        )
         return
     for receiver in spec.notify:
         if unsent := [each for each in pending_notifications.get(receiver.name, ()) if each.last_error]:
             what = f"{receiver.name} does not get its messages ({len(unsent)} wait): {unsent[-1].last_error}"
             where = f"clusterConfig.notify.{receiver.name}"
-            yield Finding(check="alerts", severity=Severity.ERROR, what=what, where=where, remedy=remedy)
+            yield Finding(
+                check_name="alerts",
+                severity=Severity.ERROR,
+                problem_description=what,
+                problem_place=where,
+                remedy=remedy,
+            )
 
 
 def _check_certificates(spec: ClusterSpec) -> Iterator[Finding]:

@@ -16,7 +16,7 @@ from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_clo
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.errors import OperationError
 
-ANSWER_TIMEOUT_S = 2.0
+ETCD_HTTP_TIMEOUT_S = 2.0
 MAX_ANSWER_BYTES = 100_000
 HTTP_DATE_PRECISION_S = 1.0
 """The precision, in seconds, of the `Date` header of an HTTP response."""
@@ -49,10 +49,10 @@ def check_etcd_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | 
                 connection.close()
         except (OSError, OperationError, http.client.HTTPException) as error:
             yield Finding(
-                check="etcd",
+                check_name="etcd",
                 severity=Severity.ERROR,
-                what=f"etcd cannot be reached: {error}",
-                where=where,
+                problem_description=f"etcd cannot be reached: {error}",
+                problem_place=where,
                 remedy="start etcd there, or correct the endpoint, its TLS or the firewall in between",
             )
             continue
@@ -75,16 +75,18 @@ def check_etcd_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | 
 
 def _open_connection(host: str, port: int, tls: ClientTls | None) -> http.client.HTTPConnection:
     if tls is None:
-        return http.client.HTTPConnection(host, port, timeout=ANSWER_TIMEOUT_S)
-    return http.client.HTTPSConnection(host, port, timeout=ANSWER_TIMEOUT_S, context=load_client_context(**asdict(tls)))
+        return http.client.HTTPConnection(host, port, timeout=ETCD_HTTP_TIMEOUT_S)
+    return http.client.HTTPSConnection(
+        host, port, timeout=ETCD_HTTP_TIMEOUT_S, context=load_client_context(**asdict(tls))
+    )
 
 
 def _build_unstarted_member_finding(member: _EtcdVotingMember, *, where: str) -> Finding:
     return Finding(
-        check="etcd",
+        check_name="etcd",
         severity=Severity.WARNING,
-        what=f"etcd's member at {member.peer_urls} has never started, and counts as a lost one",
-        where=where,
+        problem_description=f"etcd's member at {member.peer_urls} has never started, and counts as a lost one",
+        problem_place=where,
         remedy=f"start it, or remove it: etcdctl member remove {member.member_id:x}",
     )
 
@@ -92,10 +94,12 @@ def _build_unstarted_member_finding(member: _EtcdVotingMember, *, where: str) ->
 def _build_even_voter_count_finding(voters: int, *, where: str) -> Finding:
     survived = voters // 2 - 1
     return Finding(
-        check="etcd",
+        check_name="etcd",
         severity=Severity.WARNING,
-        what=f"etcd has {voters} members: it survives the loss of {survived or 'none'}, as one with {voters - 1} does",
-        where=where,
+        problem_description=(
+            f"etcd has {voters} members: it survives the loss of {survived or 'none'}, as one with {voters - 1} does"
+        ),
+        problem_place=where,
         remedy="add a member, or remove one: etcdctl member add, etcdctl member remove",
     )
 

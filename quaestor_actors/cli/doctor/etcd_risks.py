@@ -39,7 +39,11 @@ def check_etcd_exposure_and_space(
         reason = output.decode(errors="replace").strip().rpartition("\n")[2] or error
         what = f"the space and the ports of etcd were not checked: {reason}"
         yield Finding(
-            check="etcd", severity=Severity.WARNING, what=what, where=where, remedy="correct that, and check again"
+            check_name="etcd",
+            severity=Severity.WARNING,
+            problem_description=what,
+            problem_place=where,
+            remedy="correct that, and check again",
         )
         yield from check_exposed_addresses(configured_addresses)
         return
@@ -53,10 +57,10 @@ def check_exposed_addresses(addresses: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if there are addresses at which an etcd is exposed to a network."""
     if addresses:
         yield Finding(
-            check="etcd",
+            check_name="etcd",
             severity=Severity.WARNING,
-            what=OPEN_ETCD_WARNING,
-            where=", ".join(addresses),
+            problem_description=OPEN_ETCD_WARNING,
+            problem_place=", ".join(addresses),
             remedy=OPEN_ETCD_REMEDY,
         )
 
@@ -67,4 +71,10 @@ def check_database_space(
     """Yield a finding if an etcd's database is full or nearly full."""
     if space is not None and shortage is not None:
         severity = Severity.ERROR if space.has_alarm else Severity.WARNING
-        yield Finding(check="etcd", severity=severity, what=shortage[0], where=where, remedy=shortage[1])
+        yield Finding(
+            check_name="etcd",
+            severity=severity,
+            problem_description=shortage[0],
+            problem_place=where,
+            remedy=shortage[1],
+        )

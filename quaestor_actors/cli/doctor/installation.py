@@ -13,7 +13,7 @@ from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_pac
 from quaestor_actors.operations.queries.restart_due import (
     CODE_REPLACED_MESSAGE,
     describe_how_to_restart,
-    is_restart_due,
+    needs_restart_after_upgrade,
 )
 from quaestor_actors.transport.running_clusters import list_running_clusters
 
@@ -50,11 +50,11 @@ def check_running_code(base: Path) -> Iterator[Finding]:
     """Yield a finding for each cluster in `base` whose package was replaced while it runs."""
     # `check_clusters` reports a directory that cannot be read.
     for directory in list_running_clusters(base) if os.access(base, os.R_OK | os.X_OK) else ():
-        if is_restart_due(directory):
+        if needs_restart_after_upgrade(directory):
             yield Finding(
-                check="restart",
+                check_name="restart",
                 severity=Severity.WARNING,
-                what=f"a restart of {directory.name} is due: {CODE_REPLACED_MESSAGE}",
-                where=str(directory),
+                problem_description=f"a restart of {directory.name} is due: {CODE_REPLACED_MESSAGE}",
+                problem_place=str(directory),
                 remedy=describe_how_to_restart(directory),
             )

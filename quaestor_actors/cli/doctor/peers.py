@@ -24,7 +24,7 @@ from quaestor_actors.operations.views.peers import (
     parse_groups,
 )
 from quaestor_actors.operations.views.peers_etcd import GroupEtcdView, parse_group_etcd
-from quaestor_actors.util.running_code import Installation
+from quaestor_actors.util.running_code import QuaestorInstallation
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonEtcdSnapshot, DaemonSnapshot
@@ -36,37 +36,37 @@ def check_peers() -> Iterator[Finding]:
         reply = fetch_daemon_status()
     except QuaestorError as error:
         yield Finding(
-            check="peers",
+            check_name="peers",
             severity=Severity.ERROR,
-            what=str(error),
-            where=get_daemon_directory(),
+            problem_description=str(error),
+            problem_place=get_daemon_directory(),
             remedy="if it hangs, end it: services start the next one, and no leader changes",
         )
         return
     if reply is None:
         return
-    yield from check_daemon_version(reply, installed=get_package_version())
+    yield from check_peers_daemon_version(reply, installed=get_package_version())
     groups = parse_groups(reply)
     yield from check_groups(groups)
     yield from check_machine_names(groups)
     for store in reply["stores"]:
-        yield from _check_store(store)
+        yield from _check_etcd_of_peers_daemon(store)
 
 
-def check_daemon_version(reply: DaemonSnapshot, *, installed: str) -> Iterator[Finding]:
+def check_peers_daemon_version(reply: DaemonSnapshot, *, installed: str) -> Iterator[Finding]:
     """Yield a finding if the daemon's version differs from this command's, or its files were replaced."""
     what = first = ""
     if reply["version"] != installed:
         what = f"the peers daemon is quaestor {reply['version']}, and {installed} is installed"
-    elif (code := reply.get("code")) and Installation(*code).is_replaced():
+    elif (code := reply.get("code")) and QuaestorInstallation(*code).is_replaced():
         what = f"{code[0]} was replaced or removed since the peers daemon started, and it still runs the previous code"
         first = "" if Path(code[0]).is_dir() else "install the package there again; then "
     if what:
         yield Finding(
-            check="peers",
+            check_name="peers",
             severity=Severity.WARNING,
-            what=what,
-            where=f"pid {reply['pid']}",
+            problem_description=what,
+            problem_place=f"pid {reply['pid']}",
             remedy=f"{first}kill {reply['pid']}: services start the next one in their version, and no leader changes",
         )
 
@@ -78,10 +78,10 @@ def check_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
             peer.role not in {PeerRole.LEADS, PeerRole.FOLLOWS, PeerRole.UNKNOWN} for peer in group.peers
         ):
             yield Finding(
-                check="peers",
+                check_name="peers",
                 severity=Severity.WARNING,
-                what=f"the group {group.group} has no member that may lead: all are on standby",
-                where=group.group,
+                problem_description=f"the group {group.group} has no member that may lead: all are on standby",
+                problem_place=group.group,
                 remedy="start a member without `standby`",
             )
     here = [group for group in groups if any(peer.is_local for peer in group.peers)]
@@ -89,10 +89,10 @@ def check_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
         stores = [group.store.name for group in here if group.group == name]
         if len(stores) > 1:
             yield Finding(
-                check="peers",
+                check_name="peers",
                 severity=Severity.ERROR,
-                what=f"the group {name} is in {len(stores)} etcds, and has a leader in each",
-                where="; ".join(stores),
+                problem_description=f"the group {name} is in {len(stores)} etcds, and has a leader in each",
+                problem_place="; ".join(stores),
                 remedy="name the same etcd for all its members: `etcd` of Cluster, or QUAESTOR_ETCD",
             )
 
@@ -110,15 +110,17 @@ def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
     for machine, members in boots.items():
         if len(members) > 1:
             yield Finding(
-                check="peers",
+                check_name="peers",
                 severity=Severity.WARNING,
-                what=f"{len(members)} machines are called {machine}: those of {' and '.join(members.values())}",
-                where=machine,
+                problem_description=(
+                    f"{len(members)} machines are called {machine}: those of {' and '.join(members.values())}"
+                ),
+                problem_place=machine,
                 remedy="give each machine a name of its own (hostnamectl set-hostname), and restart its services",
             )
 
 
-def _check_store(store_document: DaemonEtcdSnapshot) -> Iterator[Finding]:
+def _check_etcd_of_peers_daemon(store_document: DaemonEtcdSnapshot) -> Iterator[Finding]:
     """Yield a finding for each problem of one etcd that the peers daemon uses.
 
     If the daemon already reports that this etcd does not answer, that is the finding, and the etcd is not queried.
@@ -166,21 +168,22 @@ def check_built_in_etcd(store: GroupEtcdView) -> Iterator[Finding]:
         yield _build_store_error_finding(store, remedy)
     elif missing:
         yield Finding(
-            check="etcd",
+            check_name="etcd",
             severity=Severity.WARNING,
-            what=f"{missing} {'does' if len(store.lost_hosts) == 1 else 'do'} not answer; "
+            problem_description=f"{missing} {'does' if len(store.lost_hosts) == 1 else 'do'} not answer; "
             f"{count - len(store.lost_hosts)} of {count} hosts are left, and {compute_majority(count)} are needed",
-            where=store.name,
+            problem_place=store.name,
             remedy="start a service there, or name another host instead, in `hosts` of all services",
         )
     yield from check_database_space(store.space, describe_built_in_space_warning(store.space), where=store.name)
     if count and count % 2 == 0:
         yield Finding(
-            check="etcd",
+            check_name="etcd",
             severity=Severity.WARNING,
-            what=f"etcd has {count} hosts: it survives the loss of {count // 2 - 1 or 'none'}, as one with {count - 1} "
+            problem_description=f"etcd has {count} hosts: it survives the loss of {count // 2 - 1 or 'none'}, "
+            f"as one with {count - 1} "
             "does",
-            where=store.name,
+            problem_place=store.name,
             remedy="name one host more, or one less, in `hosts` of all services",
         )
 
@@ -190,9 +193,9 @@ def _build_store_error_finding(store: GroupEtcdView, remedy: str) -> Finding:
     if is_database_full_error(store.last_error):
         what, remedy = "etcd is full, so no member can join", "make room; services continue by themselves"
     return Finding(
-        check="etcd",
+        check_name="etcd",
         severity=Severity.ERROR,
-        what=f"{what}: {store.last_error}",
-        where=store.name,
+        problem_description=f"{what}: {store.last_error}",
+        problem_place=store.name,
         remedy=remedy,
     )

@@ -23,10 +23,10 @@ def check_xds(directory: Path) -> Iterator[Finding]:
     except NotRunningError as error:
         tree = shlex.join(("quaestor", "tree", "--cluster", directory.name))
         yield Finding(
-            check="xds",
+            check_name="xds",
             severity=Severity.ERROR,
-            what=f"a balancer does not name its xDS clients: {error}",
-            where=directory.name,
+            problem_description=f"a balancer does not name its xDS clients: {error}",
+            problem_place=directory.name,
             remedy=f"{tree} shows the balancers, with their pids",
         )
     else:
@@ -54,4 +54,10 @@ def check_xds_clients(clients: Iterable[XdsClientView], cluster: str) -> Iterato
         who = f"the xDS client {addresses[0]}"
         if len(addresses) > 1:
             who += f" and {len(addresses) - 1} more: each"
-        yield Finding(check="xds", severity=severity, what=f"{who} {what}", where=cluster, remedy=remedy)
+        yield Finding(
+            check_name="xds",
+            severity=severity,
+            problem_description=f"{who} {what}",
+            problem_place=cluster,
+            remedy=remedy,
+        )

@@ -17,8 +17,8 @@ class BackgroundRunner:
 
     def __init__(self, wake: Callable[[], None]) -> None:
         """Store the `wake` callback, which a background thread calls whenever a result is ready."""
-        self._wake = wake
-        self._pending_callbacks: SimpleQueue[Callable[[], None]] = SimpleQueue()
+        self._wake_main_thread = wake
+        self._callbacks_with_ready_results: SimpleQueue[Callable[[], None]] = SimpleQueue()
 
     def submit(self, query: Callable[[], T], on_done: Callable[[T | QuaestorError], None]) -> None:
         """Call a function in the background, and `on_done` with its result or its error."""
@@ -27,15 +27,15 @@ class BackgroundRunner:
     def _run_query(self, query: Callable[[], T], on_done: Callable[[T | QuaestorError], None]) -> None:
         try:
             answer = query()
-            self._pending_callbacks.put(lambda: on_done(answer))
+            self._callbacks_with_ready_results.put(lambda: on_done(answer))
         except QuaestorError as error:
             known = error
-            self._pending_callbacks.put(lambda: on_done(known))
+            self._callbacks_with_ready_results.put(lambda: on_done(known))
         except BaseException as error:  # noqa: BLE001 - it is raised where somebody sees it
-            self._pending_callbacks.put(_build_reraise_callback(error))
-        self._wake()
+            self._callbacks_with_ready_results.put(_build_reraise_callback(error))
+        self._wake_main_thread()
 
-    def deliver_results(self) -> None:
+    def pass_results_to_callbacks(self) -> None:
         """Pass the finished results to their callbacks.
 
         Raises:
@@ -43,7 +43,7 @@ class BackgroundRunner:
         """
         while True:
             try:
-                ready = self._pending_callbacks.get_nowait()
+                ready = self._callbacks_with_ready_results.get_nowait()
             except Empty:
                 return
             ready()

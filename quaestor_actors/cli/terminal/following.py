@@ -16,16 +16,29 @@ from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
-from quaestor_actors.operations.views.changes import IN_TRIAL_OUTCOMES, describe_settle_time, describe_trial_progress
+from quaestor_actors.operations.views.changes import (
+    CONFIG_OUTCOMES_DURING_TRIAL,
+    describe_settle_time,
+    describe_trial_progress,
+)
 from quaestor_actors.operations.waiting.goals import (
+    GoalCheckResult,
     GoalProgress,
-    GoalState,
     find_blockers,
     format_blocker_line,
     format_reached_goal_count,
 )
-from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, evaluate_change
-from quaestor_actors.operations.waiting.polling import FIRST_POLL_INTERVAL_S, POLL_INTERVAL_S, fetch_affected_hosts
+from quaestor_actors.operations.waiting.outcome import (
+    ChangeEvaluation,
+    RequestedChange,
+    describe_timeout,
+    evaluate_requested_change,
+)
+from quaestor_actors.operations.waiting.polling import (
+    INITIAL_HOST_POLL_INTERVAL_S,
+    POLL_INTERVAL_S,
+    fetch_status_of_affected_hosts,
+)
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 from quaestor_actors.util.backoff import grow_delay
 
@@ -46,7 +59,7 @@ def wait_for_change(
     change: RequestedChange,
     cluster: str,
     timeout_s: float | None,
-    on_goal_reached: Callable[[GoalState], None] | None = None,
+    on_goal_reached: Callable[[GoalCheckResult], None] | None = None,
 ) -> None:
     """Wait until a requested change is complete, showing its progress.
 
@@ -64,11 +77,11 @@ def wait_for_change(
     """
     progress = create_stderr_progress()
     try:
-        _poll_until_done(change, cluster, timeout_s, on_goal_reached, progress)
+        _poll_until_change_is_complete(change, cluster, timeout_s, on_goal_reached, progress)
     except KeyboardInterrupt:
         progress.clear()
         click.echo(
-            f"quaestor: no longer watching; the cluster continues with {change.title}: "
+            f"quaestor: no longer watching; the cluster continues with {change.display_name}: "
             f"`{format_advised_command('status')}` shows "
             f"how far it is, `{format_advised_command('events', '-f')}` what happens",
             err=True,
@@ -78,17 +91,17 @@ def wait_for_change(
         progress.clear()
 
 
-def _poll_until_done(
+def _poll_until_change_is_complete(
     change: RequestedChange,
     cluster: str,
     timeout_s: float | None,
-    on_goal_reached: Callable[[GoalState], None] | None,
+    on_goal_reached: Callable[[GoalCheckResult], None] | None,
     progress: ProgressReporter,
 ) -> None:
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     answered_at = time.monotonic()
     reported: set[str] = set()
-    delay_s, show_at = FIRST_POLL_INTERVAL_S, 0.0
+    delay_s, show_at = INITIAL_HOST_POLL_INTERVAL_S, 0.0
     while True:
         if hosts := _try_fetch_hosts(change, cluster, progress):
             answered_at = time.monotonic()
@@ -96,9 +109,9 @@ def _poll_until_done(
             time.monotonic() > answered_at + CLUSTER_RESTART_GRACE_S
             and find_orphans_of_cluster(os.environ, cluster) is not None
         ):
-            raise NotRunningError(f"the cluster {cluster!r} has stopped, and {change.title} with it")
-        outcome = evaluate_change(change, hosts)
-        for each in outcome.goal_states:
+            raise NotRunningError(f"the cluster {cluster!r} has stopped, and {change.display_name} with it")
+        outcome = evaluate_requested_change(change, hosts)
+        for each in outcome.member_goal_results:
             if on_goal_reached is not None and each.progress is GoalProgress.REACHED and each.goal.name not in reported:
                 reported.add(each.goal.name)
                 progress.clear()
@@ -114,7 +127,7 @@ def _poll_until_done(
             click.echo(f"quaestor: {describe_timeout(outcome, timeout_s or 0.0)}", err=True)
             raise click.exceptions.Exit(ExitCode.TIMED_OUT)
         if hosts and time.monotonic() >= show_at:
-            _show_progress(tuple(hosts.values()), outcome, left_s, progress)
+            _show_what_change_waits_for(tuple(hosts.values()), outcome, left_s, progress)
             show_at = time.monotonic() + POLL_INTERVAL_S
         time.sleep(delay_s if left_s is None else min(delay_s, left_s))
         delay_s = grow_delay(delay_s, max_s=POLL_INTERVAL_S)
@@ -123,19 +136,19 @@ def _poll_until_done(
 def _try_fetch_hosts(change: RequestedChange, cluster: str, progress: ProgressReporter) -> dict[str, HostView]:
     """Return the hosts that a change affects, or an empty dictionary if the cluster does not answer now."""
     try:
-        return fetch_affected_hosts(find_running_cluster(cluster), has_others=change.targets_named_hosts)
+        return fetch_status_of_affected_hosts(find_running_cluster(cluster), has_others=change.targets_named_hosts)
     except NotRunningError as error:
         # The members keep running while their cluster's actors are replaced.
         progress.show(f"waiting for the cluster: {error}")
         return {}
 
 
-def _show_progress(
-    hosts: Sequence[HostView], outcome: ChangeOutcome, left_s: float | None, progress: ProgressReporter
+def _show_what_change_waits_for(
+    hosts: Sequence[HostView], outcome: ChangeEvaluation, left_s: float | None, progress: ProgressReporter
 ) -> None:
-    now, host = time.time(), outcome.change.host
-    if found := find_blockers(hosts, outcome.goal_states, now):
-        count = format_reached_goal_count(outcome.goal_states)
+    now, host = time.time(), outcome.change.reconfigured_host
+    if found := find_blockers(hosts, outcome.member_goal_results, now):
+        count = format_reached_goal_count(outcome.member_goal_results)
         doing, next_step = (
             f"{count} done, {format_blocker_line(found)}" if count else format_blocker_line(found),
             found[0].next_step,
@@ -143,7 +156,9 @@ def _show_progress(
     else:
         # All that is left is the verdict on a configuration, or its commit.
         agents = [agent for each in hosts if each.name == host and each.tree is not None for agent in each.tree.agents]
-        is_judged = outcome.configuration is not None and outcome.configuration.result not in IN_TRIAL_OUTCOMES
+        is_judged = (
+            outcome.configuration is not None and outcome.configuration.result not in CONFIG_OUTCOMES_DURING_TRIAL
+        )
         doing = (
             "waiting for the actors"
             if is_judged

@@ -86,7 +86,7 @@ class Keyboard:
 
     def enter_cbreak_mode(self) -> None:
         """Switch the terminal to unbuffered key input, and watch for changes of its size."""
-        self._previous_resize_handler = signal.signal(signal.SIGWINCH, lambda *_: self.wake())
+        self._previous_resize_handler = signal.signal(signal.SIGWINCH, lambda *_: self.interrupt_wait_for_keys())
         if self.is_terminal:
             self._saved_attributes = termios.tcgetattr(self._input_fd)
             tty.setcbreak(self._input_fd, termios.TCSADRAIN)
@@ -99,14 +99,14 @@ class Keyboard:
             with contextlib.suppress(termios.error):
                 termios.tcsetattr(self._input_fd, termios.TCSADRAIN, self._saved_attributes)
 
-    def wake(self) -> None:
+    def interrupt_wait_for_keys(self) -> None:
         """Interrupt the current call of `wait_for_keys`, or the next one. Any thread may call this."""
         # A full pipe wakes the reader as well.
         with contextlib.suppress(BlockingIOError):
             os.write(self._wake_write_fd, b"!")
 
     def wait_for_keys(self, timeout_s: float) -> list[str]:
-        """Wait for key presses and return them, or an empty list after a timeout, a resize or `wake`.
+        """Wait for key presses and return them, or none after a timeout, a resize or `interrupt_wait_for_keys`.
 
         Raises:
             SystemExit: the terminal was closed.
@@ -117,10 +117,10 @@ class Keyboard:
             os.read(self._wake_read_fd, _READ_BYTES)
         if self._input_fd not in ready:
             return []
-        keys, self._unparsed_input = parse_keys(self._unparsed_input + self._read(), self._read_more)
+        keys, self._unparsed_input = parse_keys(self._unparsed_input + self._read(), self._read_rest_of_key_sequence)
         return keys
 
-    def _read_more(self) -> str:
+    def _read_rest_of_key_sequence(self) -> str:
         return self._read() if select.select([self._input_fd], [], [], KEY_SEQUENCE_TIMEOUT_S)[0] else ""
 
     def _read(self) -> str:

@@ -12,12 +12,12 @@ from typing import Any, TypeVar
 import click
 
 from quaestor_actors.cli.options import SecondsParamType
-from quaestor_actors.cli.terminal.screen import ColourChoice, Screen, inspect_screen
+from quaestor_actors.cli.terminal.screen import ColourChoice, TerminalProperties, inspect_screen
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
 
 Row = TypeVar("Row")
 
-LEGACY_TABLE_NAME = "text"
+LEGACY_NAME_OF_TABLE_FORMAT = "text"
 """The previous name of the format `table`; `-o` still accepts it."""
 
 
@@ -30,7 +30,7 @@ class OutputFormatType(click.Choice):  # type: ignore[type-arg]  # generic only 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> OutputFormat:
         """Parse the name of an output format."""
         return OutputFormat(
-            super().convert(OutputFormat.TABLE.value if value == LEGACY_TABLE_NAME else value, param, ctx)
+            super().convert(OutputFormat.TABLE.value if value == LEGACY_NAME_OF_TABLE_FORMAT else value, param, ctx)
         )
 
 
@@ -39,11 +39,11 @@ class OutputOptions:
     """The values of the output options, with the methods that print according to them."""
 
     output_format: OutputFormat
-    colour: ColourChoice
+    colour_choice: ColourChoice
     is_watch_mode: bool = False
     interval_s: float = 0.0
 
-    def show(self, fetch_listing: Callable[[], OutputListing[Row]]) -> OutputListing[Row]:
+    def print_or_watch_listing(self, fetch_listing: Callable[[], OutputListing[Row]]) -> OutputListing[Row]:
         """Print a listing once and return it; with --watch, refresh it until Ctrl+C.
 
         Raises:
@@ -64,24 +64,24 @@ class OutputOptions:
                 click.echo(remark, err=True)
         return listing
 
-    def measure_screen(self) -> Screen:
+    def measure_screen(self) -> TerminalProperties:
         """Return the current size and colour support of standard output."""
-        return inspect_screen(sys.stdout, self.colour, os.environ)
+        return inspect_screen(sys.stdout, self.colour_choice, os.environ)
 
 
 def add_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the output options to a command, which gets their values as the argument `output`."""
-    return _add_format_options(_add_watch_options(_pass_output_options(command)))
+    return _add_format_options(_add_watch_options(_combine_options_into_output_arg(command)))
 
 
 def add_static_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the output options except --watch, for a command that prints once or refreshes by itself."""
-    return _add_format_options(_pass_output_options(command))
+    return _add_format_options(_combine_options_into_output_arg(command))
 
 
-def _pass_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def _combine_options_into_output_arg(command: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(command)
-    def with_output(
+    def call_with_output_options(
         *arguments: Any,
         form: OutputFormat,
         color: str,
@@ -90,11 +90,11 @@ def _pass_output_options(command: Callable[..., Any]) -> Callable[..., Any]:
         **others: Any,
     ) -> Any:
         output = OutputOptions(
-            output_format=form, colour=ColourChoice(color), is_watch_mode=is_watched, interval_s=interval_s
+            output_format=form, colour_choice=ColourChoice(color), is_watch_mode=is_watched, interval_s=interval_s
         )
         return command(*arguments, output=output, **others)
 
-    return with_output
+    return call_with_output_options
 
 
 def _add_format_options(command: Callable[..., Any]) -> Callable[..., Any]:

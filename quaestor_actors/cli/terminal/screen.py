@@ -44,7 +44,7 @@ class ColourChoice(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Screen:
+class TerminalProperties:
     """The size and the capabilities of a command's output stream."""
 
     is_terminal: bool
@@ -54,7 +54,7 @@ class Screen:
     has_colours: bool
 
 
-def inspect_screen(stream: TextIO, colour: ColourChoice, environ: Mapping[str, str]) -> Screen:
+def inspect_screen(stream: TextIO, colour: ColourChoice, environ: Mapping[str, str]) -> TerminalProperties:
     """Return a stream's current terminal size and colour support.
 
     The size of a terminal may change at any time.
@@ -63,7 +63,7 @@ def inspect_screen(stream: TextIO, colour: ColourChoice, environ: Mapping[str, s
     size = _read_terminal_size(stream) if is_terminal else None
     is_dumb = environ.get("TERM", "dumb") == "dumb"
     wants_colours = is_terminal and not is_dumb and not environ.get("NO_COLOR")
-    return Screen(
+    return TerminalProperties(
         is_terminal=is_terminal and not is_dumb,
         width=size.columns if size is not None else None,
         height=size.lines if size is not None else None,
@@ -77,7 +77,7 @@ def _read_terminal_size(stream: TextIO) -> os.terminal_size:
     return size if size.columns and size.lines else _DEFAULT_SIZE
 
 
-class Canvas:
+class FullScreenDisplay:
     """A full-screen terminal display on which each frame replaces the previous one.
 
     When the `with` block ends, even by an exception or a handled signal, the terminal's settings are restored, and the
@@ -94,11 +94,11 @@ class Canvas:
         """
         self._stream = stream
         self._keyboard = keyboard
-        self._render_final_text: Callable[[], str] = str
+        self._render_text_to_leave_on_exit: Callable[[], str] = str
         self._frame = ""
         self._previous_handlers: dict[int, Any] = {}
 
-    def show(self, lines: Sequence[str], *, render_final_text: Callable[[], str]) -> None:
+    def draw_full_screen_lines(self, lines: Sequence[str], *, render_final_text: Callable[[], str]) -> None:
         """Draw lines that fill the whole terminal as the new frame.
 
         On exit, the result of `render_final_text` replaces them.
@@ -106,7 +106,7 @@ class Canvas:
         # Clearing after a line that fills the terminal would erase its last character.
         self._draw(_CURSOR_HOME + "\n".join(_CLEAR_LINE + line for line in lines), render_final_text)
 
-    def draw(self, text: str, *, height: int, heading: str = "") -> None:
+    def draw_text_with_heading(self, text: str, *, height: int, heading: str = "") -> None:
         """Draw a text below an optional heading as the new frame, leaving out lines that do not fit.
 
         On exit, the text stays on the screen without the heading.
@@ -118,7 +118,7 @@ class Canvas:
         self._draw(_CURSOR_HOME + "\n".join(line + _CLEAR_LINE for line in lines) + _CLEAR_BELOW, lambda: text)
 
     def _draw(self, frame: str, render_final_text: Callable[[], str]) -> None:
-        self._frame, self._render_final_text = frame, render_final_text
+        self._frame, self._render_text_to_leave_on_exit = frame, render_final_text
         self._write(frame)
 
     def __enter__(self) -> Self:
@@ -130,7 +130,7 @@ class Canvas:
         self._previous_handlers = {number: signal.signal(number, handler) for number, handler in handlers.items()}
         if self._keyboard is not None:
             self._keyboard.enter_cbreak_mode()
-        self._write(self._enter_sequence)
+        self._write(self._escape_codes_to_enter_full_screen)
         return self
 
     def __exit__(
@@ -139,27 +139,27 @@ class Canvas:
         # Users press Ctrl+C more than once. And a terminal that was closed shows nothing any more.
         previous_sigint_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
         with contextlib.suppress(OSError):
-            self._write(self._leave_sequence)
+            self._write(self._escape_codes_to_leave_full_screen)
         if self._keyboard is not None:
             self._keyboard.end()
         with contextlib.suppress(OSError):
-            self._write(f"{final_text}\n" if (final_text := self._render_final_text()) else "")
+            self._write(f"{final_text}\n" if (final_text := self._render_text_to_leave_on_exit()) else "")
         for number, handler in {**self._previous_handlers, signal.SIGINT: previous_sigint_handler}.items():
             signal.signal(number, handler)
 
     @property
-    def _enter_sequence(self) -> str:
+    def _escape_codes_to_enter_full_screen(self) -> str:
         return _ENTER_ALTERNATE_SCREEN if self._keyboard is None else _ENTER_ALTERNATE_SCREEN + _BRACKETED_PASTE_ON
 
     @property
-    def _leave_sequence(self) -> str:
+    def _escape_codes_to_leave_full_screen(self) -> str:
         return _LEAVE_ALTERNATE_SCREEN if self._keyboard is None else _BRACKETED_PASTE_OFF + _LEAVE_ALTERNATE_SCREEN
 
     def _on_suspend_signal(self, number: int, _frame: FrameType | None) -> None:
         """Give the terminal back to the shell, and stop this process until the user continues it."""
         # The signal may have come while the stream was writing, which must not begin again meanwhile.
         descriptor = self._stream.fileno()
-        os.write(descriptor, self._leave_sequence.encode())
+        os.write(descriptor, self._escape_codes_to_leave_full_screen.encode())
         if self._keyboard is not None:
             self._keyboard.end()
         signal.signal(number, signal.SIG_DFL)
@@ -167,8 +167,8 @@ class Canvas:
         signal.signal(number, self._on_suspend_signal)
         if self._keyboard is not None:
             self._keyboard.enter_cbreak_mode()
-            self._keyboard.wake()
-        os.write(descriptor, (self._enter_sequence + self._frame).encode())
+            self._keyboard.interrupt_wait_for_keys()
+        os.write(descriptor, (self._escape_codes_to_enter_full_screen + self._frame).encode())
 
     def _write(self, text: str) -> None:
         self._stream.write(text)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.duration import format_duration
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.operations.views.listing import OutputListing, render_line, render_table
 from quaestor_actors.operations.views.text import (
     ELLIPSIS,
@@ -20,10 +20,16 @@ from quaestor_actors.operations.views.text import (
     measure_display_width,
     truncate,
 )
-from quaestor_actors.operations.views.top import SortBy, TopRow
+from quaestor_actors.operations.views.top import TopRow, TopSortOrder
 from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
 
-SORT_ORDERS_BY_KEY = {"w": SortBy.WRONG, "c": SortBy.CPU, "m": SortBy.MEMORY, "l": SortBy.LOAD, "n": SortBy.NAME}
+SORT_ORDERS_BY_KEY = {
+    "w": TopSortOrder.WRONG,
+    "c": TopSortOrder.CPU,
+    "m": TopSortOrder.MEMORY,
+    "l": TopSortOrder.LOAD,
+    "n": TopSortOrder.NAME,
+}
 COMMANDS_BY_KEY = {
     "r": MemberCommand.RESTART,
     "s": MemberCommand.STOP,
@@ -52,12 +58,12 @@ MIN_TABLE_ROWS = 5
 MAX_FOOTER_LINES = 3
 """The maximum height of the footer, which shows a command's outcome or a member's full reason."""
 
-_ADVICE_TITLE = "what to do"
+_EXPLAIN_ADVICE_HEADING = "what to do"
 _INVERSE_VIDEO, _NORMAL_VIDEO = "\x1b[7m", "\x1b[0m"
 _LINE_STEP_BY_KEY = {"up": -1, "k": -1, "down": 1, "j": 1}
 _PAGE_STEP_BY_KEY = {"page up": -1, "b": -1, "page down": 1, " ": 1}
 _JUMP_DIRECTION_BY_KEY = {"home": -1, "g": -1, "end": 1, "G": 1}
-_BACK_KEYS = frozenset({"q", "escape", "enter", "left"})
+_KEYS_BACK_TO_MEMBER_TABLE = frozenset({"q", "escape", "enter", "left"})
 _MEMBER_KEY_HINTS = ("↑↓ select", "enter log", "e why", "r restart", "s stop", "a start", "d drain", "? help", "q quit")
 _TEXT_KEY_HINTS = ("↑↓ scroll", "end newest", "r restart", "s stop", "a start", "d drain", "q back")
 _HINT_DROP_ORDER = (
@@ -85,13 +91,13 @@ class TopPage(StrEnum):
     HELP = "help"
 
 
-class KeyEffect(StrEnum):
+class KeyPressEffect(StrEnum):
     """The effect that a key has, apart from redrawing the screen."""
 
     NOTHING = "nothing"
     QUIT = "end"
     COMMAND = "command"
-    """The effect of sending `TopState.pending_command` to `TopState.selected_member`."""
+    """The effect of sending `TopState.command_awaiting_confirmation` to `TopState.selected_member`."""
 
 
 class TextRow(NamedTuple):
@@ -107,37 +113,37 @@ class TextRow(NamedTuple):
 class TopState:
     """The state of the user interface: sort order, selection, page and pending command."""
 
-    sort_order: SortBy = SortBy.WRONG
+    sort_order: TopSortOrder = TopSortOrder.WRONG
     selected_member: str | None = None
     """The name of the selected member, such as `Worker/2@a3`, or None for the first member."""
-    page: TopPage = TopPage.MEMBERS
+    current_page: TopPage = TopPage.MEMBERS
     scroll_position: tuple[int, int] | None = None
     """The line number and wrap index of a text page's top row, or None to follow the end of the text."""
-    pending_command: MemberCommand | None = None
+    command_awaiting_confirmation: MemberCommand | None = None
     """The command that the user has chosen and is asked to confirm."""
     status_message: str = ""
     """The progress or the outcome of the last command."""
-    is_message_final: bool = True
+    is_status_message_final: bool = True
     """Whether the status message will no longer change, so that the next key press removes it."""
-    has_keyboard: bool = True
+    can_read_key_presses: bool = True
     """Whether standard input is a terminal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Viewport:
+class ScrollableContent:
     """The members or text rows that the user can scroll through, and how many fit on the screen."""
 
-    members: Sequence[str]
+    member_names: Sequence[str]
     """The names of the members, in the order in which they are shown."""
     rows: Sequence[TextRow] = ()
     """The wrapped rows of the log or explanation, if the page shows one."""
-    page_size: int = 1
+    visible_row_count: int = 1
     """The number of members or rows that fit on the screen."""
 
 
 def format_row_name(row: TopRow) -> str:
     """Return the member name of a table row as an operator types it, such as `Worker/2@a3`."""
-    return qualify_with_host(row.member.member, row.host)
+    return append_host_to_member_name(row.member.member, row.host)
 
 
 def resolve_selection(state: TopState, members: Sequence[str]) -> str | None:
@@ -145,70 +151,82 @@ def resolve_selection(state: TopState, members: Sequence[str]) -> str | None:
     return state.selected_member if state.selected_member in members else next(iter(members), None)
 
 
-def handle_key(state: TopState, key: str, viewport: Viewport) -> tuple[TopState, KeyEffect]:
+def handle_key(state: TopState, key: str, viewport: ScrollableContent) -> tuple[TopState, KeyPressEffect]:
     """Return the new UI state and the effect of a key press.
 
     The key is a character or a name such as `page up`.
     """
-    if state.is_message_final:
+    if state.is_status_message_final:
         state = replace(state, status_message="")
-    if state.pending_command is not None:
+    if state.command_awaiting_confirmation is not None:
         # Any key but y leaves everything as it is: the question may come as a surprise.
-        return (state, KeyEffect.COMMAND) if key == "y" else (replace(state, pending_command=None), KeyEffect.NOTHING)
-    match state.page:
+        return (
+            (state, KeyPressEffect.COMMAND)
+            if key == "y"
+            else (replace(state, command_awaiting_confirmation=None), KeyPressEffect.NOTHING)
+        )
+    match state.current_page:
         case TopPage.HELP:
-            return replace(state, page=TopPage.MEMBERS), KeyEffect.NOTHING
-        case TopPage.LOG | TopPage.WHY if key in _BACK_KEYS:
-            return replace(state, page=TopPage.MEMBERS, scroll_position=None), KeyEffect.NOTHING
+            return replace(state, current_page=TopPage.MEMBERS), KeyPressEffect.NOTHING
+        case TopPage.LOG | TopPage.WHY if key in _KEYS_BACK_TO_MEMBER_TABLE:
+            return replace(state, current_page=TopPage.MEMBERS, scroll_position=None), KeyPressEffect.NOTHING
         case TopPage.LOG | TopPage.WHY if key not in COMMANDS_BY_KEY:
-            return replace(state, scroll_position=_compute_scroll_position(state, key, viewport)), KeyEffect.NOTHING
+            return replace(
+                state, scroll_position=_compute_scroll_position(state, key, viewport)
+            ), KeyPressEffect.NOTHING
         case TopPage.MEMBERS if key == "q":
-            return state, KeyEffect.QUIT
+            return state, KeyPressEffect.QUIT
         case TopPage.MEMBERS if key in {"?", "h"}:
-            return replace(state, page=TopPage.HELP), KeyEffect.NOTHING
+            return replace(state, current_page=TopPage.HELP), KeyPressEffect.NOTHING
         case TopPage.MEMBERS if key in SORT_ORDERS_BY_KEY:
-            return replace(state, sort_order=SORT_ORDERS_BY_KEY[key]), KeyEffect.NOTHING
-    return _handle_member_key(state, key, viewport), KeyEffect.NOTHING
+            return replace(state, sort_order=SORT_ORDERS_BY_KEY[key]), KeyPressEffect.NOTHING
+    return _handle_member_key(state, key, viewport), KeyPressEffect.NOTHING
 
 
-def _handle_member_key(state: TopState, key: str, viewport: Viewport) -> TopState:
+def _handle_member_key(state: TopState, key: str, viewport: ScrollableContent) -> TopState:
     """Return the state after a key that concerns the selected member."""
-    selected = resolve_selection(state, viewport.members) if state.page is TopPage.MEMBERS else state.selected_member
+    selected = (
+        resolve_selection(state, viewport.member_names)
+        if state.current_page is TopPage.MEMBERS
+        else state.selected_member
+    )
     if selected is None:
         return state
     if key in COMMANDS_BY_KEY:
-        return replace(state, selected_member=selected, pending_command=COMMANDS_BY_KEY[key])
+        return replace(state, selected_member=selected, command_awaiting_confirmation=COMMANDS_BY_KEY[key])
     if key == "enter":
-        return replace(state, selected_member=selected, page=TopPage.LOG, scroll_position=None)
+        return replace(state, selected_member=selected, current_page=TopPage.LOG, scroll_position=None)
     if key == "e":
-        return replace(state, selected_member=selected, page=TopPage.WHY, scroll_position=(0, 0))
-    if step := _compute_rows_to_move(key, viewport):
-        place = min(max(0, viewport.members.index(selected) + step), len(viewport.members) - 1)
-        return replace(state, selected_member=viewport.members[place])
+        return replace(state, selected_member=selected, current_page=TopPage.WHY, scroll_position=(0, 0))
+    if step := _compute_scroll_distance_for_key(key, viewport):
+        place = min(max(0, viewport.member_names.index(selected) + step), len(viewport.member_names) - 1)
+        return replace(state, selected_member=viewport.member_names[place])
     return state
 
 
-def _compute_rows_to_move(key: str, viewport: Viewport) -> int:
+def _compute_scroll_distance_for_key(key: str, viewport: ScrollableContent) -> int:
     """Return the number of rows by which a key moves the selection or scrolls the text, or 0."""
-    everything = len(viewport.members) + len(viewport.rows)
+    everything = len(viewport.member_names) + len(viewport.rows)
     return (
         _LINE_STEP_BY_KEY.get(key, 0)
-        + _PAGE_STEP_BY_KEY.get(key, 0) * max(1, viewport.page_size - 1)
+        + _PAGE_STEP_BY_KEY.get(key, 0) * max(1, viewport.visible_row_count - 1)
         + _JUMP_DIRECTION_BY_KEY.get(key, 0) * everything
     )
 
 
-def _compute_scroll_position(state: TopState, key: str, viewport: Viewport) -> tuple[int, int] | None:
-    last = max(0, len(viewport.rows) - viewport.page_size)
-    place = min(max(0, find_top_row(state, viewport) + _compute_rows_to_move(key, viewport)), last)
-    if not viewport.rows or (place == last and state.page is TopPage.LOG):
+def _compute_scroll_position(state: TopState, key: str, viewport: ScrollableContent) -> tuple[int, int] | None:
+    last = max(0, len(viewport.rows) - viewport.visible_row_count)
+    place = min(
+        max(0, find_first_visible_row_index(state, viewport) + _compute_scroll_distance_for_key(key, viewport)), last
+    )
+    if not viewport.rows or (place == last and state.current_page is TopPage.LOG):
         return None
     return viewport.rows[place][:2]
 
 
-def find_top_row(state: TopState, viewport: Viewport) -> int:
+def find_first_visible_row_index(state: TopState, viewport: ScrollableContent) -> int:
     """Return the index of the row at the top of a text page."""
-    last = max(0, len(viewport.rows) - viewport.page_size)
+    last = max(0, len(viewport.rows) - viewport.visible_row_count)
     return last if state.scroll_position is None else min(last, bisect_left(viewport.rows, state.scroll_position))
 
 
@@ -239,14 +257,14 @@ def compute_text_page_size(height: int) -> int:
 
 def render_bottom_line(state: TopState, width: int) -> str:
     """Return the bottom line: the confirmation prompt, or the key hints."""
-    if not state.has_keyboard:
+    if not state.can_read_key_presses:
         return truncate("Ctrl+C ends this", width)
-    if state.pending_command is not None:
-        question = f"{state.pending_command.value} {state.selected_member}? y: yes, any other key: no"
+    if state.command_awaiting_confirmation is not None:
+        question = f"{state.command_awaiting_confirmation.value} {state.selected_member}? y: yes, any other key: no"
         return f"{_INVERSE_VIDEO}{truncate(question, width)}{_NORMAL_VIDEO}"
-    if state.page is TopPage.HELP:
+    if state.current_page is TopPage.HELP:
         return truncate("any key: back to the members", width)
-    keys = list(_MEMBER_KEY_HINTS if state.page is TopPage.MEMBERS else _TEXT_KEY_HINTS)
+    keys = list(_MEMBER_KEY_HINTS if state.current_page is TopPage.MEMBERS else _TEXT_KEY_HINTS)
     for key in _HINT_DROP_ORDER:
         if len("  ".join(keys)) > width and key in keys:
             keys.remove(key)
@@ -293,7 +311,7 @@ def render_members_page(
     if len(visible_lines) < len(rows):
         heading = f"{heading}; {first + 1}-{first + len(visible_lines)} of {len(rows)} members"
     top = [render_line(((line, None),), width=width, has_colours=False) for line in (heading, *head)]
-    return _fill_screen(
+    return _fit_lines_to_screen_height(
         [*top, "", wrap_coloured_line(titles, width)[0], *visible_lines],
         [*foot, render_bottom_line(state, width)],
         height,
@@ -315,36 +333,36 @@ def _wrap_footer(text: str, width: int) -> list[str]:
     return [truncate(line, width) for line in wrap(escape_unprintable(text), width)][:MAX_FOOTER_LINES]
 
 
-def render_text_page(title: str, state: TopState, viewport: Viewport, *, width: int, height: int) -> list[str]:
+def render_text_page(title: str, state: TopState, viewport: ScrollableContent, *, width: int, height: int) -> list[str]:
     """Render the page with a member's log or explanation as lines that fill the screen."""
-    first = find_top_row(state, viewport)
-    rows = [row.text for row in viewport.rows[first : first + viewport.page_size]]
-    return _fill_screen(
+    first = find_first_visible_row_index(state, viewport)
+    rows = [row.text for row in viewport.rows[first : first + viewport.visible_row_count]]
+    return _fit_lines_to_screen_height(
         [truncate(title, width), "", *rows],
         [*(_wrap_footer(state.status_message, width) or [""]), render_bottom_line(state, width)],
         height,
     )
 
 
-def move_advice_to_top(lines: list[str]) -> list[str]:
+def move_advice_section_above_events(lines: list[str]) -> list[str]:
     """Return the output of `quaestor explain` with its section "what to do" moved above the events.
 
     In a shell the user sees the end of that output first, but on a page of `top` its beginning.
     """
-    if _ADVICE_TITLE not in lines:
+    if _EXPLAIN_ADVICE_HEADING not in lines:
         return lines
-    facts, advice = lines.index(""), lines.index(_ADVICE_TITLE)
+    facts, advice = lines.index(""), lines.index(_EXPLAIN_ADVICE_HEADING)
     return [*lines[:facts], "", *lines[advice:], *lines[facts : advice - 1]]
 
 
 def render_help_page(state: TopState, *, width: int, height: int) -> list[str]:
     """Render the help page, which explains all keys and columns, as lines that fill the screen."""
-    return _fill_screen(
+    return _fit_lines_to_screen_height(
         [truncate(line, width) for line in HELP_TEXT.splitlines()], [render_bottom_line(state, width)], height
     )
 
 
-def _fill_screen(lines: list[str], below: list[str], height: int) -> list[str]:
+def _fit_lines_to_screen_height(lines: list[str], below: list[str], height: int) -> list[str]:
     """Return exactly `height` lines: `lines`, padded or cut to fit, followed by the footer lines `below`."""
     below = below[-height:]
     visible_lines = lines[: height - len(below)]

@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 
 import click
 
-from quaestor_actors.cli.terminal.screen import Canvas, Screen
+from quaestor_actors.cli.terminal.screen import FullScreenDisplay, TerminalProperties
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.queries.outage import OutageReporter
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_line, render_listing
@@ -19,7 +19,7 @@ ListingFetcher = Callable[[], OutputListing[Any]]
 
 
 def watch_listing(
-    fetch_listing: ListingFetcher, form: OutputFormat, *, interval_s: float, screen: Callable[[], Screen]
+    fetch_listing: ListingFetcher, form: OutputFormat, *, interval_s: float, screen: Callable[[], TerminalProperties]
 ) -> NoReturn:
     """Print a listing repeatedly, redrawing it in place on a terminal and appending it elsewhere.
 
@@ -35,30 +35,30 @@ def watch_listing(
     """
     first = fetch_listing()
     if screen().is_terminal and form.is_human_readable:
-        _watch_in_place(first, fetch_listing, form, interval_s=interval_s, screen=screen)
+        _watch_by_redrawing_screen(first, fetch_listing, form, interval_s=interval_s, screen=screen)
     _watch_by_appending(first, fetch_listing, form, interval_s=interval_s, screen=screen)
 
 
-def _watch_in_place(
+def _watch_by_redrawing_screen(
     first: OutputListing[Any],
     fetch_listing: ListingFetcher,
     form: OutputFormat,
     *,
     interval_s: float,
-    screen: Callable[[], Screen],
+    screen: Callable[[], TerminalProperties],
 ) -> NoReturn:
     listing, last_error = first, ""
-    with Canvas(sys.stdout) as canvas:
+    with FullScreenDisplay(sys.stdout) as canvas:
         while True:
             size = screen()
             # A terminal with a character in its last column would clear that character with the rest of the line.
             width = None if size.width is None else size.width - 1
-            frame = _append_remarks(
+            frame = _append_listing_remarks_to_text(
                 render_listing(listing, form, width=width, has_colours=size.has_colours), listing, width
             )
             remark = last_error or f"every {interval_s:g} s, Ctrl+C ends this"
             heading = render_line(((f"{_format_current_time()}  {remark}", None),), width=width, has_colours=False)
-            canvas.draw(frame, heading=heading, height=size.height or 0)
+            canvas.draw_text_with_heading(frame, heading=heading, height=size.height or 0)
             time.sleep(interval_s)
             try:
                 listing, last_error = fetch_listing(), ""
@@ -73,7 +73,7 @@ def _watch_by_appending(
     form: OutputFormat,
     *,
     interval_s: float,
-    screen: Callable[[], Screen],
+    screen: Callable[[], TerminalProperties],
 ) -> NoReturn:
     outage = OutageReporter(lambda: "it", _print_with_time)
     listing: OutputListing[Any] | None = first
@@ -83,8 +83,8 @@ def _watch_by_appending(
             size = screen()
             text = render_listing(listing, form, width=size.width, has_colours=size.has_colours, is_compact=True)
             if form.is_human_readable:
-                text = _append_remarks(text, listing, size.width)
-            click.echo(_add_separator(text, form), color=size.has_colours)
+                text = _append_listing_remarks_to_text(text, listing, size.width)
+            click.echo(_add_separator_between_refreshes(text, form), color=size.has_colours)
         time.sleep(interval_s)
         try:
             listing = fetch_listing()
@@ -93,12 +93,12 @@ def _watch_by_appending(
             outage.report_down(str(error))
 
 
-def _append_remarks(text: str, listing: OutputListing[Any], width: int | None) -> str:
+def _append_listing_remarks_to_text(text: str, listing: OutputListing[Any], width: int | None) -> str:
     remarks = (render_line(((remark, None),), width=width, has_colours=False) for remark in listing.remarks)
     return "\n".join((*([text] if text else []), *remarks))
 
 
-def _add_separator(text: str, form: OutputFormat) -> str:
+def _add_separator_between_refreshes(text: str, form: OutputFormat) -> str:
     """Add a separator to a repeated listing: a timestamp for tables, and an empty line for TSV.
 
     Other formats get none.

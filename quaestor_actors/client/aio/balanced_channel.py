@@ -75,45 +75,49 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
 class _BalancedChannel(grpc.aio.Channel):
     """An asyncio gRPC channel whose interceptors send each call to a location of the service.
 
-    Calls start on `_entry_channel`, which never connects.
+    Calls start on `_interceptor_only_channel`, which never connects.
     """
 
     def __init__(self, caller: AsyncCallRouter, interceptors: Sequence[grpc.aio.ClientInterceptor]) -> None:
         self._router = caller.router
         all_interceptors = [*interceptors, *_make_interceptors(caller)]
-        self._entry_channel = grpc.aio.insecure_channel("localhost:0", interceptors=all_interceptors)
+        self._interceptor_only_channel = grpc.aio.insecure_channel("localhost:0", interceptors=all_interceptors)
         self._call_tracker = _ChannelCallTracker()
 
     def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
         return _BalancedMethod(
-            self._call_tracker, self._entry_channel.unary_unary(method), "unary_unary", serializers, named
+            self._call_tracker, self._interceptor_only_channel.unary_unary(method), "unary_unary", serializers, named
         )
 
     def unary_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
         return _BalancedMethod(
-            self._call_tracker, self._entry_channel.unary_stream(method), "unary_stream", serializers, named
+            self._call_tracker, self._interceptor_only_channel.unary_stream(method), "unary_stream", serializers, named
         )
 
     def stream_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
         return _BalancedMethod(
-            self._call_tracker, self._entry_channel.stream_unary(method), "stream_unary", serializers, named
+            self._call_tracker, self._interceptor_only_channel.stream_unary(method), "stream_unary", serializers, named
         )
 
     def stream_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
         return _BalancedMethod(
-            self._call_tracker, self._entry_channel.stream_stream(method), "stream_stream", serializers, named
+            self._call_tracker,
+            self._interceptor_only_channel.stream_stream(method),
+            "stream_stream",
+            serializers,
+            named,
         )
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:  # noqa: FBT001, FBT002 - gRPC's signature
         if self._call_tracker.is_closed:
             return grpc.ChannelConnectivity.SHUTDOWN
         if try_to_connect:
-            self._router.watch.keep_active(time.monotonic())
-        return self._router.watch.connectivity
+            self._router.service_watch.keep_active(time.monotonic())
+        return self._router.service_watch.connectivity
 
     async def wait_for_state_change(self, last_observed_state: grpc.ChannelConnectivity) -> None:
         while self.get_state() is last_observed_state:
-            await _wait_for_future(REDISCOVERY_DELAY_S, self._router.watch.next_update)
+            await _wait_for_future(REDISCOVERY_DELAY_S, self._router.service_watch.next_update_future)
 
     async def channel_ready(self) -> None:
         while (state := self.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
@@ -125,7 +129,7 @@ class _BalancedChannel(grpc.aio.Channel):
         # Some calls may have no location yet, so the connections do not know all of them.
         await self._call_tracker.close(grace)
         await asyncio.gather(*(channel.close() for channel in self._router.connections.close_and_pop_channels()))
-        await self._entry_channel.close()
+        await self._interceptor_only_channel.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -171,7 +175,7 @@ class _BalancedMethod:
         named: dict[str, Any],
     ) -> None:
         self._call_tracker = calls
-        self._entry_method = entry_method
+        self._interceptor_channel_method = entry_method
         self._method_kind = kind
         self._serializers = serializers
         self._keyword_arguments = named
@@ -180,11 +184,11 @@ class _BalancedMethod:
         if self._call_tracker.is_closed:
             raise grpc.aio.UsageError("Channel is closed.")
         # The call's task copies the context.
-        token = _CALL_CONTEXT.set(_CallContext(self, compression))
+        token = _STARTING_CALL_CONTEXTVAR.set(_CallContext(self, compression))
         try:
-            call = self._entry_method(*request, **options)
+            call = self._interceptor_channel_method(*request, **options)
         finally:
-            _CALL_CONTEXT.reset(token)
+            _STARTING_CALL_CONTEXTVAR.reset(token)
         self._call_tracker.started_calls.add(call)
         timeout_s = options.get("timeout")
         # gRPC leaves this method out of intercepted calls.
@@ -207,7 +211,7 @@ class _CallContext(NamedTuple):
     compression: grpc.Compression | None
 
 
-_CALL_CONTEXT = ContextVar[_CallContext]("starting")
+_STARTING_CALL_CONTEXTVAR = ContextVar[_CallContext]("starting")
 
 
 def _compute_remaining_s(deadline: float | None) -> float | None:
@@ -249,7 +253,7 @@ class AsyncCallRouter:
                 code = grpc.StatusCode.OK
                 return call
             finally:
-                self.router.end_attempt(attempt, code, attempts.usual_duration)
+                self.router.end_attempt(attempt, code, attempts.method_duration_estimate)
 
     async def call_unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
         """Start a server-streaming call with retries, and return it once it has output or has ended."""
@@ -347,7 +351,7 @@ def _start_attempt(
 
     It does not get `wait_for_ready`, because it would wait for one location while others are ready.
     """
-    method, compression = _CALL_CONTEXT.get()
+    method, compression = _STARTING_CALL_CONTEXTVAR.get()
     return method.bind_to_channel(attempt.connection.channel, details.method)(
         request,
         timeout=attempts.compute_remaining_s(attempt.began_at),

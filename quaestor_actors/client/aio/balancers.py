@@ -18,7 +18,7 @@ from quaestor_actors.client.balancers import choose_location, validate_addresses
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.rotation import BalancerFailover, BalancerRotation
 from quaestor_actors.client.service_location import ServiceLocation, parse_locations
-from quaestor_actors.client.service_watch import ServiceWatches
+from quaestor_actors.client.service_watch import ServiceWatchRegistry
 from quaestor_actors.client.xds import XdsTarget, build_xds_target
 from quaestor_actors.rpc.service_discovery_pb2 import (
     DiscoverServicesRequest,
@@ -56,7 +56,7 @@ class Balancers:
         self._has_tls = credentials is not None
         first = random.randrange(len(self._addresses))  # noqa: S311 - spreads load, keeps no secret
         self._rotation = BalancerRotation(len(self._addresses), first=first)
-        self.watches = ServiceWatches(
+        self.watches = ServiceWatchRegistry(
             self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope, rotation=self._rotation
         )
         """The background watches of services, shared by all channels that use these balancers."""
@@ -145,7 +145,7 @@ class Balancers:
             deadline=math.inf if timeout_s is None else now + timeout_s,
         )
         for number in self._rotation.choose_balancer_order(now):
-            limit_s = question.start_attempt(time.monotonic())
+            limit_s = question.start_attempt_and_get_timeout(time.monotonic())
             connection = self._connections.acquire(self._addresses[number])
             try:
                 response = await ask(connection.channel[1], limit_s)

@@ -18,16 +18,16 @@ from quaestor_actors.cluster.aio.waiting import ask_daemon, wait_until
 from quaestor_actors.cluster.cluster import JOIN_TIMEOUT_S, LEAVE_TIMEOUT_S
 from quaestor_actors.cluster.control_socket import find_peers_directory
 from quaestor_actors.cluster.errors import ClusterError
-from quaestor_actors.cluster.join_request import Etcd, Service, build_join_request
+from quaestor_actors.cluster.join_request import Etcd, ServiceAddressArgument, build_join_request
 from quaestor_actors.cluster.log import get_logger
 from quaestor_actors.cluster.member import ANSWER_GRACE_PERIOD_S, ANSWER_TIMEOUT_S, BaseCluster
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Event, LeaderChanged
 from quaestor_actors.cluster.term import validate_value_key
-from quaestor_actors.cluster.terms import LeaderWork, TermState, describe_work_failure
+from quaestor_actors.cluster.terms import RunningLeaderFunction, TermState, describe_work_failure
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.aio.replies import Handler, MessageHandlerTasks
+    from quaestor_actors.cluster.aio.replies import AsyncMessageHandler, MessageHandlerTasks
     from quaestor_actors.cluster.aio.state import State
 
 # Messages and states are imported where they are used, so that other members start sooner.
@@ -49,13 +49,13 @@ class Cluster(BaseCluster):
         port: int = 0,
         standby: bool = False,
         leader: bool = True,
-        serves: Mapping[str, Service] | None = None,
+        serves: Mapping[str, ServiceAddressArgument] | None = None,
         etcd: Etcd | str | Sequence[str] | None = None,
         lease_s: float = 5.0,
         on_start: Callable[[Cluster], Awaitable[object] | object] | None = None,
         on_leader_changed: Callable[[LeaderChanged], Awaitable[object] | object] | None = None,
         on_stop: Callable[[], Awaitable[object] | object] | None = None,
-        on_message: Handler | None = None,
+        on_message: AsyncMessageHandler | None = None,
         hosts: Sequence[str] | None = None,
         this_host: str | None = None,
         cookie_file: str | None = None,
@@ -104,7 +104,7 @@ class Cluster(BaseCluster):
         if self._on_message is not None:
             self.on_message(self._on_message)
         if any(self._hooks) and self._hooks_task is None:
-            self._hooks_task = asyncio.create_task(self._run_hooks(self.events()))
+            self._hooks_task = asyncio.create_task(self._run_user_callbacks(self.events()))
         return self
 
     def events(self) -> AsyncIterator[Event]:
@@ -133,7 +133,7 @@ class Cluster(BaseCluster):
             yield term
 
     @asynccontextmanager
-    async def _run_as_leader_work(self, lead: TermState, work: LeaderWork) -> AsyncIterator[Term]:
+    async def _run_as_leader_work(self, lead: TermState, work: RunningLeaderFunction) -> AsyncIterator[Term]:
         """Run an `async with` block during a leader term, and cancel the block when the term ends."""
         cancellation, failure = CancelOnTermEnd(lead), ""
         try:
@@ -148,7 +148,7 @@ class Cluster(BaseCluster):
         else:
             cancellation.stop_watching()
         finally:
-            self._membership.end_leader_work(lead, work, failure)
+            self._membership.unregister_leader_work(lead, work, failure)
 
     async def run_while_leading(self, work: Callable[[Term], Awaitable[object]], *, exits: bool = True) -> None:
         """Call a coroutine function whenever this process begins to lead, until it leaves the group.
@@ -179,7 +179,7 @@ class Cluster(BaseCluster):
         """
         return (await ask_daemon(self._membership, "read", {"key": validate_value_key(key)}))["value"]["value"]
 
-    def on_message(self, function: Handler) -> Handler:
+    def on_message(self, function: AsyncMessageHandler) -> AsyncMessageHandler:
         """Register the function that handles messages from other members. This also works as a decorator.
 
         The function gets the message and its `Sender`, and returns the answer. It may be a coroutine function, and runs
@@ -277,7 +277,7 @@ class Cluster(BaseCluster):
     ) -> None:
         await self.leave()
 
-    async def _wait_and_begin_leader_work(self, *, exits: bool) -> tuple[TermState, LeaderWork] | None:
+    async def _wait_and_begin_leader_work(self, *, exits: bool) -> tuple[TermState, RunningLeaderFunction] | None:
         """Wait until this process is the leader, and record that the current task works in this term.
 
         Return the term and that record, or None if the process leaves the group instead.
@@ -285,11 +285,11 @@ class Cluster(BaseCluster):
         membership = self._membership
         while not membership.is_leaving:
             await wait_until(membership, lambda: membership.is_leaving or membership.current_term is not None)
-            if (begun := membership.begin_leader_work(id(asyncio.current_task()), exits=exits)) is not None:
+            if (begun := membership.register_leader_work(id(asyncio.current_task()), exits=exits)) is not None:
                 return begun
         return None
 
-    async def _run_hooks(self, events: AsyncIterator[Event]) -> None:
+    async def _run_user_callbacks(self, events: AsyncIterator[Event]) -> None:
         on_start, on_leader_changed, on_stop = self._hooks
         if on_start is not None:
             await _call_hook_safely(on_start, self)

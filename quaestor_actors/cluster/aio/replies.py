@@ -16,14 +16,14 @@ from quaestor_actors.util.tracing import continue_trace
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import IncomingMessageFields
 
-Handler = Callable[[Any, Sender], Any]
+AsyncMessageHandler = Callable[[Any, Sender], Any]
 """A function, possibly a coroutine function, that gets a message and its sender, and returns the answer."""
 
 
 class MessageHandlerTasks:
     """Handles each message from another member in an asyncio task of its own."""
 
-    def __init__(self, membership: GroupMembership, handler: Handler) -> None:
+    def __init__(self, membership: GroupMembership, handler: AsyncMessageHandler) -> None:
         """Store the handler and start receiving messages. The handler runs in the current event loop."""
         self.handler = handler
         self._loop = asyncio.get_running_loop()

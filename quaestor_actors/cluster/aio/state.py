@@ -12,8 +12,13 @@ from quaestor_actors.cluster.errors import StoreUnavailableError, ValueChangedEr
 from quaestor_actors.cluster.membership import GroupMembership
 from quaestor_actors.cluster.peer import Change
 from quaestor_actors.cluster.request import REQUEST_TIMEOUT_S
-from quaestor_actors.cluster.state import BaseSharedState, Result, apply_function_to_key, raise_if_state_unreadable
-from quaestor_actors.cluster.state_copy import StateChangeFeed, ensure_local_state_copy
+from quaestor_actors.cluster.state import (
+    BaseSharedState,
+    TransactionResultT,
+    apply_function_to_key,
+    raise_if_state_unreadable,
+)
+from quaestor_actors.cluster.state_copy import StateChangeFeed, get_or_create_local_state_copy
 from quaestor_actors.cluster.state_values import decode_value, encode_values, validate_state_key, validate_state_name
 
 if TYPE_CHECKING:
@@ -66,7 +71,7 @@ class State(BaseSharedState):
         """
         return await self.transact(partial(apply_function_to_key, key, function, default))
 
-    async def transact(self, function: Callable[[Draft], Result]) -> Result:
+    async def transact(self, function: Callable[[Draft], TransactionResultT]) -> TransactionResultT:
         """Run a function as a transaction on the state, and return its result.
 
         Its changes are made together, or none of them is if it raises an error. The errors are those of `write`.
@@ -89,7 +94,7 @@ class State(BaseSharedState):
             else:
                 if draft.error is not None:
                     raise draft.error
-                return cast("Result", draft.result)
+                return cast("TransactionResultT", draft.result)
 
     def changes(self, since: int | None = None) -> AsyncIterator[Change]:
         """Return an iterator over all changes after a revision, in order, until this process leaves.
@@ -112,7 +117,7 @@ class State(BaseSharedState):
                         yield each
             finally:
                 self._membership.outbox.forget(log)
-            log = None if self._membership.has_ended else log.create_next_feed()
+            log = None if self._membership.has_ended else log.create_feed_for_remaining_changes()
 
     async def _write_and_wait(self, fields: SetStateFields) -> None:
         revision = (await ask_daemon(self._membership, "set", fields))["written"]["revision"]
@@ -123,9 +128,9 @@ class State(BaseSharedState):
 
 async def open_shared_state(membership: GroupMembership, name: str, *, unsafe: bool, token: int | None = None) -> State:
     """Subscribe to a shared state, wait until all of it has arrived, and return it."""
-    copy = ensure_local_state_copy(membership, validate_state_name(name), unsafe=unsafe)
-    while not copy.has_loading_progressed(parts := copy.received_chunk_count) and await wait_until(
-        membership, partial(copy.has_loading_progressed, parts), REQUEST_TIMEOUT_S
+    copy = get_or_create_local_state_copy(membership, validate_state_name(name), unsafe=unsafe)
+    while not copy.has_load_advanced_or_ended(parts := copy.received_chunk_count) and await wait_until(
+        membership, partial(copy.has_load_advanced_or_ended, parts), REQUEST_TIMEOUT_S
     ):
         pass
     raise_if_state_unreadable(membership, copy)

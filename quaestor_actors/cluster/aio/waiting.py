@@ -39,7 +39,7 @@ async def wait_until(
     wake, changed = _make_threadsafe_event()
     end = inf if timeout_s is None else time.monotonic() + timeout_s
     with membership.register_wakeup_callback(wake):
-        while not membership.check_condition(condition):
+        while not membership.is_wait_condition_met(condition):
             left_s = end - time.monotonic()
             if left_s <= 0:
                 return False

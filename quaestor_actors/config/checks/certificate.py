@@ -9,12 +9,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar, assert_never
 
-from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
+from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
 from quaestor_actors.config.checks.windows import is_windows_certificate_name, to_linux_path
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.core.keys.declaration import SectionKeys
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.util.paths import make_absolute, seems_to_exist
+from quaestor_actors.util.paths import exists_or_is_unresponsive, make_absolute
 from quaestor_actors.util.pem import (
     SUPPORTED_KEY_TYPES,
     PemProblem,
@@ -23,7 +23,7 @@ from quaestor_actors.util.pem import (
     parse_ca_bundle,
     parse_certificate_with_key,
 )
-from quaestor_actors.util.secret_file import PRIVATE_KEY_FILE_RULES, UNCHECKED_FILE_RULES
+from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, PRIVATE_KEY_FILE_RULES
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -147,7 +147,7 @@ def check_client_tls(
         directory: the directory in which relative paths start.
         report: collects the errors and warnings.
     """
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     certificate, key = check_client_certificate(
         section, keys.client_certificate, keys.client_private_key_file, directory=directory, report=report
     )
@@ -164,7 +164,7 @@ def check_client_tls(
 def _reject_windows_store_name(section: ConfigSection[Any], key: str, directory: Path, report: ConfigReport) -> bool:
     """Return whether a key names a certificate in the Windows certificate store, and report it if so."""
     name = section.entries[key].value_node.value if key in section.entries else ""
-    if not is_windows_certificate_name(name) or seems_to_exist(directory / name):
+    if not is_windows_certificate_name(name) or exists_or_is_unresponsive(directory / name):
         return False
     report.add_error(
         section.locate_key(key), "names a certificate in the store of Windows; write the path of a PEM file"
@@ -175,15 +175,15 @@ def _reject_windows_store_name(section: ConfigSection[Any], key: str, directory:
 def _resolve_pem_path(directory: Path, name: str) -> str:
     """Return the absolute path of a certificate or key file, whose name may be a Windows path."""
     paths = [make_absolute(directory / path) for path in (name, to_linux_path(name))]
-    return next((path for path in paths if seems_to_exist(path)), paths[0])
+    return next((path for path in paths if exists_or_is_unresponsive(path)), paths[0])
 
 
 def _read_pem_file(file: str, *, place: PlaceInFile, report: ConfigReport, is_secret: bool = False) -> bytes | None:
-    rules = PRIVATE_KEY_FILE_RULES if is_secret else UNCHECKED_FILE_RULES
+    rules = PRIVATE_KEY_FILE_RULES if is_secret else ALLOW_ALL_FLAWS_RULES
     read = read_private_file(
         file,
         rules,
-        ToleratedFileFailure.MAY_BE_UNREACHABLE,
+        SecretFileRequirement.MAY_BE_UNREACHABLE,
         place=place,
         report=report,
         max_bytes=MAX_PEM_FILE_BYTES + 1,

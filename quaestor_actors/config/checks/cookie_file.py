@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.private_file import ToleratedFileFailure, read_private_file
+from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.util.paths import make_absolute
 from quaestor_actors.util.secret_file import PRIVATE_FILE_RULES
@@ -66,7 +66,7 @@ def _check_cookie_size_and_access(path: str, *, place: PlaceInFile, report: Conf
     file = read_private_file(
         path,
         PRIVATE_FILE_RULES,
-        ToleratedFileFailure.ALWAYS,
+        SecretFileRequirement.ALWAYS,
         creation_hint=to_make,
         place=place,
         report=report,

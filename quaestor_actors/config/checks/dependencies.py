@@ -61,13 +61,15 @@ def _check_etcd_dependencies(
         awaited = [first]
         for name in awaited:
             awaited += [other for other, _ in dependencies.get(name, ()) if other not in awaited]
-        if step := next((name for name in awaited if name in owners and owners[name].floating_spec is not None), None):
+        if step := next(
+            (name for name in awaited if name in owners and owners[name].floating_placement_settings is not None), None
+        ):
             message = f"etcd would wait for {step}, which floats and so needs etcd; remove this"
             report.add_error(_find_dependency_entry(owners[KEY_VALUE_STORE], first).key_place, message)
 
 
 def _find_dependency_entry(agent: AgentSection, target: str) -> KeyEntry:
-    return agent.section.entries["dependsOn"].find_child(target)
+    return agent.parsed_section.entries["dependsOn"].find_child(target)
 
 
 def _filter_valid_dependencies(
@@ -75,7 +77,7 @@ def _filter_valid_dependencies(
 ) -> Dependencies:
     """Return the valid entries of an agent's `dependsOn`, and report the invalid ones."""
     possible = []
-    for written, condition in agent.section.keys.depends_on.items():
+    for written, condition in agent.parsed_section.keys.depends_on.items():
         target = by_name.get(written.lower()) if written else None
         if target is None:
             # An agent whose type is missing or wrong may be the right one.
@@ -87,7 +89,7 @@ def _filter_valid_dependencies(
             report.add_error(
                 _find_dependency_entry(agent, written).key_place, "an agent cannot wait for itself; remove it"
             )
-        elif "schedule" in target.section.entries:
+        elif "schedule" in target.parsed_section.entries:
             remedy = "for a step before the start, use an agent without schedule and with restart: transient"
             report.add_error(
                 _find_dependency_entry(agent, written).key_place,
@@ -104,17 +106,21 @@ def _check_cross_host_dependencies(
     agent: AgentSection, by_name: Mapping[str, AgentSection], hosts: tuple[str, ...], report: ConfigReport
 ) -> None:
     """Report an agent's dependencies on agents that may not run on the same host."""
-    for written, condition in agent.section.keys.depends_on.items():
+    for written, condition in agent.parsed_section.keys.depends_on.items():
         target = by_name.get(written.lower()) if written else None
         if target is None or target is agent or target.agent_type == KEY_VALUE_STORE:
             continue
         place, name = _find_dependency_entry(agent, written).key_place, target.agent_type
-        if target.floating_spec is not None and condition is not Condition.COMPLETED:
+        if target.floating_placement_settings is not None and condition is not Condition.COMPLETED:
             remedy = "wait for an agent that does not float, or for completed if it is a one-off step"
             report.add_error(place, f"{name} floats, so it may run on another host; {remedy}")
-        elif target.floating_spec is not None and target.floating_spec.count != 1:
+        elif target.floating_placement_settings is not None and target.floating_placement_settings.count != 1:
             report.add_error(
-                place, f"{name} has {target.floating_spec.count} floating members; a one-off step needs count: 1"
+                place,
+                (
+                    f"{name} has {target.floating_placement_settings.count} floating members; "
+                    "a one-off step needs count: 1"
+                ),
             )
         elif target.hosts and (beyond := sorted(set(agent.hosts or hosts) - set(target.hosts))):
             where = f"{name} does not run on {format_name_list(beyond)}, but {agent.agent_type} does"
@@ -130,7 +136,10 @@ def _explain_why_never_completes(target: AgentSection) -> str:
     """Return why an agent can never meet the condition `completed`, or an empty string if it can."""
     if target.is_builtin_balancer:
         return f"the built-in {LOAD_BALANCER} never completes; wait for serving or started"
-    if target.section.keys.restart is not RestartType.PERMANENT or "restart" in target.section.invalid_keys:
+    if (
+        target.parsed_section.keys.restart is not RestartType.PERMANENT
+        or "restart" in target.parsed_section.invalid_keys
+    ):
         return ""
     name = target.agent_type
     return f"{name} has restart permanent and never completes; set that to transient or temporary, or wait for serving"

@@ -15,7 +15,7 @@ from quaestor_actors.util.pem import (
     parse_ca_bundle,
     parse_certificate_with_key,
 )
-from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
+from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -81,6 +81,6 @@ def _find_unusable_pem_files(flags: dict[str, str], *, directory: str) -> Iterat
 def _read_pem_file(file: Path) -> bytes | None:
     """Return the contents of a PEM file, or None if it is missing or only etcd's user may read it."""
     try:
-        return load_secret(file, UNCHECKED_FILE_RULES, max_bytes=MAX_PEM_FILE_BYTES)
+        return load_secret(file, ALLOW_ALL_FLAWS_RULES, max_bytes=MAX_PEM_FILE_BYTES)
     except OSError:
         return None

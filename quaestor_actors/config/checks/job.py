@@ -23,7 +23,7 @@ A host's status has the last runs of each job, and must fit into one message.
 
 def check_job_count(agents: Iterable[AgentSection], report: ConfigReport) -> None:
     """Report the first job that exceeds `MAX_JOBS`."""
-    jobs = [agent.section.entries["schedule"] for agent in agents if "schedule" in agent.section.entries]
+    jobs = [agent.parsed_section.entries["schedule"] for agent in agents if "schedule" in agent.parsed_section.entries]
     if len(jobs) > MAX_JOBS:
         report.add_error(jobs[MAX_JOBS].key_place, f"a cluster can have {MAX_JOBS} jobs, and this one has {len(jobs)}")
 
@@ -36,7 +36,7 @@ def check_job_keys(agent: AgentSection, report: ConfigReport, *, is_one_off: boo
         report: collects the errors.
         is_one_off: another agent depends on it with `completed`.
     """
-    section = agent.section
+    section = agent.parsed_section
     if "schedule" not in section.entries:
         for key in () if "schedule" in section.invalid_keys else JOB_ONLY_KEYS & section.entries.keys():
             if key != "maxRunSeconds":
@@ -53,7 +53,7 @@ def check_job_keys(agent: AgentSection, report: ConfigReport, *, is_one_off: boo
     for key in SERVICE_ONLY_KEYS & section.entries.keys():
         message = "has no meaning beside schedule: a job has one process for each run, and no health check; remove this"
         report.add_error(section.entries[key].key_place, message)
-    if agent.floating_spec is not None and agent.floating_spec.count != 1:
+    if agent.floating_placement_settings is not None and agent.floating_placement_settings.count != 1:
         report.add_error(
             section.entries["floating"].find_child("count").value_place, "a floating job runs on one host; remove count"
         )

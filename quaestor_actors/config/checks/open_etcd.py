@@ -23,5 +23,5 @@ def warn_of_exposed_etcd(
     Only `doctor` can check an external etcd.
     """
     if addresses := find_unprotected_addresses(spec, environ):
-        place = next(agent.type_place_in_file for agent in agents if agent.agent_type == KEY_VALUE_STORE)
+        place = next(agent.agent_name_position for agent in agents if agent.agent_type == KEY_VALUE_STORE)
         report.warn(place, f"{OPEN_ETCD_WARNING}, at {', '.join(addresses)}; {OPEN_ETCD_REMEDY}")

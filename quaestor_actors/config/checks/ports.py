@@ -34,26 +34,26 @@ def list_port_claims(agents: Iterable[AgentSection], *, host_name: str | None = 
     return [
         PortClaim(
             program_label=agent.agent_type or "another agent",
-            host_name=host_name or agent.section.keys.host_name,
+            host_name=host_name or agent.parsed_section.keys.host_name,
             port=port,
-            place=agent.section.entries["ports"].locate_item(at),
+            place=agent.parsed_section.entries["ports"].locate_item(at),
             hosts=frozenset(agent.hosts),
         )
         for agent in agents
-        for at, port in enumerate(agent.section.keys.ports)
+        for at, port in enumerate(agent.parsed_section.keys.ports)
     ]
 
 
 def check_port_count(agent: AgentSection, report: ConfigReport) -> None:
     """Report an agent that has ports, but not exactly one for each of its processes."""
-    section = agent.section
+    section = agent.parsed_section
     ports, count = section.keys.ports, section.keys.process_count
     if section.invalid_keys & {"ports", "processCount"}:
         return
     # An agent with no processes keeps its ports for the next time that it is scaled up.
     if not ports or count in {0, len(ports)}:
         return
-    source = "processCount" if agent.floating_spec is None else "the count of floating"
+    source = "processCount" if agent.floating_placement_settings is None else "the count of floating"
     message = (
         f"{len(ports)} {'port' if len(ports) == 1 else 'ports'} for {count} "
         f"{'process' if count == 1 else 'processes'}; name as many as {source}, or none"

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from quaestor_actors.util.secret_file import SecretFile, SecretFileRules
 
 
-class ToleratedFileFailure(Enum):
+class SecretFileRequirement(Enum):
     """Which failures to read a secret file still allow the rest of the cluster to start."""
 
     ALWAYS = auto()
@@ -36,7 +36,7 @@ class ToleratedFileFailure(Enum):
 def read_private_file(
     path: str,
     rules: SecretFileRules,
-    requirement: ToleratedFileFailure,
+    requirement: SecretFileRequirement,
     *,
     place: PlaceInFile,
     report: ConfigReport,
@@ -64,9 +64,9 @@ def read_private_file(
         message = missing if is_missing else describe_read_error(path, error)
         is_unresponsive = isinstance(error, UnresponsiveError)
         may_wait = {
-            ToleratedFileFailure.MAY_NOT_ANSWER: is_unresponsive,
-            ToleratedFileFailure.MAY_BE_MISSING: is_unresponsive or is_missing,
-            ToleratedFileFailure.MAY_BE_UNREACHABLE: is_unreachable,
+            SecretFileRequirement.MAY_NOT_ANSWER: is_unresponsive,
+            SecretFileRequirement.MAY_BE_MISSING: is_unresponsive or is_missing,
+            SecretFileRequirement.MAY_BE_UNREACHABLE: is_unreachable,
         }
         if may_wait.get(requirement):
             report.add_missing_prerequisite(place, message)

@@ -38,7 +38,7 @@ def warn_of_invalid_assume_healthy(variables: Mapping[str, str], place: PlaceInF
 
 def check_probe_keys(agent: AgentSection, report: ConfigReport) -> None:
     """Report an agent's health check keys that are missing, or do not fit its kind of `probe`."""
-    section = agent.section
+    section = agent.parsed_section
     warn_of_invalid_assume_healthy(
         section.keys.environment_variables, section.locate_key("environmentVariables"), report
     )

@@ -20,9 +20,9 @@ from quaestor_actors.core.member.limits import CgroupController
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.directory_names import find_current_directory, substitute_link_targets
+from quaestor_actors.util.directory_names import find_current_directory, replace_symlinks_with_targets
 from quaestor_actors.util.etcd_program import find_any_etcd
-from quaestor_actors.util.paths import is_directory, is_file, make_absolute, require_responsive
+from quaestor_actors.util.paths import is_directory, is_file, make_absolute, require_responsive_file_system
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -34,11 +34,11 @@ if TYPE_CHECKING:
 _ROOT_UID: Final = 0
 
 
-class ExecutableNotUsableError(Exception):
+class ProgramCannotStartError(Exception):
     """Raised when a configured program cannot be started. The text is the message for the user."""
 
 
-class ExecutableNotFoundError(ExecutableNotUsableError):
+class ExecutableNotFoundError(ProgramCannotStartError):
     """Raised when no file is found for a configured program."""
 
 
@@ -69,7 +69,7 @@ def check_executable(
         environ: the environment of this process.
         report: collects the errors.
     """
-    section = agent.section
+    section = agent.parsed_section
     name, search_path = section.keys.executable_path, environ.get("PATH", os.defpath)
     if name is None:
         # An agent whose type has an error may not need an executable.
@@ -91,11 +91,11 @@ def check_executable(
         return MemberExecutable(
             path=find_executable(name, directories=directories, links=links, search_path=search_path)
         )
-    except ExecutableNotUsableError as error:
+    except ProgramCannotStartError as error:
         if to_linux_path(name) != name:
             return _find_linux_executable(name, directories, links, search_path, place, report)
         report.add_missing_prerequisite(place, str(error))
-        return _build_missing_executable(_list_executable_paths_in_dirs(name, directories), name, search_path)
+        return _build_missing_executable(_list_program_candidates_in_dirs(name, directories), name, search_path)
 
 
 def _find_linux_executable(
@@ -115,7 +115,7 @@ def _find_linux_executable(
             place, f"a Windows program, and there is no {here} on this machine; name a program of this machine"
         )
         return None
-    except ExecutableNotUsableError as error:
+    except ProgramCannotStartError as error:
         report.add_error(place, str(error))
         return None
     report.warn(place, f"a Windows program; {found} is started instead")
@@ -127,7 +127,7 @@ def _build_missing_executable(candidates: list[str], name: str, search_path: str
 
     Return None if there are no such paths.
     """
-    places = tuple(dict.fromkeys((*candidates, *_list_executable_paths_in_path(search_path, name))))
+    places = tuple(dict.fromkeys((*candidates, *_list_program_candidates_in_path_var(search_path, name))))
     return MemberExecutable(path=places[0], candidate_paths=places) if places else None
 
 
@@ -151,13 +151,13 @@ def find_executable(name: str, *, directories: Iterable[Path], links: Mapping[st
         search_path: has the form of the variable PATH.
 
     Raises:
-        ExecutableNotUsableError: there is no such file, or it is not executable and does not end in `.py`.
+        ProgramCannotStartError: there is no such file, or it is not executable and does not end in `.py`.
     """
-    candidates = _list_executable_paths_in_dirs(name, directories)
+    candidates = _list_program_candidates_in_dirs(name, directories)
     bare = os.sep not in name
     unusable = unanswered = ""
-    for candidate in (*candidates, *_list_executable_paths_in_path(search_path, name)):
-        real = substitute_link_targets(candidate, links) if candidate in candidates else candidate
+    for candidate in (*candidates, *_list_program_candidates_in_path_var(search_path, name)):
+        real = replace_symlinks_with_targets(candidate, links) if candidate in candidates else candidate
         try:
             exists, is_executable = bounded.read_with_timeout(real, _stat_executable, real)
         except UnresponsiveError as error:
@@ -168,9 +168,9 @@ def find_executable(name: str, *, directories: Iterable[Path], links: Mapping[st
             return candidate
         unusable = unusable or (candidate if exists and candidate in candidates else "")
     if unanswered:
-        raise ExecutableNotUsableError(unanswered)
+        raise ProgramCannotStartError(unanswered)
     if unusable:
-        raise ExecutableNotUsableError(f"{unusable} is not executable; run: chmod +x {shlex.quote(unusable)}")
+        raise ProgramCannotStartError(f"{unusable} is not executable; run: chmod +x {shlex.quote(unusable)}")
     places = ", ".join(candidates)
     searched = f"{places} and in PATH ({search_path})" if bare else places
     raise ExecutableNotFoundError(f"no such program; looked for {searched}")
@@ -182,26 +182,26 @@ def _stat_executable(path: str) -> tuple[bool, bool]:
     return exists, exists and os.access(path, os.X_OK)
 
 
-def _list_executable_paths_in_path(search_path: str, name: str) -> list[str]:
+def _list_program_candidates_in_path_var(search_path: str, name: str) -> list[str]:
     """Return the path of a program's name in each directory of PATH, or [] if the name has a slash."""
     directories = [] if os.sep in name or not search_path else search_path.split(os.pathsep)
     return [make_absolute(Path(directory, name)) for directory in directories]
 
 
-def _list_executable_paths_in_dirs(name: str, directories: Iterable[Path]) -> list[str]:
+def _list_program_candidates_in_dirs(name: str, directories: Iterable[Path]) -> list[str]:
     found = [name] if name.startswith(os.sep) else [str(directory / name) for directory in directories]
     return list(dict.fromkeys(make_absolute(candidate) for candidate in found))
 
 
 def warn_of_windows_paths(agent: AgentSection, report: ConfigReport) -> None:
     """Warn of Windows paths in an agent's arguments and variables."""
-    keys = agent.section.keys
+    keys = agent.parsed_section.keys
     texts = {"commandLineArguments": [keys.command_line_arguments]}
     texts["environmentVariables"] = [*keys.environment_variables.values()]
     for key, values in texts.items():
         for path in find_windows_paths(values):
             report.warn(
-                agent.section.locate_key(key),
+                agent.parsed_section.locate_key(key),
                 f"{format_safe_excerpt(path)} is a Windows path; write the path on this machine",
             )
 
@@ -219,14 +219,14 @@ def check_working_directory(
         links: the symbolic links in the path of that directory.
         report: collects the errors.
     """
-    section = agent.section
+    section = agent.parsed_section
     if section.keys.working_directory is None:
         return None
     place = section.locate_key("workingDirectory")
     path = make_absolute(directory / section.keys.working_directory)
-    real = substitute_link_targets(path, links)
+    real = replace_symlinks_with_targets(path, links)
     try:
-        require_responsive(real)
+        require_responsive_file_system(real)
     except UnresponsiveError as error:
         report.add_missing_prerequisite(place, str(error))
         return path
@@ -241,7 +241,7 @@ def check_working_directory(
 
 def check_user(agent: AgentSection, report: ConfigReport) -> None:
     """Report an agent's `user` if it does not exist, or if this process may not switch to it."""
-    section = agent.section
+    section = agent.parsed_section
     if section.keys.user is None:
         return
     place = section.locate_key("user")
@@ -281,7 +281,7 @@ def _look_up_uid(user: str) -> int | None:
 
 def check_rlimits(agent: AgentSection, report: ConfigReport) -> None:
     """Report resource limits that this process may not set."""
-    section = agent.section
+    section = agent.parsed_section
     if os.geteuid() == _ROOT_UID or "rlimits" not in section.entries:
         return
     for name, value in section.keys.rlimits.items():
@@ -291,10 +291,10 @@ def check_rlimits(agent: AgentSection, report: ConfigReport) -> None:
             report.add_error(section.entries["rlimits"].find_child(name).value_place, message)
 
 
-def locate_cgroup_limit_keys(agent: AgentSection, report: ConfigReport) -> tuple[tuple[str, str], ...]:
+def locate_memory_and_cpu_limit_keys(agent: AgentSection, report: ConfigReport) -> tuple[tuple[str, str], ...]:
     """Return the memory and CPU limit keys that an agent sets, each with its position in the file.
 
     These limits need a cgroup. They are not checked here, because only the launcher knows whether it has one.
     """
-    keys = (each.config_key for each in CgroupController if each.config_key in agent.section.entries)
-    return tuple((key, report.format_place(agent.section.locate_key(key))) for key in keys)
+    keys = (each.config_key for each in CgroupController if each.config_key in agent.parsed_section.entries)
+    return tuple((key, report.format_place(agent.parsed_section.locate_key(key))) for key in keys)

@@ -27,9 +27,9 @@ def choose_registered_host(agent: AgentSection, own_host: str | None) -> str:
         agent: the agent as the file gives it.
         own_host: the name of this machine in the list of etcd's hosts, or None if there is no such list.
     """
-    is_own_given = {"hostName"} & (agent.section.entries.keys() | agent.section.invalid_keys)
+    is_own_given = {"hostName"} & (agent.parsed_section.entries.keys() | agent.parsed_section.invalid_keys)
     if own_host is None or is_own_given or not belongs_in_registry(agent):
-        return agent.section.keys.host_name
+        return agent.parsed_section.keys.host_name
     return own_host
 
 
@@ -42,9 +42,9 @@ def warn_of_loopback_registration(
         host = choose_registered_host(agent, own_host)
         if is_shared and belongs_in_registry(agent) and is_loopback(host):
             place = (
-                agent.section.entries["hostName"].value_place
-                if "hostName" in agent.section.entries
-                else agent.type_place_in_file
+                agent.parsed_section.entries["hostName"].value_place
+                if "hostName" in agent.parsed_section.entries
+                else agent.agent_name_position
             )
             message = f"other machines would look for {host} on themselves; set hostName"
             report.warn(place, message)
@@ -52,5 +52,5 @@ def warn_of_loopback_registration(
 
 def belongs_in_registry(agent: AgentSection) -> bool:
     """Return whether the members of an agent belong in the registry."""
-    keys = agent.section.keys
+    keys = agent.parsed_section.keys
     return bool(keys.service_names) and not keys.exclude_from_service_registry and not agent.is_builtin_balancer

@@ -16,19 +16,19 @@ if TYPE_CHECKING:
     from quaestor_actors.core.keys.agent import AgentKeys
     from quaestor_actors.core.keys.cluster import ClusterKeys
 
-_SHORTEST_JITTER_SAMPLE: Final = 0.0
+_RANDOM_VALUE_FOR_SHORTEST_BACKOFF: Final = 0.0
 """The random number, from 0 to 1, that makes `Backoff.delay_s` return its shortest delay."""
 
 
 def check_restart_keys(agent: AgentSection, report: ConfigReport) -> None:
     """Report restart keys of an agent that contradict each other."""
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     if "periodSeconds" in section.entries and "intensity" not in section.entries.keys() | section.invalid_keys:
         report.add_error(
             section.locate_key("periodSeconds"), "needs intensity, the number of restarts within the period"
         )
     if keys.never_run_twice:
-        _check_never_run_twice_conflicts(agent, report)
+        _reject_keys_starting_second_process(agent, report)
     if keys.restart is RestartType.PERMANENT and "restart" not in section.invalid_keys:
         _check_permanent_agent_keys(section, report)
     is_complete = not section.invalid_keys & {"backoffInitialSeconds", "backoffMaxSeconds"}
@@ -40,18 +40,18 @@ def check_restart_keys(agent: AgentSection, report: ConfigReport) -> None:
         )
         report.add_error(section.locate_key(given), message)
         return
-    _warn_of_unreachable_intensity(section, report)
+    _warn_if_restart_limit_unreachable(section, report)
 
 
-def _check_never_run_twice_conflicts(agent: AgentSection, report: ConfigReport) -> None:
+def _reject_keys_starting_second_process(agent: AgentSection, report: ConfigReport) -> None:
     """Report settings that would start a second process of an agent with `neverRunTwice`."""
-    section, keys = agent.section, agent.section.keys
+    section, keys = agent.parsed_section, agent.parsed_section.keys
     if keys.max_surge:
         message = "contradicts neverRunTwice: a successor is a second process of its member; remove one of them"
         report.add_error(section.locate_key("maxSurge"), message)
     if keys.process_count > 1:
         remedy = "if each has its own data, write maxSurge: 0 in place of neverRunTwice"
-        place = section.locate_key("processCount" if agent.floating_spec is None else "floating")
+        place = section.locate_key("processCount" if agent.floating_placement_settings is None else "floating")
         report.add_error(place, f"{keys.process_count} members contradict neverRunTwice; {remedy}")
 
 
@@ -68,7 +68,7 @@ def _check_permanent_agent_keys(section: ConfigSection[AgentKeys], report: Confi
         report.add_error(section.locate_key("autoShutdown"), message)
 
 
-def _warn_of_unreachable_intensity(section: ConfigSection[AgentKeys], report: ConfigReport) -> None:
+def _warn_if_restart_limit_unreachable(section: ConfigSection[AgentKeys], report: ConfigReport) -> None:
     """Warn if the backoff delays keep an agent from ever exceeding its restart `intensity`."""
     keys = section.keys
     used = {
@@ -110,7 +110,7 @@ def _count_max_restarts(limit: int, keys: AgentKeys) -> int:
     restarts, elapsed_s = 1, 0.0
     while restarts * keys.process_count <= limit:
         # A restart counts from the moment when it is due, so the delay before it decides whether it is in the period.
-        elapsed_s += backoff.delay_s(restarts, _SHORTEST_JITTER_SAMPLE)
+        elapsed_s += backoff.delay_s(restarts, _RANDOM_VALUE_FOR_SHORTEST_BACKOFF)
         if elapsed_s >= keys.period_seconds:
             break
         restarts += 1
@@ -123,7 +123,7 @@ def check_auto_shutdown(
     """Warn of significant agents without `autoShutdown` of the cluster, and vice versa."""
     if "autoShutdown" in cluster.invalid_keys:
         return
-    sections = [agent.section for agent in agents if not agent.is_builtin_balancer]
+    sections = [agent.parsed_section for agent in agents if not agent.is_builtin_balancer]
     significant = [section for section in sections if section.keys.significant]
     if cluster.keys.auto_shutdown is AutoShutdown.NEVER:
         for section in significant:

@@ -98,7 +98,7 @@ def identify_this_host(
                 f"{chosen_host} is not in hosts; name the host that is this machine, or leave it out"
             )
         address = select_listen_address(host, addresses=hosts[host], local_ips=local_ips)
-    _check_reachable_by_other_hosts(host, address, hosts)
+    _reject_own_loopback_address(host, address, hosts)
     return host, address
 
 
@@ -120,7 +120,7 @@ def _find_single_local_host(
     return next(iter(own.items()))
 
 
-def _check_reachable_by_other_hosts(host: str, address: str, hosts: Mapping[str, tuple[str, ...]]) -> None:
+def _reject_own_loopback_address(host: str, address: str, hosts: Mapping[str, tuple[str, ...]]) -> None:
     others = (found for other, addresses in hosts.items() if other != host for found in addresses)
     if _is_loopback(address) and any(not _is_loopback(other) for other in others):
         meant = "is" if host == address else f"means {address} here (see /etc/hosts),"

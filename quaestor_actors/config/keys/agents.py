@@ -27,20 +27,20 @@ if TYPE_CHECKING:
 class AgentSection:
     """The section of the configuration file that defines one agent."""
 
-    section: ConfigSection[AgentKeys]
+    parsed_section: ConfigSection[AgentKeys]
     agent_type: str
     """The agent's name, such as `Worker`, or an empty string if it is missing or invalid.
 
     That error has already been reported.
     """
-    type_place_in_file: PlaceInFile
+    agent_name_position: PlaceInFile
     """The position of the agent's type in the configuration file.
 
     The type is a value in the list form of `agents`, and a key in the mapping form.
     """
     hosts: tuple[str, ...] = ()
     """The names of the hosts to which the agent is pinned, or an empty tuple if it runs on every host."""
-    floating_spec: Floating | None = None
+    floating_placement_settings: Floating | None = None
     runs_on_this_host: bool = True
     """Whether the agent runs, or may run, on this host."""
     uses_cookie_derived_tls: bool = False
@@ -49,7 +49,7 @@ class AgentSection:
     @property
     def is_builtin_balancer(self) -> bool:
         """Whether this agent is the cluster's built-in balancer, and not a set of processes."""
-        return self.agent_type == LOAD_BALANCER and "executablePath" not in self.section.entries
+        return self.agent_type == LOAD_BALANCER and "executablePath" not in self.parsed_section.entries
 
 
 def read_agents(
@@ -94,14 +94,16 @@ def _has_keys_of_single_agent(node: yaml.MappingNode) -> bool:
 def _read_list_item_agent(
     node: yaml.Node, place: PlaceInFile, report: ConfigReport, defaults: Mapping[str, KeyEntry]
 ) -> AgentSection:
-    if name := _find_name_used_as_item_key(node):
+    if name := _find_agent_name_miswritten_as_key(node):
         report.add_error(
             place, f"in a list write agentType: {format_safe_excerpt(name)}, and the other keys below that"
         )
         # The key is there, only in the wrong form. So it is not reported as missing.
         report.misspelt_key_paths.add(join_key_path(place.key_path, "executablePath"))
         return AgentSection(
-            section=read_section(None, AgentKeys, report=report, place=place), agent_type="", type_place_in_file=place
+            parsed_section=read_section(None, AgentKeys, report=report, place=place),
+            agent_type="",
+            agent_name_position=place,
         )
     add_defaults = partial(with_defaults, defaults=defaults, name="")
     section = read_section(node, AgentKeys, report=report, place=place, add_defaults=add_defaults)
@@ -109,10 +111,12 @@ def _read_list_item_agent(
     if isinstance(node, yaml.MappingNode) and is_missing:
         report.add_error(place, "agentType is missing")
     agent_type = section.keys.agent_type or ""
-    return AgentSection(section=section, agent_type=agent_type, type_place_in_file=section.locate_key("agentType"))
+    return AgentSection(
+        parsed_section=section, agent_type=agent_type, agent_name_position=section.locate_key("agentType")
+    )
 
 
-def _find_name_used_as_item_key(node: yaml.Node) -> str:
+def _find_agent_name_miswritten_as_key(node: yaml.Node) -> str:
     """Return NAME if an item of the `agents` list is wrongly written as `NAME: {...}`, or else ""."""
     if not isinstance(node, yaml.MappingNode) or len(node.value) != 1:
         return ""
@@ -131,10 +135,12 @@ def _read_named_agent(
     section = read_section(node, AgentKeys, report=report, place=entry.value_place, add_defaults=add_defaults)
     if "agentType" in section.entries:
         agent_type = section.keys.agent_type or ""
-        return AgentSection(section=section, agent_type=agent_type, type_place_in_file=section.locate_key("agentType"))
+        return AgentSection(
+            parsed_section=section, agent_type=agent_type, agent_name_position=section.locate_key("agentType")
+        )
     if problem := find_name_error(name):
         report.add_error(entry.key_place, problem)
-    return AgentSection(section=section, agent_type="" if problem else name, type_place_in_file=entry.key_place)
+    return AgentSection(parsed_section=section, agent_type="" if problem else name, agent_name_position=entry.key_place)
 
 
 def check_unique_agent_types(agents: Iterable[AgentSection], report: ConfigReport) -> None:
@@ -144,8 +150,8 @@ def check_unique_agent_types(agents: Iterable[AgentSection], report: ConfigRepor
         # Files and actors are named after types, and commands find them in any case.
         name = agent.agent_type.lower()
         if name and name in first:
-            where = first[name].describe_line_relative_to(agent.type_place_in_file)
+            where = first[name].describe_line_relative_to(agent.agent_name_position)
             report.add_error(
-                agent.type_place_in_file, f"the agent type {agent.agent_type} is already in {where}; use another name"
+                agent.agent_name_position, f"the agent type {agent.agent_type} is already in {where}; use another name"
             )
-        first.setdefault(name, agent.type_place_in_file)
+        first.setdefault(name, agent.agent_name_position)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quaestor_actors.config.keys.entries import KeyEntry
     from quaestor_actors.config.yaml.report import ConfigReport
 
-_PER_AGENT_KEYS: Final = ("agentType", "ports", "schedule")
+_KEYS_FORBIDDEN_IN_AGENT_DEFAULTS: Final = ("agentType", "ports", "schedule")
 _KEYS_MERGED_BY_NAME: Final = frozenset({"environmentVariables", "rlimits"})
 
 
@@ -28,9 +28,13 @@ def read_agent_defaults(entry: KeyEntry | None, report: ConfigReport) -> dict[st
     if entry is None:
         return {}
     section = read_section(entry.value_node, AgentKeys, report=report, place=entry.value_place)
-    for key in section.entries.keys() & _PER_AGENT_KEYS:
+    for key in section.entries.keys() & _KEYS_FORBIDDEN_IN_AGENT_DEFAULTS:
         report.add_error(section.entries[key].key_place, "belongs to one agent; move it there")
-    return {key: each for key, each in section.entries.items() if key not in {*section.invalid_keys, *_PER_AGENT_KEYS}}
+    return {
+        key: each
+        for key, each in section.entries.items()
+        if key not in {*section.invalid_keys, *_KEYS_FORBIDDEN_IN_AGENT_DEFAULTS}
+    }
 
 
 def with_defaults(own: Mapping[str, KeyEntry], *, defaults: Mapping[str, KeyEntry], name: str) -> dict[str, KeyEntry]:

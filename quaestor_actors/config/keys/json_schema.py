@@ -74,7 +74,7 @@ def build_json_schema(*, is_cluster_file: bool) -> JsonObject:
         "title": CLUSTER_FILE if is_cluster_file else LOAD_BALANCER_FILE,
         "type": "object",
         **_build_properties(sections, at="#"),
-        "definitions": {name: _build_definition(kind) for kind, name in _DEFINITION_NAMES.items()},
+        "definitions": {name: _build_section_definition_schema(kind) for kind, name in _DEFINITION_NAMES.items()},
     }
 
 
@@ -82,7 +82,7 @@ def _build_reference(kind: type[SectionKeys]) -> JsonObject:
     return {"$ref": f"#/definitions/{_DEFINITION_NAMES[kind]}"}
 
 
-def _build_definition(kind: type[SectionKeys]) -> JsonObject:
+def _build_section_definition_schema(kind: type[SectionKeys]) -> JsonObject:
     rules = {key.name: _build_key_schema(key, value_type) for key, value_type in kind.resolve_value_types().items()}
     properties = _build_properties(rules, at=f"#/definitions/{_DEFINITION_NAMES[kind]}")
     if any(key.section is kind and key.default is None for each in _DEFINITION_NAMES for key in each.list_keys()):
@@ -123,7 +123,7 @@ def _build_section_schema(kind: type[SectionKeys], value_type: object) -> JsonOb
     reference = _build_reference(kind)
     if get_origin(value_type) is Mapping:
         return {"type": "object", "additionalProperties": reference}
-    if value_type == value_types.SubsectionOrBoolean:
+    if value_type == value_types.NestedConfigSectionOrBoolean:
         return {**_build_value_schema(bool), "type": ["object", "boolean", "string"], "allOf": [reference]}
     return {"type": "object", "allOf": [reference]}
 
@@ -140,12 +140,12 @@ def _build_value_schema(value_type: object) -> JsonObject:
         return {"items": _build_value_schema(parts[0]), "type": ["array", *_SCALAR_JSON_TYPES]}
     if origin is Mapping:
         return {"type": "object", "additionalProperties": _build_value_schema(parts[1])}
-    if origin is Annotated and isinstance(parts[1], value_types.Bounds):
+    if origin is Annotated and isinstance(parts[1], value_types.NumberBounds):
         return _build_number_schema(parts[1], is_whole=parts[0] is int)
     return _build_value_schema(parts[0])
 
 
-def _build_number_schema(bounds: value_types.Bounds, *, is_whole: bool) -> JsonObject:
+def _build_number_schema(bounds: value_types.NumberBounds, *, is_whole: bool) -> JsonObject:
     limits = {"exclusiveMinimum" if bounds.excludes_minimum else "minimum": bounds.minimum, "maximum": bounds.maximum}
     return {
         **dict(sorted(limits.items())),

@@ -18,7 +18,7 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-NodePairs = list[tuple[yaml.Node, yaml.Node]]
+YamlKeyValuePairs = list[tuple[yaml.Node, yaml.Node]]
 
 _IGNORED_KEY_WARNINGS: Final = {
     "logging": "has no effect; use clusterConfig.logLevel",
@@ -29,7 +29,7 @@ _IGNORED_KEY_WARNINGS: Final = {
 These keys had a meaning only to .NET itself, or to the first release of the .NET Quaestor.
 """
 
-_WINDOWS_BALANCER_EXE_PATTERN: Final = re.compile(r"(?:.*[\\/])?quaestor(?:-loadbalancer)?\.exe", re.IGNORECASE)
+_DOTNET_BALANCER_EXE_PATH_PATTERN: Final = re.compile(r"(?:.*[\\/])?quaestor(?:-loadbalancer)?\.exe", re.IGNORECASE)
 """The pattern of a path to the Windows balancer executable of the original .NET project."""
 
 _PROCESS_LAUNCH_KEYS: Final = frozenset(
@@ -48,7 +48,7 @@ def translate_legacy_keys(root: yaml.Node, report: ConfigReport, *, starts_agent
     if not isinstance(root, yaml.MappingNode):
         return root
     recycling_hours = _find_mapping_entries(_find_mapping_value(root, "clusterconfig"), "memberrecyclingintervalhours")
-    pairs: NodePairs = []
+    pairs: YamlKeyValuePairs = []
     for key, value in root.value:
         match _get_lowercase_key(key):
             case "serverconfig" if _find_mapping_value(root, "loadbalancerconfig") is None:
@@ -75,7 +75,9 @@ def translate_legacy_keys(root: yaml.Node, report: ConfigReport, *, starts_agent
     return _build_mapping_node(root, pairs)
 
 
-def _translate_legacy_agents(node: yaml.Node, recycling_hours: NodePairs, path: str, report: ConfigReport) -> yaml.Node:
+def _translate_legacy_agents(
+    node: yaml.Node, recycling_hours: YamlKeyValuePairs, path: str, report: ConfigReport
+) -> yaml.Node:
     """Translate the legacy keys of all agents, keeping `agents` as a list or as a mapping."""
     if isinstance(node, yaml.MappingNode):
         named = [
@@ -98,7 +100,7 @@ def _translate_legacy_agents(node: yaml.Node, recycling_hours: NodePairs, path: 
 
 
 def _translate_legacy_agent(
-    node: yaml.Node, name: str, recycling_hours: NodePairs, path: str, report: ConfigReport
+    node: yaml.Node, name: str, recycling_hours: YamlKeyValuePairs, path: str, report: ConfigReport
 ) -> yaml.Node:
     """Return an agent's YAML node with the keys of the .NET Quaestor translated to this project's.
 
@@ -113,7 +115,7 @@ def _translate_legacy_agent(
     if (
         agent_type == LOAD_BALANCER
         and program is not None
-        and _WINDOWS_BALANCER_EXE_PATTERN.fullmatch(_get_scalar_text(program))
+        and _DOTNET_BALANCER_EXE_PATH_PATTERN.fullmatch(_get_scalar_text(program))
     ):
         message = "a Windows program; the built-in balancer runs instead"
         report.warn(locate_node(program, join_key_path(path, "executablePath")), message)
@@ -126,7 +128,7 @@ def _translate_legacy_agent(
     return _build_mapping_node(node, pairs)
 
 
-def _find_mapping_entries(node: yaml.Node | None, name: str) -> NodePairs:
+def _find_mapping_entries(node: yaml.Node | None, name: str) -> YamlKeyValuePairs:
     """Return the entries of a mapping whose key, in lower case, is `name`."""
     return (
         [pair for pair in node.value if _get_lowercase_key(pair[0]) == name]

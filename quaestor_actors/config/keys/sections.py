@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 
-_KEYS_WITH_UNIQUE_NAMES: Final = frozenset({"environmentVariables", "rlimits", "dependsOn"})
+_KEYS_CHECKED_FOR_DUPLICATE_ITEMS: Final = frozenset({"environmentVariables", "rlimits", "dependsOn"})
 """The configuration keys whose value is a list or mapping in which no name may appear twice."""
 
 
@@ -131,7 +131,7 @@ def read_section(
         key: _expand_list_shorthand(key, entry, kind) for key, entry in entries.items() if not is_null(entry.value_node)
     }
     values = {
-        key: to_plain_value(entry.value_node, keeps_text=_should_keep_as_text(key, entry.value_node))
+        key: to_plain_value(entry.value_node, keeps_text=_should_keep_yaml_value_as_string(key, entry.value_node))
         for key, entry in entries.items()
     }
     broken = _report_duplicate_names(entries, report) | _report_invalid_values(
@@ -146,7 +146,7 @@ def read_section(
     return ConfigSection(keys=validate_keys(kind, usable), entries=entries, invalid_keys=broken, place=place)
 
 
-def _should_keep_as_text(key: str, node: yaml.Node) -> bool:
+def _should_keep_yaml_value_as_string(key: str, node: yaml.Node) -> bool:
     """Return whether a key's YAML value is passed to validation as a string, not as a parsed number.
 
     This holds for every value except a `umask` without a leading zero. That one is passed as a number, because `18` may
@@ -168,12 +168,12 @@ def _expand_list_shorthand(key: str, entry: KeyEntry, kind: type[SectionKeys]) -
 def _report_duplicate_names(entries: dict[str, KeyEntry], report: ConfigReport) -> frozenset[str]:
     """Report names that appear twice in a value such as `rlimits`, and return the affected keys."""
     before, broken = len(report.errors), set()
-    for key in _KEYS_WITH_UNIQUE_NAMES & entries.keys():
+    for key in _KEYS_CHECKED_FOR_DUPLICATE_ITEMS & entries.keys():
         # Names of variables are the only ones where case matters.
         fold = str if key == "environmentVariables" else str.lower
         noun = "variable" if key == "environmentVariables" else "name"
         first_lines: dict[str, int] = {}
-        for place, name in _iter_names_in_entry(entries[key], report):
+        for place, name in _iter_mapping_keys_or_list_items(entries[key], report):
             if fold(name) in first_lines:
                 report.add_error(place, f"duplicate {noun}; it is already in line {first_lines[fold(name)]}")
             first_lines.setdefault(fold(name), place.line)
@@ -183,7 +183,7 @@ def _report_duplicate_names(entries: dict[str, KeyEntry], report: ConfigReport) 
     return frozenset(broken)
 
 
-def _iter_names_in_entry(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
+def _iter_mapping_keys_or_list_items(entry: KeyEntry, report: ConfigReport) -> Iterator[tuple[PlaceInFile, str]]:
     """Yield the keys of a YAML mapping or the items of a YAML list, each with its position in the file.
 
     Keys and items that are not scalars are skipped. Such a key is also reported as an error.

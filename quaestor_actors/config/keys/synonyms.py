@@ -100,7 +100,7 @@ _SYNONYMS_BY_KEY: Final = {
     "workingDirectory": "chdir cwd dir directory folder workdir workingdir",
 }
 
-_FOREIGN_KEYS_BY_ADVICE: Final = {
+_OTHER_TOOLS_KEYS_BY_HINT_TEXT: Final = {
     "each member has its own output file, which `quaestor logs` shows": (
         "errorfile logdriver logfile logging mergelogs outfile redirectstderr standarderror standardoutput "
         "stderrlogfile stdoutlogfile"
@@ -142,7 +142,7 @@ def _index_by_synonym(table: Mapping[str, str]) -> dict[str, list[str]]:
 
 
 _KEYS_BY_SYNONYM: Final = _index_by_synonym(_SYNONYMS_BY_KEY)
-_ADVICE_BY_FOREIGN_KEY: Final = _index_by_synonym(_FOREIGN_KEYS_BY_ADVICE)
+_HINT_TEXT_BY_OTHER_TOOLS_KEY: Final = _index_by_synonym(_OTHER_TOOLS_KEYS_BY_HINT_TEXT)
 _VALUES_BY_SYNONYM: Final = _index_by_synonym(_SYNONYMS_BY_VALUE)
 
 
@@ -158,7 +158,7 @@ def find_value_for_synonym(word: str, known: Container[str]) -> str | None:
 
 def find_advice_for_key(name: str) -> str | None:
     """Return advice for another tool's key that quaestor has no equivalent of, or None if unknown."""
-    return next(iter(_ADVICE_BY_FOREIGN_KEY.get(_normalize_name(name), ())), None)
+    return next(iter(_HINT_TEXT_BY_OTHER_TOOLS_KEY.get(_normalize_name(name), ())), None)
 
 
 def _look_up_known_synonym(table: Mapping[str, list[str]], name: str, known: Container[str]) -> str | None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import yaml
 
 from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
-from quaestor_actors.config.yaml.loader import PLAIN_TAG
+from quaestor_actors.config.yaml.loader import UNQUOTED_SCALAR_TAG
 from quaestor_actors.config.yaml.report import (
     SPECIAL_SPACE_PATTERN,
     ConfigReport,
@@ -33,9 +33,9 @@ _PATH_KEY_PATTERN: Final = re.compile(r".*(?:Path|Directory|File|ertificate)")
 _IDENTIFIER_KEYS: Final = frozenset({"name", "agentType", "serviceNames"})
 """The keys whose values are names that users also type in commands, on other hosts or in clients."""
 
-_SHELL_TOKEN_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^ \t\r\n'"\\]""", re.DOTALL)
-_SHELL_WORD_PATTERN: Final = re.compile(rf"(?:{_SHELL_TOKEN_PATTERN.pattern})+", re.DOTALL)
-_NEEDLESS_BACKSLASH_PATTERN: Final = re.compile(r"""\\[^\s\\"'$`!#&()*;<>?\[\]{}|~^]""")
+_SHELL_WORD_PIECE_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|[^ \t\r\n'"\\]""", re.DOTALL)
+_SHELL_WORD_PATTERN: Final = re.compile(rf"(?:{_SHELL_WORD_PIECE_PATTERN.pattern})+", re.DOTALL)
+_BACKSLASH_LOST_IN_SPLIT_PATTERN: Final = re.compile(r"""\\[^\s\\"'$`!#&()*;<>?\[\]{}|~^]""")
 """The pattern of a backslash before an ordinary character in a command line.
 
 Splitting the command into words removes such a backslash. It escapes nothing, so the user probably meant to keep it.
@@ -65,7 +65,7 @@ _ACCIDENTAL_COMMENT_PATTERN: Final = re.compile(r"[ \t]+#[^\s#]")
 It has no space behind it, as in colours, channels and passwords. Comments usually have the space.
 """
 
-_UNESCAPED_WINDOWS_PATH: Final = re.compile(r"\b[A-Za-z]:[\a\b\t\n\v\f\r\x1b]")
+_UNESCAPED_WINDOWS_PATH_PATTERN: Final = re.compile(r"\b[A-Za-z]:[\a\b\t\n\v\f\r\x1b]")
 """The pattern of a Windows path whose backslash YAML has turned into a control character.
 
 That happens in double quotes, where `\\t` is a tab.
@@ -95,7 +95,7 @@ def warn_of_unintended_values(entries: Mapping[str, KeyEntry], report: ConfigRep
                 why = "its accents are separate characters, as macOS stores them"
                 report.warn(place, f"{why}; type the name again, or clients and commands will not find it")
             if (key in _COMMAND_KEYS or key == "environmentVariables") and _ACCIDENTAL_COMMENT_PATTERN.match(
-                _read_text_after_value(node)
+                _read_source_after_yaml_scalar(node)
             ):
                 # The message does not show the value, which may be half of a password.
                 report.warn(
@@ -121,19 +121,19 @@ def _iter_scalars(entry: KeyEntry) -> Iterator[tuple[PlaceInFile, yaml.ScalarNod
             yield locate_node(node, path), node
 
 
-def _read_text_after_value(node: yaml.ScalarNode) -> str:
+def _read_source_after_yaml_scalar(node: yaml.ScalarNode) -> str:
     """Return the characters that follow an unquoted value in the file."""
     end_position = node.end_mark
     return (
         ""
-        if node.tag != PLAIN_TAG or end_position.buffer is None
+        if node.tag != UNQUOTED_SCALAR_TAG or end_position.buffer is None
         else end_position.buffer[end_position.pointer : end_position.pointer + 60]
     )
 
 
 def _warn_of_pasted_characters(node: yaml.ScalarNode, place: PlaceInFile, report: ConfigReport) -> None:
-    if node.tag != PLAIN_TAG:
-        if found := _UNESCAPED_WINDOWS_PATH.search(node.value):
+    if node.tag != UNQUOTED_SCALAR_TAG:
+        if found := _UNESCAPED_WINDOWS_PATH_PATTERN.search(node.value):
             report.warn(
                 place, f"a backslash in double quotes became {format_safe_excerpt(found[0])}; use single quotes"
             )
@@ -152,8 +152,8 @@ def _warn_of_shell_splitting(text: str, place: PlaceInFile, report: ConfigReport
     They get lost, or fail to separate words, when the command is split.
     """
     for word in _SHELL_WORD_PATTERN.findall(text):
-        pieces = _SHELL_TOKEN_PATTERN.findall(word)
-        if any(_NEEDLESS_BACKSLASH_PATTERN.fullmatch(piece) for piece in pieces):
+        pieces = _SHELL_WORD_PIECE_PATTERN.findall(word)
+        if any(_BACKSLASH_LOST_IN_SPLIT_PATTERN.fullmatch(piece) for piece in pieces):
             remedy = f"write '{format_safe_excerpt(word)}'" if "'" not in word else "put it in single quotes"
             report.warn(place, f"a backslash of {format_safe_excerpt(word)} is lost, as in a shell; {remedy}")
         elif odd := next((piece for piece in pieces if re.fullmatch(SPECIAL_SPACE_PATTERN, piece)), None):

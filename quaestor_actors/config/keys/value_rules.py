@@ -490,10 +490,10 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.Arguments: (AfterValidator(_validate_arguments),),
     value_types.Capability: (AfterValidator(_validate_capability),),
     value_types.ClassName: (AfterValidator(_validate_class_name),),
-    value_types.Command: (AfterValidator(_validate_command),),
+    value_types.CommandText: (AfterValidator(_validate_command),),
     value_types.DependencyConditions: (BeforeValidator(_to_depends_on_mapping),),
     value_types.CpuCount: (AfterValidator(_validate_cpu_count),),
-    value_types.Domain: (AfterValidator(_validate_domain),),
+    value_types.DnsDomain: (AfterValidator(_validate_domain),),
     value_types.Endpoint: (PlainValidator(_parse_endpoint),),
     value_types.FileName: (AfterValidator(_validate_file_name),),
     value_types.FrontendCount: (PlainValidator(_parse_frontend_count),),
@@ -517,7 +517,7 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.ServiceName: (AfterValidator(_validate_service_name),),
     value_types.ShutdownActionName: (AfterValidator(_validate_shutdown_action),),
     value_types.SignalName: (AfterValidator(_validate_signal_name),),
-    value_types.SubsectionOrBoolean: (BeforeValidator(_to_optional_mapping),),
+    value_types.NestedConfigSectionOrBoolean: (BeforeValidator(_to_optional_mapping),),
     value_types.TimeZone: (AfterValidator(_validate_time_zone),),
     value_types.Umask: (PlainValidator(_parse_umask),),
     value_types.UrlPath: (AfterValidator(_validate_url_path),),
@@ -543,7 +543,7 @@ def add_validators(value_type: object) -> object:
 
 def _list_validators(value_type: object) -> Iterator[object]:
     base, bounds, *labels = get_args(value_type)
-    if not isinstance(bounds, value_types.Bounds):
+    if not isinstance(bounds, value_types.NumberBounds):
         yield from _VALIDATORS_BY_TYPE[value_type]
         return
     yield Field(gt=bounds.minimum) if bounds.excludes_minimum else Field(ge=bounds.minimum)
@@ -554,6 +554,6 @@ def _list_validators(value_type: object) -> Iterator[object]:
 
 
 # `quaestor init` validates its arguments with these.
-Arguments = add_validators(value_types.Arguments)
+ValidatedCommandArguments = add_validators(value_types.Arguments)
 FileName = add_validators(value_types.FileName)
 ServiceName = add_validators(value_types.ServiceName)

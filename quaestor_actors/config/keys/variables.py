@@ -19,23 +19,23 @@ if TYPE_CHECKING:
 
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
-_PLACEHOLDER_BODY_PATTERN: Final = r"env:(?P<name>\w*)(?::-(?P<default>(?:[^{}]|\{\w+\})*))?"
+_ENV_NAME_AND_DEFAULT_PATTERN: Final = r"env:(?P<name>\w*)(?::-(?P<default>(?:[^{}]|\{\w+\})*))?"
 """The pattern of `env:NAME:-default`, the text between the braces of a variable placeholder.
 
 A default may contain other placeholders, such as `{Port}`.
 """
 _VARIABLE_PATTERN: Final = re.compile(
-    rf"\{{(?P<literal>\{{env:[^{{}}]*\}})\}}|(?<!\$)\{{{_PLACEHOLDER_BODY_PATTERN}\}}", re.ASCII | re.IGNORECASE
+    rf"\{{(?P<literal>\{{env:[^{{}}]*\}})\}}|(?<!\$)\{{{_ENV_NAME_AND_DEFAULT_PATTERN}\}}", re.ASCII | re.IGNORECASE
 )
 """The pattern of a placeholder such as `{env:NAME}`.
 
 It skips `${env:NAME}`, which belongs to log4j, PowerShell and others.
 """
-_DEFAULT_WITHOUT_DASH_PATTERN: Final = re.compile(r"(?<![${])\{env:(\w+)[:=|](?!-)([^{}]*)\}", re.ASCII | re.IGNORECASE)
+_MISTYPED_ENV_DEFAULT_PATTERN: Final = re.compile(r"(?<![${])\{env:(\w+)[:=|](?!-)([^{}]*)\}", re.ASCII | re.IGNORECASE)
 
 _COMMAND_KEYS: Final = frozenset({"commandlinearguments", "probecommand", "program"})
 """The configuration keys whose values are command lines, in which variable values must be quoted."""
-_QUOTING_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?P<open>['"]).*|.""", re.DOTALL)
+_UNCLOSED_SHELL_QUOTE_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?P<open>['"]).*|.""", re.DOTALL)
 
 _ACTOR_SETTINGS_PATH_PATTERN: Final = re.compile(r"clusterConfig\.actors\..+\.settings", re.IGNORECASE)
 """The pattern that matches the path `clusterConfig.actors.NAME.settings` in a configuration.
@@ -58,10 +58,15 @@ def expand_variables(root: yaml.Node, look_up_variable: Callable[[str], str | No
     """
 
     def expand_node(node: yaml.Node, path: str, key: str) -> yaml.Node:
-        node = _restore_unquoted_placeholder(node)
+        node = _convert_env_mapping_to_string(node)
         if isinstance(node, yaml.MappingNode) and not _ACTOR_SETTINGS_PATH_PATTERN.fullmatch(path):
             pairs = [
-                (name, expand_node(value, join_key_path(path, _get_key_text(name)), _get_key_text(name)))
+                (
+                    name,
+                    expand_node(
+                        value, join_key_path(path, _get_yaml_key_as_string(name)), _get_yaml_key_as_string(name)
+                    ),
+                )
                 for name, value in node.value
             ]
             return yaml.MappingNode(node.tag, pairs, node.start_mark, node.end_mark, node.flow_style)
@@ -87,7 +92,7 @@ def find_variable_placeholder(text: str) -> str | None:
     return None if found is None else found[0]
 
 
-def _get_key_text(key: yaml.Node) -> str:
+def _get_yaml_key_as_string(key: yaml.Node) -> str:
     return key.value if isinstance(key, yaml.ScalarNode) else ""
 
 
@@ -95,14 +100,16 @@ def _build_text_node(node: yaml.Node, text: str) -> yaml.Node:
     return yaml.ScalarNode(STANDARD_TAGS[yaml.ScalarNode], text, node.start_mark, node.end_mark)
 
 
-def _restore_unquoted_placeholder(node: yaml.Node) -> yaml.Node:
+def _convert_env_mapping_to_string(node: yaml.Node) -> yaml.Node:
     """Turn an unquoted `{env:NAME}`, which YAML has parsed as a mapping, back into text.
 
     In `port: {env:PORT}`, YAML reads a mapping whose only key has no value.
     """
     if isinstance(node, yaml.MappingNode) and node.flow_style and len(node.value) == 1:
         key, value = node.value[0]
-        if is_null(value) and re.fullmatch(_PLACEHOLDER_BODY_PATTERN, _get_key_text(key), re.ASCII | re.IGNORECASE):
+        if is_null(value) and re.fullmatch(
+            _ENV_NAME_AND_DEFAULT_PATTERN, _get_yaml_key_as_string(key), re.ASCII | re.IGNORECASE
+        ):
             return _build_text_node(node, f"{{{key.value}}}")
     return node
 
@@ -115,7 +122,7 @@ def _expand_variables_in_text(
     *,
     is_command: bool,
 ) -> str:
-    if typo := _DEFAULT_WITHOUT_DASH_PATTERN.search(text):
+    if typo := _MISTYPED_ENV_DEFAULT_PATTERN.search(text):
         report.warn(
             place,
             f"{format_safe_excerpt(typo[0])} is not replaced (did you mean "
@@ -158,7 +165,7 @@ def _quote_for_command_line(value: str, *, before: str) -> str:
     If the text in `before` has opened a quote, the result closes that quote before the value and opens it again
     afterwards.
     """
-    quote = next((found["open"] for found in _QUOTING_PATTERN.finditer(before) if found["open"]), "")
+    quote = next((found["open"] for found in _UNCLOSED_SHELL_QUOTE_PATTERN.finditer(before) if found["open"]), "")
     if not value or (quoted := shlex.quote(value)) == value:
         return value
     return f"{quote}{quoted}{quote}"

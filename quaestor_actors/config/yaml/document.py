@@ -8,7 +8,13 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.yaml.loader import MAX_NESTING_DEPTH, MAX_NODES, PLAIN_TAG, STANDARD_TAGS, LimitedYamlLoader
+from quaestor_actors.config.yaml.loader import (
+    MAX_NESTING_DEPTH,
+    MAX_NODES,
+    STANDARD_TAGS,
+    UNQUOTED_SCALAR_TAG,
+    LimitedYamlLoader,
+)
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 from quaestor_actors.config.yaml.syntax_errors import convert_yaml_position, explain_syntax_error
 from quaestor_actors.config.yaml.text import REPLACEMENT_CHARACTER, DecodedFile, decode_yaml_file
@@ -138,7 +144,7 @@ def _walk_nodes(root: yaml.Node) -> Iterator[tuple[yaml.Node, int]]:
 
 
 def _check_tag_and_characters(node: yaml.Node, report: ConfigReport) -> None:
-    if node.tag not in {PLAIN_TAG, STANDARD_TAGS[type(node)]}:
+    if node.tag not in {UNQUOTED_SCALAR_TAG, STANDARD_TAGS[type(node)]}:
         report.add_error(convert_yaml_position(node.start_mark), "tags (`!...`) are not used here; remove it")
     if isinstance(node, yaml.ScalarNode) and _FORBIDDEN_CHARACTER_PATTERN.search(node.value):
         report.add_error(

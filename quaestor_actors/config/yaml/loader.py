@@ -1,7 +1,7 @@
 """A variant of PyYAML's safe loader that only builds nodes, with limits on depth and size.
 
-Scalars stay unresolved (`PLAIN_TAG`), because PyYAML reads them by the rules of YAML 1.1, where `no` is false. Tabs are
-white space where YAML 1.2 allows them (sections 6.2 and 7.3.3); PyYAML refuses them.
+Scalars stay unresolved (`UNQUOTED_SCALAR_TAG`), because PyYAML reads them by the rules of YAML 1.1, where `no` is
+false. Tabs are white space where YAML 1.2 allows them (sections 6.2 and 7.3.3); PyYAML refuses them.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Final
 
 import yaml
 
-PLAIN_TAG: Final = "plain"
+UNQUOTED_SCALAR_TAG: Final = "plain"
 """The YAML tag of an unquoted scalar without an explicit tag.
 
 The scalar's text determines its type.
@@ -28,10 +28,14 @@ STANDARD_TAGS: Final[dict[type[yaml.Node], str]] = {
 }
 
 # PyYAML ends its text with a NUL.
-_PLAIN_WORD_PATTERN: Final = r"(?:[^\0 \t\r\n:]+|:(?![\0 \t\r\n]))+"
-_FLOW_STYLE_WORD_PATTERN: Final = r"(?:[^\0 \t\r\n:,\[\]{}]+|:(?![\0 \t\r\n,\[\]{}]))+"
-_PLAIN_LINE_PATTERN: Final = re.compile(rf"{_PLAIN_WORD_PATTERN}(?:[ \t]+(?!#){_PLAIN_WORD_PATTERN})*")
-_FLOW_STYLE_LINE_PATTERN: Final = re.compile(rf"{_FLOW_STYLE_WORD_PATTERN}(?:[ \t]+(?!#){_FLOW_STYLE_WORD_PATTERN})*")
+_UNQUOTED_SCALAR_WORD_PATTERN: Final = r"(?:[^\0 \t\r\n:]+|:(?![\0 \t\r\n]))+"
+_UNQUOTED_WORD_IN_BRACKETS_PATTERN: Final = r"(?:[^\0 \t\r\n:,\[\]{}]+|:(?![\0 \t\r\n,\[\]{}]))+"
+_UNQUOTED_SCALAR_LINE_PATTERN: Final = re.compile(
+    rf"{_UNQUOTED_SCALAR_WORD_PATTERN}(?:[ \t]+(?!#){_UNQUOTED_SCALAR_WORD_PATTERN})*"
+)
+_UNQUOTED_LINE_IN_BRACKETS_PATTERN: Final = re.compile(
+    rf"{_UNQUOTED_WORD_IN_BRACKETS_PATTERN}(?:[ \t]+(?!#){_UNQUOTED_WORD_IN_BRACKETS_PATTERN})*"
+)
 _SURROGATE_PAIR_PATTERN: Final = re.compile("[\ud800-\udbff][\udc00-\udfff]")
 _TRAILING_BLANKS_PATTERN: Final = re.compile(r"[ \t]*(?=[#\r\n\0])")
 
@@ -63,7 +67,7 @@ class LimitedYamlLoader(yaml.SafeLoader):
         """Return the tag of a node."""
         match implicit:
             case (True, _) if kind is yaml.ScalarNode:
-                return PLAIN_TAG
+                return UNQUOTED_SCALAR_TAG
             case _:
                 return STANDARD_TAGS[kind]
 
@@ -104,7 +108,7 @@ class LimitedYamlLoader(yaml.SafeLoader):
 
     def scan_plain(self) -> yaml.ScalarToken:
         """Scan text without quotes, which may continue on the next lines."""
-        pattern = _FLOW_STYLE_LINE_PATTERN if self.flow_level else _PLAIN_LINE_PATTERN
+        pattern = _UNQUOTED_LINE_IN_BRACKETS_PATTERN if self.flow_level else _UNQUOTED_SCALAR_LINE_PATTERN
         start = end = self.get_mark()
         indent = self.indent + 1
         parts: list[str] = []

@@ -121,7 +121,7 @@ class ConfigReport:
             raise ConfigError((more, *self.list_sorted_errors()))
         self.errors.append(error)
 
-    def with_file(self, file: str) -> ConfigReport:
+    def create_report_for_other_file(self, file: str) -> ConfigReport:
         """Return a report for another file that shares this report's lists of errors and warnings."""
         return replace(self, file=file, misspelt_key_paths=set())
 

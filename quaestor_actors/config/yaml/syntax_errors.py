@@ -27,7 +27,7 @@ _REMEDIES_BY_PYYAML_MESSAGE: Final = (
 )
 
 # The beginnings of lines that do not belong in the file, and the remedy.
-_STRAY_LINE_REMEDIES: Final = (
+_MERGE_MARKER_AND_MARKDOWN_HINTS: Final = (
     (
         r"(?:<{7}|={7}|>{7})(?: |$)",
         "a mark of an unfinished merge; choose one side, and remove the marks",
@@ -35,7 +35,9 @@ _STRAY_LINE_REMEDIES: Final = (
     (r"```", "a line of Markdown around the file; remove it"),
 )
 
-_MISPLACED_SPECIAL_SPACE: Final = re.compile(rf"[ \t]*(?:- *)*(?:[^\s:#'\"]+:)?[ \t]*({SPECIAL_SPACE_PATTERN})")
+_MISPLACED_NON_ASCII_SPACE_PATTERN: Final = re.compile(
+    rf"[ \t]*(?:- *)*(?:[^\s:#'\"]+:)?[ \t]*({SPECIAL_SPACE_PATTERN})"
+)
 """The pattern of a non-ASCII space, such as a no-break space, in indentation or after a colon.
 
 YAML needs a plain space there, and reads this one as text.
@@ -78,10 +80,10 @@ def explain_syntax_error(error: yaml.MarkedYAMLError, text: str, position: YamlP
 
 
 def _find_error_in_line(line: str) -> tuple[int, str] | None:
-    for beginning, remedy in _STRAY_LINE_REMEDIES:
+    for beginning, remedy in _MERGE_MARKER_AND_MARKDOWN_HINTS:
         if re.match(beginning, line):
             return 1, remedy
-    if found := _MISPLACED_SPECIAL_SPACE.match(line):
+    if found := _MISPLACED_NON_ASCII_SPACE_PATTERN.match(line):
         return found.start(1) + 1, f"a {escape_unprintable(found[1]).strip('<>')} here; type an ordinary space"
     if found := _MISSING_SPACE_PATTERN.match(line):
         return found.end() + 1, f"a space is missing after `{found[1] or found[2]}`"

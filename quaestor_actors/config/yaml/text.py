@@ -21,7 +21,7 @@ LINE_BREAK: Final = re.compile("\r\n|\r|\n")
 REPLACEMENT_CHARACTER: Final = "\ufffd"
 """The character that replaces each byte that is not valid text."""
 
-_YAML_1_1_LINE_BREAKS: Final = re.compile("[\x85\u2028\u2029]")
+_UNICODE_LINE_BREAK_PATTERN: Final = re.compile("[\x85\u2028\u2029]")
 """Characters that end lines in YAML 1.1, and so for PyYAML, but neither in YAML 1.2 nor in editors."""
 
 ESCAPED_BYTE_PATTERN: Final = re.compile("[\udc80-\udcff]")
@@ -96,7 +96,7 @@ def _validate_yaml_characters(text: str, report: ConfigReport) -> bool:
         if strange[0] == "\0":
             message = "a NUL; the file is damaged, or partly UTF-16, as PowerShell's `>>` makes it; save it as UTF-8"
         report.add_error(locate_end_of_text(text[: strange.start()]), message)
-    elif line_break := _YAML_1_1_LINE_BREAKS.search(text):
+    elif line_break := _UNICODE_LINE_BREAK_PATTERN.search(text):
         code = f"{ord(line_break[0]):04X}"
         message = f'character U+{code} ends the line in some programs; write "\\u{code}" in quotes instead'
         report.add_error(locate_end_of_text(text[: line_break.start()]), message)

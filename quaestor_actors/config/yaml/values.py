@@ -10,7 +10,7 @@ from typing import Final
 
 import yaml
 
-from quaestor_actors.config.yaml.loader import PLAIN_TAG
+from quaestor_actors.config.yaml.loader import UNQUOTED_SCALAR_TAG
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.core.secrets.configuration_masking import SECRET_MASK, mask_secrets
 
@@ -46,7 +46,7 @@ _MAX_EXCERPT_LENGTH: Final = 60
 def parse_scalar(node: yaml.Node) -> Scalar:
     """Return a YAML scalar as None, a boolean or a number if it is an unquoted one, or else as text."""
     text: str = node.value
-    if node.tag != PLAIN_TAG:
+    if node.tag != UNQUOTED_SCALAR_TAG:
         return text
     if text in _NULL_WORDS:
         return None

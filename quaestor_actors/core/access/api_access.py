@@ -17,7 +17,12 @@ from hashlib import sha256
 from itertools import takewhile
 
 from quaestor_actors.core.hosts.near_names import find_nearest_name
-from quaestor_actors.core.hosts.selector import ALL_HOSTS_SELECTOR, ALL_SELECTORS, qualify_with_host, split_selector
+from quaestor_actors.core.hosts.selector import (
+    ALL_HOSTS_SELECTOR,
+    ALL_SELECTORS,
+    append_host_to_member_name,
+    split_selector,
+)
 from quaestor_actors.core.member_name import MemberName
 
 MIN_TOKEN_LENGTH = 20
@@ -199,5 +204,7 @@ def limit_selectors_to_token(
         # An agent may have the name `all`, or an `@` in its name. It must not be read as a selector of others.
         where = host or (ALL_HOSTS_SELECTOR if any(hosts) else "")
         agents = (each for each in list_agents(host) if each.lower() in own)
-        found += [qualify_with_host(f"{each}/*" if each.lower() in ALL_SELECTORS else each, where) for each in agents]
+        found += [
+            append_host_to_member_name(f"{each}/*" if each.lower() in ALL_SELECTORS else each, where) for each in agents
+        ]
     return tuple(dict.fromkeys(found))

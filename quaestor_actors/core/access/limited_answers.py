@@ -19,12 +19,12 @@ from quaestor_actors.core.member_name import MemberName
 
 JsonDocument = Mapping[str, object]
 """A JSON object that is an API response of any schema, or a part of one."""
-FilterRule = Callable[[object], object]
+JsonFieldFilterFunction = Callable[[object], object]
 """A function that returns the part of a value that the token may see."""
 
 HIDDEN_PLACEHOLDER: Final = "[hidden from this token]"
 
-_UNFILTERED_FIELDS: Final = frozenset(
+_JSON_FIELDS_NEVER_REDACTED: Final = frozenset(
     {"member", "agent", "subject", "name", "parent", "service", "address", "host", "cluster_host", "cluster"}
     | {"state", "phase", "kind", "before", "after", "goal", "progress", "outcome", "standing", "severity"}
     | {"schemaVersion", "schedule", "time_zone", "output", "output_path", "text"}
@@ -34,7 +34,7 @@ _UNFILTERED_FIELDS: Final = frozenset(
 They hold only names, fixed words such as states, and the output of that agent's own members.
 """
 _TIMESTAMP_PATTERN: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.+Z-]+")
-_BEFORE_PORT_OWNER_PATTERN: Final = "(?<= is taken by )"
+_PORT_TAKEN_BY_MESSAGE_PATTERN: Final = "(?<= is taken by )"
 """The pattern that matches just after "is taken by" in a message about an occupied port.
 
 The message is cut off there, because the process that it names next may belong to another agent.
@@ -45,7 +45,7 @@ _ACTOR_NAME_PATTERN: Final = re.compile(r"(?:agents?|actor)/(.+)")
 It matches an agent's supervisor, an agent's own carrier, and a user's actor.
 """
 
-_RESPONSE_HEADER_FIELDS: Final = ("schemaVersion", "cluster", "host")
+_TOP_LEVEL_FIELDS_VISIBLE_TO_ALL: Final = ("schemaVersion", "cluster", "host")
 _VISIBLE_HOST_FIELDS: Final = (
     "name",
     "address",
@@ -70,7 +70,7 @@ class TokenResponseFilter:
         self._allowed_agents = frozenset(each.lower() for each in agents)
         self._list_agent_names = names
         self._agent_names_pattern: re.Pattern[str] | None = None
-        self._sent_location_keys: set[str] = set()
+        self._location_ids_sent_to_client: set[str] = set()
 
     def apply(self, schema: str, documents: Iterable[JsonDocument]) -> list[JsonDocument]:
         """Return the given response documents without the parts that the token may not see.
@@ -96,10 +96,10 @@ class TokenResponseFilter:
             registry=self._filter_registry,
             coordination=self._filter_coordination,
             change=self._filter_configuration_change,
-            members=self._build_entry_list_filter("member", self._is_allowed_member),
-            agents=self._build_entry_list_filter("agent", self._is_allowed_agent),
-            canary=self._build_entry_list_filter("agent", self._is_allowed_agent),
-            actors=self._build_entry_list_filter("name", self._is_allowed_actor),
+            members=self._build_filter_for_allowed_items("member", self._is_allowed_member),
+            agents=self._build_filter_for_allowed_items("agent", self._is_allowed_agent),
+            canary=self._build_filter_for_allowed_items("agent", self._is_allowed_agent),
+            actors=self._build_filter_for_allowed_items("name", self._is_allowed_actor),
         )
 
     def _filter_explanation(self, document: JsonDocument) -> JsonDocument | None:
@@ -117,7 +117,9 @@ class TokenResponseFilter:
             events=self._select_allowed_events,
             change=self._filter_configuration_change,
             others=lambda others: [
-                filtered for each in _as_objects(others) if (filtered := self._filter_explanation(each)) is not None
+                filtered
+                for each in _require_list_of_json_objects(others)
+                if (filtered := self._filter_explanation(each)) is not None
             ],
         )
 
@@ -133,7 +135,7 @@ class TokenResponseFilter:
         return self._filter_response(
             document,
             *("now", "token"),
-            hosts=_build_list_filter(lambda host: _pick_fields(host, "name", "state")),
+            hosts=_build_list_filter(lambda host: _keep_only_allowed_json_fields(host, "name", "state")),
             problems=self._filter_problems,
             members=self._filter_member_table,
             usage=self._filter_member_table,
@@ -145,15 +147,17 @@ class TokenResponseFilter:
 
     def _filter_change_outcome(self, document: JsonDocument) -> JsonDocument:
         return self._filter_response(
-            document, "progress", members=self._build_entry_list_filter("member", self._is_allowed_member)
+            document, "progress", members=self._build_filter_for_allowed_items("member", self._is_allowed_member)
         )
 
-    def _filter_response(self, document: JsonDocument, *kept_fields: str, **rules: FilterRule) -> JsonDocument:
-        return _pick_fields(
+    def _filter_response(
+        self, document: JsonDocument, *kept_fields: str, **rules: JsonFieldFilterFunction
+    ) -> JsonDocument:
+        return _keep_only_allowed_json_fields(
             document,
-            *_RESPONSE_HEADER_FIELDS,
+            *_TOP_LEVEL_FIELDS_VISIBLE_TO_ALL,
             *kept_fields,
-            error=self._truncate_at_other_agent_name,
+            error=self._cut_text_at_forbidden_agent_name,
             remarks=self._redact_other_agents,
             **rules,
         )
@@ -174,22 +178,24 @@ class TokenResponseFilter:
     # Parts about the cluster
 
     def _filter_host(self, host: object) -> JsonDocument:
-        return _pick_fields(
+        return _keep_only_allowed_json_fields(
             host,
             *_VISIBLE_HOST_FIELDS,
-            reason=self._truncate_at_other_agent_name,
+            reason=self._cut_text_at_forbidden_agent_name,
             registry=self._filter_registry,
             change=self._filter_configuration_change,
-            scaled=lambda agents: list(filter(self._is_allowed_agent, _as_texts(agents))),
+            scaled=lambda agents: list(filter(self._is_allowed_agent, _require_list_of_json_strings(agents))),
         )
 
     def _filter_registry(self, registry: object) -> JsonDocument:
-        return _pick_fields(registry, "store", "state", "since", reason=self._truncate_at_other_agent_name)
+        return _keep_only_allowed_json_fields(
+            registry, "store", "state", "since", reason=self._cut_text_at_forbidden_agent_name
+        )
 
     def _filter_coordination(self, view: object) -> JsonDocument:
-        places = self._build_entry_list_filter("member", self._is_allowed_member)
-        return _pick_fields(
-            view, "host", "coordinator", "hosts", "since", trouble=self._truncate_at_other_agent_name, places=places
+        places = self._build_filter_for_allowed_items("member", self._is_allowed_member)
+        return _keep_only_allowed_json_fields(
+            view, "host", "coordinator", "hosts", "since", trouble=self._cut_text_at_forbidden_agent_name, places=places
         )
 
     def _filter_configuration_change(self, change: object) -> JsonDocument:
@@ -197,31 +203,38 @@ class TokenResponseFilter:
         is_own = self._is_allowed_agent(_get_text_field(change, "reason").partition("/")[0])
         texts = dict.fromkeys(
             ("reason", "differs"),
-            self._truncate_at_other_agent_name if is_own else lambda text: text and HIDDEN_PLACEHOLDER,
+            self._cut_text_at_forbidden_agent_name if is_own else lambda text: text and HIDDEN_PLACEHOLDER,
         )
-        return _pick_fields(change, "result", "at", "by", "how", "canary", **texts)
+        return _keep_only_allowed_json_fields(change, "result", "at", "by", "how", "canary", **texts)
 
     def _filter_problems(self, problems: object) -> list[JsonDocument]:
         return [
-            {**self._redact_entry_fields(each), "members": members}
-            for each in _as_objects(problems)
-            if (members := list(filter(self._is_allowed_member, _as_texts(each["members"])))) or each["is_host"]
+            {**self._hide_other_agents_in_json_object(each), "members": members}
+            for each in _require_list_of_json_objects(problems)
+            if (members := list(filter(self._is_allowed_member, _require_list_of_json_strings(each["members"]))))
+            or each["is_host"]
         ]
 
     # Entries of agents
 
-    def _build_entry_list_filter(self, field: str, is_own: Callable[[str], bool]) -> FilterRule:
+    def _build_filter_for_allowed_items(self, field: str, is_own: Callable[[str], bool]) -> JsonFieldFilterFunction:
         return lambda entries: [
-            self._redact_entry_fields(each) for each in _as_objects(entries) if is_own(_get_text_field(each, field))
+            self._hide_other_agents_in_json_object(each)
+            for each in _require_list_of_json_objects(entries)
+            if is_own(_get_text_field(each, field))
         ]
 
     def _select_allowed_events(self, events: object) -> list[JsonDocument]:
-        return [self._redact_entry_fields(each) for each in _as_objects(events) if self._is_allowed_event(each)]
+        return [
+            self._hide_other_agents_in_json_object(each)
+            for each in _require_list_of_json_objects(events)
+            if self._is_allowed_event(each)
+        ]
 
     def _filter_member_table(self, table: object) -> JsonDocument:
         return {
             member: self._redact_other_agents(each)
-            for member, each in _as_object(table).items()
+            for member, each in _require_json_object(table).items()
             if self._is_allowed_member(member)
         }
 
@@ -231,36 +244,36 @@ class TokenResponseFilter:
         A removed location is sent as None, which does not show its agent. So the filter remembers the locations that it
         has sent to this client, and passes on only their removals.
         """
-        table = _as_object(locations)
+        table = _require_json_object(locations)
         own = {
             key: self._redact_other_agents(each)
             for key, each in table.items()
             if each and self._is_allowed_member(_get_text_field(each, "member"))
         }
-        gone = self._sent_location_keys & (table.keys() - own.keys())
-        self._sent_location_keys = (self._sent_location_keys | own.keys()) - gone
+        gone = self._location_ids_sent_to_client & (table.keys() - own.keys())
+        self._location_ids_sent_to_client = (self._location_ids_sent_to_client | own.keys()) - gone
         return {**own, **dict.fromkeys(gone)}
 
     def _redact_other_agents(self, value: object) -> object:
         """Return a JSON value with each text in it cut off where it names an agent that the token may not see."""
         match value:
             case str():
-                return self._truncate_at_other_agent_name(value)
+                return self._cut_text_at_forbidden_agent_name(value)
             case list() | tuple():
                 return [self._redact_other_agents(each) for each in value]
             case dict():
-                return self._redact_entry_fields(value)
+                return self._hide_other_agents_in_json_object(value)
             case _:
                 return value
 
-    def _redact_entry_fields(self, entry: JsonDocument) -> JsonDocument:
+    def _hide_other_agents_in_json_object(self, entry: JsonDocument) -> JsonDocument:
         return {
-            name: each if name in _UNFILTERED_FIELDS else self._redact_other_agents(each)
+            name: each if name in _JSON_FIELDS_NEVER_REDACTED else self._redact_other_agents(each)
             for name, each in entry.items()
         }
 
-    def _truncate_at_other_agent_name(self, value: object) -> str:
-        text = _as_text(value)
+    def _cut_text_at_forbidden_agent_name(self, value: object) -> str:
+        text = _require_json_string(value)
         if not text or _TIMESTAMP_PATTERN.fullmatch(text):
             return text
         self._agent_names_pattern = self._agent_names_pattern or _compile_agent_names_pattern(self._list_agent_names())
@@ -302,7 +315,9 @@ FILTERED_SCHEMAS: Final = frozenset(TokenResponseFilter.FILTERS_BY_SCHEMA)
 """The names of the response schemas that can be filtered, the only ones that a limited token gets."""
 
 
-def _pick_fields(document: object, *kept_fields: str, **rules: FilterRule) -> JsonDocument:
+def _keep_only_allowed_json_fields(
+    document: object, *kept_fields: str, **rules: JsonFieldFilterFunction
+) -> JsonDocument:
     """Return a copy of a JSON object in which all fields that the token may not see are emptied.
 
     The `kept_fields` stay unchanged, and a field in `rules` is passed through its filter function. Numbers are always
@@ -316,44 +331,44 @@ def _pick_fields(document: object, *kept_fields: str, **rules: FilterRule) -> Js
             return rules[name](value)
         return "" if isinstance(value, str) else [] if isinstance(value, list | tuple) else None
 
-    return {name: filter_field(name, value) for name, value in _as_object(document).items()}
+    return {name: filter_field(name, value) for name, value in _require_json_object(document).items()}
 
 
-def _build_list_filter(rule: FilterRule) -> FilterRule:
-    return lambda values: [rule(each) for each in _as_list(values)]
+def _build_list_filter(rule: JsonFieldFilterFunction) -> JsonFieldFilterFunction:
+    return lambda values: [rule(each) for each in _require_json_list(values)]
 
 
 # A value of another type than its schema says is a bug. It raises TypeError, so the token gets nothing.
 
 
-def _as_object(value: object) -> JsonDocument:
+def _require_json_object(value: object) -> JsonDocument:
     if not isinstance(value, dict):
         raise TypeError(f"expected an object, not {type(value).__name__}")
     return value
 
 
-def _as_list(value: object) -> Iterable[object]:
+def _require_json_list(value: object) -> Iterable[object]:
     if not isinstance(value, list | tuple):
         raise TypeError(f"expected a list, not {type(value).__name__}")
     return value
 
 
-def _as_text(value: object) -> str:
+def _require_json_string(value: object) -> str:
     if not isinstance(value, str):
         raise TypeError(f"expected a text, not {type(value).__name__}")
     return value
 
 
-def _as_objects(value: object) -> Iterable[JsonDocument]:
-    return map(_as_object, _as_list(value))
+def _require_list_of_json_objects(value: object) -> Iterable[JsonDocument]:
+    return map(_require_json_object, _require_json_list(value))
 
 
-def _as_texts(value: object) -> Iterable[str]:
-    return map(_as_text, _as_list(value))
+def _require_list_of_json_strings(value: object) -> Iterable[str]:
+    return map(_require_json_string, _require_json_list(value))
 
 
 def _get_text_field(entry: object, field: str) -> str:
-    return _as_text(_as_object(entry)[field])
+    return _require_json_string(_require_json_object(entry)[field])
 
 
 @lru_cache(maxsize=4)
@@ -364,4 +379,4 @@ def _compile_agent_names_pattern(names: frozenset[str]) -> re.Pattern[str]:
     the cluster may have the same name as an agent.
     """
     words = (rf"{re.escape(name)}(?![^\W_])" for name in sorted(names, key=len, reverse=True))
-    return re.compile("|".join([_BEFORE_PORT_OWNER_PATTERN, *words]).join((r"(?<![^\W_])(?<!cluster ')(?:", ")")))
+    return re.compile("|".join([_PORT_TAKEN_BY_MESSAGE_PATTERN, *words]).join((r"(?<![^\W_])(?<!cluster ')(?:", ")")))

@@ -73,7 +73,7 @@ def plan_adoption(
         member = members.get(name)
         if member is None or name not in living:
             newest = candidates[-1]
-            if not _is_child_of_member(recorded_group, newest):
+            if not _is_process_spawned_by_member(recorded_group, newest):
                 members[name] = _build_adopted_member(member, newest, configured_members.get(name, ""), now, rules)
         kept = members[name].process if name in members else None
         if all(each.process != kept for each in candidates):
@@ -82,7 +82,7 @@ def plan_adoption(
         duplicates += [each for each in candidates if each.process != kept]
     # The agent goes further only when it knows whether its members may start.
     offered = (
-        Trial(target_fingerprints=MappingProxyType(dict(configured_members)))
+        Trial(new_fingerprints=MappingProxyType(dict(configured_members)))
         if change is None
         else replace(change, stage=TrialStage.WAIT)
     )
@@ -90,14 +90,16 @@ def plan_adoption(
     group = replace(
         recorded_group,
         members=MappingProxyType(members),
-        configured_fingerprints=on_trial.configured_fingerprints,
+        configured_fingerprints=on_trial.fingerprints_to_run_now,
         trial=on_trial,
     )
     is_same = on_trial.change_number == recorded_group.trial.change_number
     # The settling time may have passed while nobody polled the call counts.
     group = replace(
         group,
-        call_monitor=replace(recorded_group.call_monitor, has_lost_earlier_polls=bool(on_trial.previous_fingerprints))
+        error_rate_monitor=replace(
+            recorded_group.error_rate_monitor, were_call_counts_lost_in_restart=bool(on_trial.last_good_fingerprints)
+        )
         if is_same
         else CallMonitorState(),
     )
@@ -124,7 +126,7 @@ def _adopt_successor_processes(
     return replace(recorded_group, successors=MappingProxyType(successors)), others
 
 
-def _is_child_of_member(recorded_group: AgentState, found_process: TaggedMemberProcess) -> bool:
+def _is_process_spawned_by_member(recorded_group: AgentState, found_process: TaggedMemberProcess) -> bool:
     """Return whether a tagged process is only a child of a member, and not the member's own process.
 
     A child inherits the member's environment tag, and may outlive the member. A process counts as a child if the state
@@ -158,5 +160,5 @@ def _build_adopted_member(
         port=found_process.port,
         fingerprint=fingerprint,
         drained=member.drained if member else None,
-        deadline=now + rules.startup_deadline_s,
+        state_deadline=now + rules.startup_deadline_s,
     )

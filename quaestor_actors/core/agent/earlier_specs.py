@@ -20,7 +20,7 @@ These are the newest settings that would have started the process in the same wa
 """
 
 
-def record_specs_of_running_members(
+def collect_start_settings_by_member(
     earlier: StartSpecsByMember, members: Mapping[str, SupervisedMember], before: AgentSpec
 ) -> StartSpecsByMember:
     """Return the agent settings that each running member's process was started with.
@@ -55,7 +55,7 @@ def select_spec_for_health_check(
         member: the member.
         spec: the agent's current specification.
         configured_members: the fingerprints of the configured members.
-        earlier: see `record_specs_of_running_members`.
+        earlier: see `collect_start_settings_by_member`.
     """
     name = strip_successor_suffix(member.member_id)
     incarnation, started = earlier.get(name, (0, spec))

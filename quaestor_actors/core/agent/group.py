@@ -23,21 +23,21 @@ from quaestor_actors.core.agent.launch import JOB_FINGERPRINT_PREFIX
 from quaestor_actors.core.agent.offers import PendingOffers
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import (
+    AgentRestartRequested,
+    AgentSpecChanged,
+    AgentStartRequested,
     AgentState,
+    AgentStopRequested,
     CallCountsReceived,
-    DeadlinesDue,
+    DeadlineCheckDue,
     Event,
     JobRunDue,
-    MemberFactReported,
-    MembersReconfigured,
+    MemberEventReported,
     MemberStartsAllowed,
     MemberStartsBlocked,
     OfferAnswersReceived,
-    ReplaceAll,
     RestartMember,
-    RestartRolling,
-    StartAll,
-    StopAll,
+    RollingRestartRequested,
 )
 from quaestor_actors.core.agent.successors import SuccessorOutcome, SuccessorVerdict
 from quaestor_actors.core.agent.trial import Trial
@@ -47,14 +47,14 @@ from quaestor_actors.core.member.state import (
     HEALTHY_STATES,
     LIVE_STATES,
     TERMINAL_STATES,
-    AgentNotice,
     DeadlinePassed,
     DrainRequested,
     Effect,
-    Fact,
-    MemberDone,
+    MemberEndedWithoutRestart,
+    MemberEvent,
+    MemberFailedAndWillRestart,
     MemberGaveUp,
-    MemberRestartDue,
+    MemberNoticeToAgent,
     MemberRules,
     PortHeldByMember,
     ProcessBecameIdle,
@@ -69,7 +69,7 @@ from quaestor_actors.core.member.state import (
     StopRequested,
     SupervisedMember,
     UndrainRequested,
-    WatchIdle,
+    WatchForIdleProcess,
     strip_successor_suffix,
     to_successor_id,
 )
@@ -78,7 +78,7 @@ from quaestor_actors.core.restart import AutoShutdown, Strategy
 from quaestor_actors.core.states import AgentPhase, MemberState
 
 AgentStateAndEffects = tuple[AgentState, tuple[Effect, ...]]
-PORT_OR_DATA_NEEDED_REASON = "another member needs its port or its data"
+STOPPED_TO_FREE_PORT_OR_DATA_REASON = "another member needs its port or its data"
 
 
 def list_member_names(agent_type: str, count: int) -> list[str]:
@@ -91,7 +91,7 @@ def create_agent_state(configured_members: Mapping[str, str]) -> AgentState:
     members = {name: SupervisedMember(member_id=name, reason="cluster start") for name in configured_members}
     goal = MappingProxyType(dict(configured_members))
     return AgentState(
-        members=MappingProxyType(members), configured_fingerprints=goal, trial=Trial(target_fingerprints=goal)
+        members=MappingProxyType(members), configured_fingerprints=goal, trial=Trial(new_fingerprints=goal)
     )
 
 
@@ -126,7 +126,7 @@ def resume_agent_state(
     decision = _AgentStateTransition(group, now, rules, draw)
     living = frozenset(alive)
     for member in group.all_processes:
-        decision.record_member_transition(
+        decision.store_member_state_and_effects(
             lifecycle.resume_member(member, is_alive=member.member_id in living, now=now, rules=rules, random_draw=draw)
         )
     decision.apply_supervision_rules()
@@ -140,7 +140,7 @@ def mark_agent_unsupervised(group: AgentState) -> AgentState:
 
 def find_next_agent_deadline(group: AgentState) -> float | None:
     """Return the time of the earliest deadline of an agent or its members, or None if there is none."""
-    times = [group.settles_at, *(member.deadline for member in group.all_processes)]
+    times = [group.settles_at, *(member.state_deadline for member in group.all_processes)]
     return min((at for at in times if at is not None), default=None)
 
 
@@ -160,31 +160,33 @@ class _AgentStateTransition:
     def __init__(
         self, group: AgentState, now: float, rules: MemberRules, draw: float, free_starts: int | None = None
     ) -> None:
-        self._state = group
+        self._agent_state = group
         self._members = dict(group.members)
         self._successors = dict(group.successors)
         self._effects: list[Effect] = []
-        self._member_notices: list[AgentNotice] = []
+        self._unhandled_member_exit_notices: list[MemberNoticeToAgent] = []
         self._idle_members: set[str] = set()
-        self._offered_processes: set[str] = set()
+        self._process_ids_offered_by_balancers: set[str] = set()
         """The ids of the processes that all balancers have just confirmed they offer to clients."""
-        self._offer_timeout_reasons: dict[str, str] = {}
+        self._errors_of_processes_never_offered: dict[str, str] = {}
         """The error message for each new process that the balancers have not offered within the time limit."""
         self._successors_awaiting_offer: set[str] = set()
         """The members whose successor is ready, and takes over as soon as the balancers offer it."""
         self._is_job_run_due = False
         self._now = now
-        self._rules = rules
-        self._random_draw = draw
-        self._free_start_slots = free_starts
+        self._supervision_settings = rules
+        self._random_number_for_jitter = draw
+        self._remaining_allowed_starts = free_starts
 
     def build_result(self) -> AgentStateAndEffects:
         group = replace(
-            self._state, members=MappingProxyType(self._members), successors=MappingProxyType(self._successors)
+            self._agent_state, members=MappingProxyType(self._members), successors=MappingProxyType(self._successors)
         )
         return group, tuple(self._effects)
 
-    def record_member_transition(self, step: tuple[SupervisedMember, tuple[Effect | AgentNotice, ...]]) -> None:
+    def store_member_state_and_effects(
+        self, step: tuple[SupervisedMember, tuple[Effect | MemberNoticeToAgent, ...]]
+    ) -> None:
         """Store a member's new state from its own state machine, and collect its effects and notices."""
         member, caused = step
         is_own = member.member_id in self._members
@@ -193,80 +195,92 @@ class _AgentStateTransition:
         else:
             self._successors[strip_successor_suffix(member.member_id)] = member
         for each in caused:
-            if not isinstance(each, AgentNotice):
+            if not isinstance(each, MemberNoticeToAgent):
                 self._effects.append(each)
             elif is_own:
                 # The failure of a successor takes nothing away from the agent.
-                self._member_notices.append(each)
+                self._unhandled_member_exit_notices.append(each)
 
     def _find_process(self, name: str) -> SupervisedMember | None:
         return self._members.get(name) or self._successors.get(strip_successor_suffix(name))
 
-    def _dispatch_to_members(self, names: Iterable[str], fact: Fact) -> None:
+    def _send_event_to_member_state_machines(self, names: Iterable[str], fact: MemberEvent) -> None:
         """Pass an event to the state machine of each named member, and record the results."""
         for name in names:
             if (member := self._find_process(name)) is not None:
-                self.record_member_transition(
-                    lifecycle.decide_member(member, fact, self._now, self._rules, self._random_draw)
+                self.store_member_state_and_effects(
+                    lifecycle.decide_member(
+                        member, fact, self._now, self._supervision_settings, self._random_number_for_jitter
+                    )
                 )
 
     def _enter_phase(self, phase: AgentPhase, reason: str) -> None:
-        self._state = replace(self._state, phase=phase, reason=reason)
+        self._agent_state = replace(self._agent_state, phase=phase, reason=reason)
 
     # Events
 
     def handle_event(self, event: Event) -> None:  # noqa: C901, PLR0912 - a table
         match event:
-            case StartAll():
+            case AgentStartRequested():
                 self._start_all_members(event)
             case MemberStartsAllowed():
-                self._state = replace(self._state, can_start_members=True)
-                if self._state.phase is AgentPhase.WAITING:
+                self._agent_state = replace(self._agent_state, can_start_members=True)
+                if self._agent_state.phase is AgentPhase.WAITING:
                     self._enter_phase(AgentPhase.RUNNING, "")
             case MemberStartsBlocked():
-                self._state = replace(self._state, can_start_members=False)
-                if self._state.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}:
+                self._agent_state = replace(self._agent_state, can_start_members=False)
+                if self._agent_state.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}:
                     self._enter_phase(AgentPhase.WAITING, event.reason)
-            case StopAll():
+            case AgentStopRequested():
                 self._enter_phase(AgentPhase.STOPPING, event.reason)
-                stopped = [member.member_id for member in self._all_processes]
-                self._dispatch_to_members(stopped, StopRequested(reason=event.reason, force=event.force))
-            case ReplaceAll():
+                stopped = [member.member_id for member in self._members_and_successors]
+                self._send_event_to_member_state_machines(
+                    stopped, StopRequested(reason=event.reason, force=event.force)
+                )
+            case AgentRestartRequested():
                 self._replace_all_members(event)
-            case MembersReconfigured():
-                self._reconfigure_members(event)
-            case MemberFactReported():
+            case AgentSpecChanged():
+                self._apply_new_member_configuration(event)
+            case MemberEventReported():
                 self._handle_member_event(event)
             case RestartMember():
                 if self._prepare_manual_start(event.member_id):
                     self._restart_members([event.member_id], event.reason, by_hand=True)
-            case RestartRolling():
+            case RollingRestartRequested():
                 names = tuple(name for name in event.members if self._prepare_manual_start(name))
-                rollout = Rollout(reason=event.reason, remaining_members=names, number=self._state.rollout.number + 1)
-                self._state = replace(self._state, rollout=rollout, must_stop_before_start=False)
+                rollout = Rollout(
+                    reason=event.reason,
+                    remaining_members=names,
+                    rolling_restart_count=self._agent_state.rollout.rolling_restart_count + 1,
+                )
+                self._agent_state = replace(self._agent_state, rollout=rollout, must_stop_old_processes_first=False)
             case JobRunDue():
                 self._is_job_run_due = True
-                self._dispatch_to_members(
-                    list(self._state.configured_fingerprints), StartRequested(reason=event.reason)
+                self._send_event_to_member_state_machines(
+                    list(self._agent_state.configured_fingerprints), StartRequested(reason=event.reason)
                 )
             case OfferAnswersReceived():
-                self._handle_balancer_answers(event)
+                self._handle_is_offered_query_answers(event)
             case CallCountsReceived():
                 self._check_error_rates(event)
-            case DeadlinesDue():
-                due = [m.member_id for m in self._all_processes if m.deadline is not None and m.deadline <= self._now]
-                self._dispatch_to_members(due, DeadlinePassed())
+            case DeadlineCheckDue():
+                due = [
+                    m.member_id
+                    for m in self._members_and_successors
+                    if m.state_deadline is not None and m.state_deadline <= self._now
+                ]
+                self._send_event_to_member_state_machines(due, DeadlinePassed())
             case _:
                 assert_never(event)
 
     @property
-    def _all_processes(self) -> tuple[SupervisedMember, ...]:
+    def _members_and_successors(self) -> tuple[SupervisedMember, ...]:
         return *self._members.values(), *self._successors.values()
 
-    def _start_all_members(self, event: StartAll) -> None:
-        continues = self._state.is_supervised and self._state.phase is not AgentPhase.STOPPING
-        self._state = replace(self._state, can_start_members=event.can_start_members, is_supervised=True)
-        if event.is_fresh_launch and continues and self._state.phase is AgentPhase.DONE:
+    def _start_all_members(self, event: AgentStartRequested) -> None:
+        continues = self._agent_state.is_supervised and self._agent_state.phase is not AgentPhase.STOPPING
+        self._agent_state = replace(self._agent_state, can_start_members=event.can_start_members, is_supervised=True)
+        if event.is_fresh_launch and continues and self._agent_state.phase is AgentPhase.DONE:
             return
         if event.is_fresh_launch:
             # A member that was lost with the cluster has not failed, so it does not back off either.
@@ -275,20 +289,20 @@ class _AgentStateTransition:
             if continues:
                 down = [m for m in down if not _is_stopped_on_purpose(m)]
             else:
-                self._state = replace(self._state, has_completed=False)
-                self._dispatch_to_members(list(self._members), UndrainRequested(reason="cluster start"))
-            names = [m.member_id for m in down if m.member_id in self._state.configured_fingerprints]
-            self._dispatch_to_members(names, StartRequested(reason="cluster start"))
-            self._state = replace(self._state, restart_times=())
-        if event.is_fresh_launch or self._state.phase in {AgentPhase.WAITING, AgentPhase.RUNNING}:
-            self._enter_running_or_waiting()
+                self._agent_state = replace(self._agent_state, has_completed=False)
+                self._send_event_to_member_state_machines(list(self._members), UndrainRequested(reason="cluster start"))
+            names = [m.member_id for m in down if m.member_id in self._agent_state.configured_fingerprints]
+            self._send_event_to_member_state_machines(names, StartRequested(reason="cluster start"))
+            self._agent_state = replace(self._agent_state, restart_times=())
+        if event.is_fresh_launch or self._agent_state.phase in {AgentPhase.WAITING, AgentPhase.RUNNING}:
+            self._set_phase_to_running_or_waiting()
 
-    def _replace_all_members(self, event: ReplaceAll) -> None:
-        if self._state.phase is AgentPhase.STOPPING:
+    def _replace_all_members(self, event: AgentRestartRequested) -> None:
+        if self._agent_state.phase is AgentPhase.STOPPING:
             return
-        names = [name for name in self._members if name in self._state.configured_fingerprints]
-        self._state = replace(self._state, restart_times=(), held_members=frozenset(names))
-        self._enter_running_or_waiting()
+        names = [name for name in self._members if name in self._agent_state.configured_fingerprints]
+        self._agent_state = replace(self._agent_state, restart_times=(), held_members=frozenset(names))
+        self._set_phase_to_running_or_waiting()
         self._restart_members(names, event.reason)
 
     def _restart_members(self, names: Iterable[str], reason: str, *, by_hand: bool = False) -> None:
@@ -296,52 +310,52 @@ class _AgentStateTransition:
         for name in names:
             live = self._members[name].state in LIVE_STATES
             if live and not self._members[name].should_run:
-                self._dispatch_to_members([name], StartRequested(reason=reason))
+                self._send_event_to_member_state_machines([name], StartRequested(reason=reason))
             again = ReplaceRequested(reason=reason, is_by_operator=by_hand) if live else StartRequested(reason=reason)
-            self._dispatch_to_members([name], again)
+            self._send_event_to_member_state_machines([name], again)
 
-    def _reconfigure_members(self, event: MembersReconfigured) -> None:
+    def _apply_new_member_configuration(self, event: AgentSpecChanged) -> None:
         # A job that becomes a service no longer waits for its time.
         jobs = [
             name
-            for name, before in self._state.configured_fingerprints.items()
+            for name, before in self._agent_state.configured_fingerprints.items()
             if before.startswith(JOB_FINGERPRINT_PREFIX)
         ]
-        released = event.early_stopped_members - self._state.trial.early_stopped_members
-        if event.change_number == self._state.trial.change_number:
-            self._cut_over_to_free_ports_or_data(released)
+        released = event.members_stopped_for_conflict - self._agent_state.trial.members_stopped_for_conflict
+        if event.change_number == self._agent_state.trial.change_number:
+            self._promote_successors_early(released)
         else:
-            self._state = replace(self._state, call_monitor=CallMonitorState())
-        change = trial.begin_trial(self._state.trial, self._members, event.trial, self._now)
-        self._state = replace(
-            self._state,
+            self._agent_state = replace(self._agent_state, error_rate_monitor=CallMonitorState())
+        change = trial.begin_trial(self._agent_state.trial, self._members, event.trial, self._now)
+        self._agent_state = replace(
+            self._agent_state,
             trial=change,
             ports=event.ports,
             previous_ports=event.previous_ports,
-            must_stop_before_start=False,
+            must_stop_old_processes_first=False,
         )
         has_new = self._set_configured_members(
-            change.configured_fingerprints,
-            added_reason=event.added_reason,
-            removed_reason=PORT_OR_DATA_NEEDED_REASON if released else event.removed_reason,
+            change.fingerprints_to_run_now,
+            added_reason=event.reason_for_added_members,
+            removed_reason=STOPPED_TO_FREE_PORT_OR_DATA_REASON if released else event.reason_for_removed_members,
         )
-        self._dispatch_to_members(list(self._state.configured_fingerprints), RulesChanged())
-        if self._state.phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
+        self._send_event_to_member_state_machines(list(self._agent_state.configured_fingerprints), RulesChanged())
+        if self._agent_state.phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
             return
-        if not self._rules.is_job:
-            self._dispatch_to_members(
-                [name for name in jobs if name in self._state.configured_fingerprints],
-                StartRequested(reason=event.added_reason),
+        if not self._supervision_settings.is_job:
+            self._send_event_to_member_state_machines(
+                [name for name in jobs if name in self._agent_state.configured_fingerprints],
+                StartRequested(reason=event.reason_for_added_members),
             )
-        self._retry_changed_members(has_new=has_new)
+        self._restart_down_members_if_changed(has_new=has_new)
 
-    def _cut_over_to_free_ports_or_data(self, names: AbstractSet[str]) -> None:
+    def _promote_successors_early(self, names: AbstractSet[str]) -> None:
         """Replace the named members by their healthy successors now, ahead of the normal order.
 
         Another member needs the port or the data of their old processes. Nothing happens unless the new configuration
         has proven to work.
         """
-        change = self._state.trial
+        change = self._agent_state.trial
         for name in filter(self._is_successor_for_change, sorted(names) if change.is_proven else ()):
             successor, member = self._successors.get(name), self._members.get(name)
             if (
@@ -364,42 +378,44 @@ class _AgentStateTransition:
         }
         others = {name: member for name, member in self._members.items() if name not in configured_members}
         self._members = {name: new.get(name) or self._members[name] for name in configured_members} | others
-        self._state = replace(self._state, configured_fingerprints=configured_members)
+        self._agent_state = replace(self._agent_state, configured_fingerprints=configured_members)
         back = [name for name in configured_members if not self._members[name].configured]
         for name in (*back, *others):
             self._members[name] = replace(self._members[name], configured=name in configured_members)
-        self._dispatch_to_members(others, StopRequested(reason=removed_reason))
-        if self._state.phase is AgentPhase.DONE:
-            self._dispatch_to_members(new, StopRequested(reason=f"auto shutdown: {self._state.reason}"))
-        elif self._state.phase is not AgentPhase.STOPPING:
-            self._dispatch_to_members(back, StartRequested(reason=added_reason))
+        self._send_event_to_member_state_machines(others, StopRequested(reason=removed_reason))
+        if self._agent_state.phase is AgentPhase.DONE:
+            self._send_event_to_member_state_machines(
+                new, StopRequested(reason=f"auto shutdown: {self._agent_state.reason}")
+            )
+        elif self._agent_state.phase is not AgentPhase.STOPPING:
+            self._send_event_to_member_state_machines(back, StartRequested(reason=added_reason))
         return bool(new or back)
 
     def _create_member(self, name: str, added_reason: str) -> SupervisedMember:
-        previous = self._state.trial.previous_fingerprints
+        previous = self._agent_state.trial.last_good_fingerprints
         reason = added_reason if self._members or (previous is not None and name not in previous) else "cluster start"
-        last = self._state.retired_incarnations.get(name, 0)
+        last = self._agent_state.retired_incarnations.get(name, 0)
         return SupervisedMember(
-            member_id=name, reason=reason, since=self._now, incarnation=last, retired_incarnation=last
+            member_id=name, reason=reason, since=self._now, incarnation=last, last_incarnation_before_removal=last
         )
 
-    def _retry_changed_members(self, *, has_new: bool) -> None:
+    def _restart_down_members_if_changed(self, *, has_new: bool) -> None:
         """Start members again that had failed or completed, if their launch settings have since changed."""
-        configured = {} if self._rules.is_one_off else self._state.configured_fingerprints
+        configured = {} if self._supervision_settings.is_one_off else self._agent_state.configured_fingerprints
         changed = [n for n, m in self._members.items() if n in configured and m.process is None and m.fingerprint]
         changed = [name for name in changed if self._members[name].fingerprint != configured[name]]
         if changed or has_new:
-            self._resume_ended_agent()
+            self._resume_given_up_or_done_agent()
         failed = {MemberState.FAILED, MemberState.BACKING_OFF}
         down = (self._members[name] for name in changed)
-        retry = [m.member_id for m in down if m.state in failed or m.completed or m.has_failed_run]
-        self._dispatch_to_members(retry, StartRequested(reason="its configuration changed"))
+        retry = [m.member_id for m in down if m.state in failed or m.completed or m.has_failed_without_restart]
+        self._send_event_to_member_state_machines(retry, StartRequested(reason="its configuration changed"))
 
-    def _handle_member_event(self, event: MemberFactReported) -> None:
+    def _handle_member_event(self, event: MemberEventReported) -> None:
         if event.member_id not in self._members:
             if isinstance(event.fact, PortHeldByMember):
                 self._fall_back_to_stop_then_start(strip_successor_suffix(event.member_id), event.fact)
-            self._dispatch_to_members([event.member_id], event.fact)
+            self._send_event_to_member_state_machines([event.member_id], event.fact)
             return
         if isinstance(event.fact, StartRequested) and not self._prepare_manual_start(event.member_id):
             return
@@ -409,10 +425,10 @@ class _AgentStateTransition:
         ):
             self._idle_members.add(event.member_id)
         if isinstance(event.fact, StopRequested):
-            self._state = replace(
-                self._state, rollout=rolling.remove_from_rollout(self._state.rollout, event.member_id)
+            self._agent_state = replace(
+                self._agent_state, rollout=rolling.remove_from_rollout(self._agent_state.rollout, event.member_id)
             )
-        self._dispatch_to_members([event.member_id], event.fact)
+        self._send_event_to_member_state_machines([event.member_id], event.fact)
 
     def _fall_back_to_stop_then_start(self, name: str, port_held: PortHeldByMember) -> None:
         """Cancel a successor that cannot bind its member's port, and stop the member first instead.
@@ -422,31 +438,31 @@ class _AgentStateTransition:
         successor = self._successors.get(name)
         if successor is None or successor.incarnation != port_held.incarnation:
             return
-        if port_held.holding_member != name and self._state.trial.is_in_progress:
+        if port_held.holding_member != name and self._agent_state.trial.is_in_progress:
             # The plan has released that member.
             return
-        by_hand = name in self._state.rollout.restarting_members
-        rollout = rolling.requeue_member(self._state.rollout, name) if by_hand else self._state.rollout
-        self._state = replace(self._state, rollout=rollout, must_stop_before_start=True)
+        by_hand = name in self._agent_state.rollout.restarting_members
+        rollout = rolling.requeue_member(self._agent_state.rollout, name) if by_hand else self._agent_state.rollout
+        self._agent_state = replace(self._agent_state, rollout=rollout, must_stop_old_processes_first=True)
         self._stop_successor(name, f"port {port_held.port} is in use, and cannot be shared")
-        self._dispatch_to_members(
+        self._send_event_to_member_state_machines(
             [to_successor_id(name)], SpawnFailed(incarnation=port_held.incarnation, reason="the member ends first")
         )
 
     def _prepare_manual_start(self, name: str) -> bool:
         """Return whether an operator may start a member, and if so resume an agent that has ended."""
-        if self._state.phase is AgentPhase.STOPPING or name not in self._state.configured_fingerprints:
+        if self._agent_state.phase is AgentPhase.STOPPING or name not in self._agent_state.configured_fingerprints:
             return False
-        self._resume_ended_agent()
+        self._resume_given_up_or_done_agent()
         return True
 
-    def _resume_ended_agent(self) -> None:
-        if self._state.phase in {AgentPhase.GAVE_UP, AgentPhase.DONE}:
-            self._enter_running_or_waiting()
-            self._state = replace(self._state, restart_times=())
+    def _resume_given_up_or_done_agent(self) -> None:
+        if self._agent_state.phase in {AgentPhase.GAVE_UP, AgentPhase.DONE}:
+            self._set_phase_to_running_or_waiting()
+            self._agent_state = replace(self._agent_state, restart_times=())
 
-    def _enter_running_or_waiting(self) -> None:
-        self._enter_phase(AgentPhase.RUNNING if self._state.can_start_members else AgentPhase.WAITING, "")
+    def _set_phase_to_running_or_waiting(self) -> None:
+        self._enter_phase(AgentPhase.RUNNING if self._agent_state.can_start_members else AgentPhase.WAITING, "")
 
     # The consequences for the other members
 
@@ -455,33 +471,33 @@ class _AgentStateTransition:
 
         The rules are the strategy, the intensity, auto shutdown and recycling.
         """
-        while self._member_notices:
-            notices, self._member_notices = self._member_notices, []
+        while self._unhandled_member_exit_notices:
+            notices, self._unhandled_member_exit_notices = self._unhandled_member_exit_notices, []
             # Ends of the same moment arrive in any order. The specification's order decides whose strategy comes first.
             order = list(self._members)
             for notice in sorted(notices, key=lambda each: order.index(each.member_id)):
                 self._handle_member_notice(notice)
-        self._unblock_joint_restart()
+        self._allow_sibling_restart_once_stopped()
         self._fail_members_not_offered_in_time()
-        if self._rules.is_one_off:
+        if self._supervision_settings.is_one_off:
             self._advance_one_off_step()
         else:
             self._advance_configuration_trial()
         self._remove_ended_successors()
         self._advance_rolling_restart()
-        if self._state.phase is AgentPhase.RUNNING:
+        if self._agent_state.phase is AgentPhase.RUNNING:
             self._advance_rolling_replacement()
-            self._stop_job_unless_due()
+            self._cancel_unscheduled_job_start()
             self._start_pending_members()
         gone = [
             n
             for n, m in self._members.items()
-            if n not in self._state.configured_fingerprints and m.state in TERMINAL_STATES
+            if n not in self._agent_state.configured_fingerprints and m.state in TERMINAL_STATES
         ]
-        self._record_used_incarnations({name: self._find_highest_incarnation(name) for name in gone})
+        self._remember_last_incarnation_numbers({name: self._find_highest_incarnation(name) for name in gone})
         for name in gone:
             del self._members[name]
-        self._update_processes_to_query()
+        self._choose_processes_to_ask_balancers_about()
         self._update_settle_time()
 
     def _remove_ended_successors(self) -> None:
@@ -490,62 +506,68 @@ class _AgentStateTransition:
             name for name, other in self._successors.items() if not other.should_run and other.state in TERMINAL_STATES
         ]
         # The next process of the member must have a number that no other process had.
-        self._record_used_incarnations({name: self._find_highest_incarnation(name) for name in ended})
+        self._remember_last_incarnation_numbers({name: self._find_highest_incarnation(name) for name in ended})
         for name in ended:
             del self._successors[name]
 
-    def _record_used_incarnations(self, incarnations: Mapping[str, int]) -> None:
+    def _remember_last_incarnation_numbers(self, incarnations: Mapping[str, int]) -> None:
         if incarnations:
-            self._state = replace(
-                self._state, retired_incarnations=MappingProxyType({**self._state.retired_incarnations, **incarnations})
+            self._agent_state = replace(
+                self._agent_state,
+                retired_incarnations=MappingProxyType({**self._agent_state.retired_incarnations, **incarnations}),
             )
 
-    def _handle_member_notice(self, notice: AgentNotice) -> None:
-        if self._state.phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
+    def _handle_member_notice(self, notice: MemberNoticeToAgent) -> None:
+        if self._agent_state.phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
             return
-        change, member = self._state.trial, self._members[notice.member_id]
-        if change.is_applied_to_member(member) and (
-            not isinstance(notice, MemberDone) or change.has_member_exited_early(member)
+        change, member = self._agent_state.trial, self._members[notice.member_id]
+        if change.is_member_running_new_spec(member) and (
+            not isinstance(notice, MemberEndedWithoutRestart) or change.has_member_exited_before_proof(member)
         ):
-            self._handle_failure_on_trial(notice)
+            self._handle_member_failure_during_trial(notice)
             return
         match notice:
-            case MemberRestartDue():
+            case MemberFailedAndWillRestart():
                 self._handle_restart_due(notice)
             case MemberGaveUp():
-                if self._rules.essential or self._rules.strategy is not Strategy.ONE_FOR_ONE:
+                if (
+                    self._supervision_settings.essential
+                    or self._supervision_settings.strategy is not Strategy.ONE_FOR_ONE
+                ):
                     self._give_up(f"{notice.member_id}: {notice.reason}")
-            case MemberDone():
+            case MemberEndedWithoutRestart():
                 self._handle_member_done(notice)
             case _:
                 assert_never(notice)
 
-    def _handle_failure_on_trial(self, notice: AgentNotice) -> None:
+    def _handle_member_failure_during_trial(self, notice: MemberNoticeToAgent) -> None:
         """Handle the failure of a member that runs a new configuration during its trial.
 
         The restart strategy applies only to members that also run the new configuration. The others still run the last
         good one, and are not restarted.
         """
-        if isinstance(notice, MemberRestartDue) and notice.member_id not in self._state.held_members:
+        if isinstance(notice, MemberFailedAndWillRestart) and notice.member_id not in self._agent_state.held_members:
             tried = (
                 n
                 for n in self._list_siblings_to_restart(notice.member_id)
-                if self._state.trial.is_applied_to_member(self._members[n])
+                if self._agent_state.trial.is_member_running_new_spec(self._members[n])
             )
             self._restart_with_siblings(notice.member_id, list(tried))
 
-    def _handle_restart_due(self, notice: MemberRestartDue) -> None:
-        if notice.member_id in self._state.held_members:
+    def _handle_restart_due(self, notice: MemberFailedAndWillRestart) -> None:
+        if notice.member_id in self._agent_state.held_members:
             # It is part of a common restart that is already under way and already counted.
             return
-        intensity = self._rules.intensity
+        intensity = self._supervision_settings.intensity
         if intensity is not None:
-            recent = (*intensity.recent(self._state.restart_times, self._now), self._now)
-            self._state = replace(self._state, restart_times=recent)
+            recent = (*intensity.recent(self._agent_state.restart_times, self._now), self._now)
+            self._agent_state = replace(self._agent_state, restart_times=recent)
             if len(recent) > intensity.limit:
                 within = f"{len(recent)} restarts within {intensity.period_s:g} s (limit {intensity.limit})"
-                own = StopRequested(reason=f"{notice.reason}; given up after {within}", final_state=MemberState.FAILED)
-                self._dispatch_to_members([notice.member_id], own)
+                own = StopRequested(
+                    reason=f"{notice.reason}; given up after {within}", state_after_stop=MemberState.FAILED
+                )
+                self._send_event_to_member_state_machines([notice.member_id], own)
                 self._give_up(f"{notice.member_id}: {notice.reason}; {within}")
                 return
         self._restart_with_siblings(notice.member_id, self._list_siblings_to_restart(notice.member_id))
@@ -553,81 +575,89 @@ class _AgentStateTransition:
     def _restart_with_siblings(self, name: str, companions: list[str]) -> None:
         if not companions:
             return
-        self._state = replace(self._state, held_members=self._state.held_members | {name} | frozenset(companions))
-        reason = f"restarted with {name} ({self._rules.strategy.value})"
-        self._dispatch_to_members(reversed(companions), ReplaceRequested(reason=reason))
+        self._agent_state = replace(
+            self._agent_state, held_members=self._agent_state.held_members | {name} | frozenset(companions)
+        )
+        reason = f"restarted with {name} ({self._supervision_settings.strategy.value})"
+        self._send_event_to_member_state_machines(reversed(companions), ReplaceRequested(reason=reason))
 
     def _list_siblings_to_restart(self, name: str) -> list[str]:
         """Return the members that the restart strategy restarts together with the member `name`.
 
         Members that are stopped or given up are left out.
         """
-        if self._rules.strategy is Strategy.ONE_FOR_ONE:
+        if self._supervision_settings.strategy is Strategy.ONE_FOR_ONE:
             return []
         order = list(self._members)
-        others = order if self._rules.strategy is Strategy.ONE_FOR_ALL else order[order.index(name) + 1 :]
+        others = (
+            order if self._supervision_settings.strategy is Strategy.ONE_FOR_ALL else order[order.index(name) + 1 :]
+        )
         # A member that failed by itself is still wanted, so its state counts, too.
         active = {n for n, member in self._members.items() if member.should_run and member.state not in TERMINAL_STATES}
         return [other for other in others if other != name and other in active]
 
     def _give_up(self, reason: str) -> None:
         self._enter_phase(AgentPhase.GAVE_UP, reason)
-        self._state = replace(self._state, held_members=frozenset())
+        self._agent_state = replace(self._agent_state, held_members=frozenset())
         # A member that failed by itself, or that an operator stopped, keeps its own reason.
         others = [m.member_id for m in self._members.values() if m.state not in TERMINAL_STATES and m.should_run]
-        self._dispatch_to_members(
-            others, StopRequested(reason=f"{reason}; agent given up", final_state=MemberState.FAILED)
+        self._send_event_to_member_state_machines(
+            others, StopRequested(reason=f"{reason}; agent given up", state_after_stop=MemberState.FAILED)
         )
 
-    def _handle_member_done(self, notice: MemberDone) -> None:
-        match self._rules.auto_shutdown:
+    def _handle_member_done(self, notice: MemberEndedWithoutRestart) -> None:
+        match self._supervision_settings.auto_shutdown:
             case AutoShutdown.NEVER:
                 return
             case AutoShutdown.ALL_SIGNIFICANT if any(m.state not in TERMINAL_STATES for m in self._members.values()):
                 return
             case _:
                 self._enter_phase(AgentPhase.DONE, f"{notice.member_id} {notice.reason}")
-                self._dispatch_to_members(
-                    list(self._members), StopRequested(reason=f"auto shutdown: {self._state.reason}")
+                self._send_event_to_member_state_machines(
+                    list(self._members), StopRequested(reason=f"auto shutdown: {self._agent_state.reason}")
                 )
 
-    def _unblock_joint_restart(self) -> None:
+    def _allow_sibling_restart_once_stopped(self) -> None:
         """Allow members that restart together (as in `one_for_all`) to start, once all have finished stopping.
 
         Members that still run do not block the others. They occur when the previous supervisor died before it had
         recorded their restart, so that they were never told to stop.
         """
         busy = {MemberState.DRAINING, MemberState.STOPPING, MemberState.BACKING_OFF}
-        held = [self._members[name] for name in self._state.held_members if name in self._members]
+        held = [self._members[name] for name in self._agent_state.held_members if name in self._members]
         if held and not any(member.state in busy for member in held):
-            self._state = replace(self._state, held_members=frozenset())
+            self._agent_state = replace(self._agent_state, held_members=frozenset())
 
     def _advance_rolling_restart(self) -> None:
-        group = self._state
-        progress = rolling.advance_rollout(group.rollout, self._members, group.pending_offers.unconfirmed_members)
+        group = self._agent_state
+        progress = rolling.advance_rollout(
+            group.rollout, self._members, group.pending_balancer_offers.members_not_yet_offered
+        )
         if progress.is_active and group.phase not in {AgentPhase.RUNNING, AgentPhase.WAITING}:
             progress = rolling.abort_rollout(progress, group.reason or "the agent stops")
         if progress != group.rollout:
-            self._state = replace(group, rollout=progress)
+            self._agent_state = replace(group, rollout=progress)
 
     def _advance_rolling_replacement(self) -> None:
         """Replace the next members that are outdated, due for recycling or in a rolling restart.
 
         As many are replaced as the limits allow.
         """
-        if self._state.held_members:
+        if self._agent_state.held_members:
             return
-        self._test_changed_health_check()
-        goals = self._choose_target_fingerprints()
-        left, by_hand = self._state.rollout.remaining_members, self._state.rollout.reason
+        self._try_new_health_check_on_one_member()
+        goals = self._choose_desired_fingerprints()
+        left, by_hand = self._agent_state.rollout.remaining_members, self._agent_state.rollout.reason
         # A member without a process serves no clients, so it may start at once.
         down = [name for name in left if self._members[name].state not in HEALTH_CHECKED_STATES]
-        rollout = rolling.begin_member_restarts(self._state.rollout, self._members, down)
-        self._dispatch_to_members(down, StartRequested(reason=by_hand))
-        limit = self._rules.max_unavailable
-        max_surge = 0 if self._state.must_stop_before_start else self._rules.max_surge
+        rollout = rolling.begin_member_restarts(self._agent_state.rollout, self._members, down)
+        self._send_event_to_member_state_machines(down, StartRequested(reason=by_hand))
+        limit = self._supervision_settings.max_unavailable
+        max_surge = 0 if self._agent_state.must_stop_old_processes_first else self._supervision_settings.max_surge
         staying = (
-            self._state.trial.target_fingerprints if self._state.trial.previous_fingerprints is not None else goals
+            self._agent_state.trial.new_fingerprints
+            if self._agent_state.trial.last_good_fingerprints is not None
+            else goals
         )
         choice = rolling.choose_replacements(
             # A member that has been given up, and that the change removes, must not hold up the others.
@@ -642,7 +672,7 @@ class _AgentStateTransition:
             dict.fromkeys(rollout.remaining_members, by_hand),
             max_surge=max_surge,
             members_with_successor=frozenset(self._successors),
-            unconfirmed_members=self._state.pending_offers.unconfirmed_members,
+            unconfirmed_members=self._agent_state.pending_balancer_offers.members_not_yet_offered,
         )
         begun = {**choice.stop_first_members, **choice.successor_first_members}
         rollout = rolling.begin_member_restarts(
@@ -651,93 +681,103 @@ class _AgentStateTransition:
         failed = [
             n
             for n, m in self._members.items()
-            if m.state is MemberState.FAILED and n in self._state.configured_fingerprints
+            if m.state is MemberState.FAILED and n in self._agent_state.configured_fingerprints
         ]
         if not max_surge:
             rollout = rolling.abort_rollout_if_stuck(rollout, failed, limit)
-        self._state = replace(self._state, rollout=rollout)
-        left_to_change = self._state.trial.list_pending_members()
-        self._switch_members_to_new_spec(
+        self._agent_state = replace(self._agent_state, rollout=rollout)
+        left_to_change = self._agent_state.trial.list_pending_members()
+        self._assign_new_config_to_members(
             n
             for n in choice.stop_first_members
-            if n in left_to_change and goals[n] != self._state.configured_fingerprints.get(n)
+            if n in left_to_change and goals[n] != self._agent_state.configured_fingerprints.get(n)
         )
-        self._wait_until_members_offered([*down, *choice.stop_first_members])
+        self._pause_rollout_until_members_offered([*down, *choice.stop_first_members])
         for name, reason in choice.stop_first_members.items():
-            self._dispatch_to_members([name], ReplaceRequested(reason=reason, is_by_operator=reason == by_hand))
+            self._send_event_to_member_state_machines(
+                [name], ReplaceRequested(reason=reason, is_by_operator=reason == by_hand)
+            )
         for name, reason in choice.successor_first_members.items():
             self._start_successor(name, reason)
-        for name in choice.members_to_watch_for_idleness:
+        for name in choice.members_to_recycle_once_idle:
             self._members[name] = replace(self._members[name], idle_watched=True)
-            self._effects.append(WatchIdle(member_id=name, incarnation=self._members[name].incarnation))
+            self._effects.append(WatchForIdleProcess(member_id=name, incarnation=self._members[name].incarnation))
 
-    def _choose_target_fingerprints(self) -> Mapping[str, str]:
+    def _choose_desired_fingerprints(self) -> Mapping[str, str]:
         """Return the hash of the launch settings that each member should run with at this moment.
 
         A member whose process has another hash is outdated. During a trial, this also starts the members that have no
         process with their new settings.
         """
-        change = self._state.trial
-        if self._rules.is_one_off:
-            return self._keep_current_fingerprints(self._state.configured_fingerprints, self._members)
+        change = self._agent_state.trial
+        if self._supervision_settings.is_one_off:
+            return self._exclude_members_from_replacement(self._agent_state.configured_fingerprints, self._members)
         kept = {
-            name: port for name, port in self._state.previous_ports.items() if name not in change.switch_time_by_member
+            name: port
+            for name, port in self._agent_state.previous_ports.items()
+            if name not in change.switch_time_by_member
         }
         blocked = (
-            ports.find_members_with_occupied_port(self._state.ports, self._all_processes, kept)
-            if self._state.ports
+            ports.find_members_with_occupied_port(self._agent_state.ports, self._members_and_successors, kept)
+            if self._agent_state.ports
             else frozenset[str]()
         )
-        if change.previous_fingerprints is not None:
+        if change.last_good_fingerprints is not None:
             followed = frozenset(
                 name
                 for name, other in self._successors.items()
                 if other.should_run and self._is_successor_for_change(name)
             )
-            goals = trial.choose_target_fingerprints(
+            goals = trial.choose_old_or_new_fingerprints(
                 change, self._members, with_successor=followed, blocked_members=blocked
             )
             self._start_members_without_process(goals)
             return goals
         if not blocked:
-            return self._state.configured_fingerprints
-        outdated = rolling.list_outdated_members(self._members, self._state.configured_fingerprints)
+            return self._agent_state.configured_fingerprints
+        outdated = rolling.list_outdated_members(self._members, self._agent_state.configured_fingerprints)
         if not self._successors and blocked.issuperset(outdated):
             # Each has the port of the next one.
-            self._dispatch_to_members(outdated, ReplaceRequested(reason=rolling.CONFIGURATION_CHANGED_REASON))
-        return self._keep_current_fingerprints(self._state.configured_fingerprints, blocked)
+            self._send_event_to_member_state_machines(
+                outdated, ReplaceRequested(reason=rolling.CONFIGURATION_CHANGED_REASON)
+            )
+        return self._exclude_members_from_replacement(self._agent_state.configured_fingerprints, blocked)
 
-    def _keep_current_fingerprints(self, goals: Mapping[str, str], names: Iterable[str]) -> Mapping[str, str]:
+    def _exclude_members_from_replacement(self, goals: Mapping[str, str], names: Iterable[str]) -> Mapping[str, str]:
         """Return the desired launch hashes `goals`, with the named members set to the hashes that they have now.
 
         Those members then do not count as outdated, and keep their processes.
         """
         return {**goals, **{name: self._members[name].fingerprint for name in names if name in self._members}}
 
-    def _stop_job_unless_due(self) -> None:
+    def _cancel_unscheduled_job_start(self) -> None:
         """Keep a job's member from starting, unless it is time for one of the job's runs."""
-        if self._rules.is_job and not self._is_job_run_due:
+        if self._supervision_settings.is_job and not self._is_job_run_due:
             pending = [name for name, member in self._members.items() if member.state is MemberState.PENDING]
-            self._dispatch_to_members(pending, StopRequested(reason="waits for its time"))
+            self._send_event_to_member_state_machines(pending, StopRequested(reason="waits for its time"))
 
     def _start_pending_members(self) -> None:
         """Start pending members, up to the limit on concurrent starts."""
-        limit = self._rules.start_concurrency if self._rules.has_health_check else None
-        everyone = self._all_processes
+        limit = self._supervision_settings.start_concurrency if self._supervision_settings.has_health_check else None
+        everyone = self._members_and_successors
         starting = sum(member.state is MemberState.STARTING for member in everyone)
         for member in everyone:
             name = strip_successor_suffix(member.member_id)
             if limit is not None and starting >= limit:
                 return
-            if member.state is not MemberState.PENDING or not member.should_run or name in self._state.held_members:
+            if (
+                member.state is not MemberState.PENDING
+                or not member.should_run
+                or name in self._agent_state.held_members
+            ):
                 continue
-            if name not in self._state.configured_fingerprints:
+            if name not in self._agent_state.configured_fingerprints:
                 continue
-            if self._free_start_slots is not None:
+            if self._remaining_allowed_starts is not None:
                 # Clients miss a member that has failed. All others can wait for a start slot.
-                if self._free_start_slots <= 0 and not member.consecutive_failures:
+                if self._remaining_allowed_starts <= 0 and not member.consecutive_failures:
                     continue
-                self._free_start_slots -= 1
+                self._remaining_allowed_starts -= 1
             self._start_pending_member(member)
             starting += 1
 
@@ -746,44 +786,46 @@ class _AgentStateTransition:
         name = strip_successor_suffix(member.member_id)
         if skipped := max(0, self._find_highest_incarnation(name) - member.incarnation):
             # Only processes that took the place of another one count as restarts.
-            incarnation, retired = member.incarnation + skipped, member.retired_incarnation + skipped
-            self.record_member_transition((replace(member, incarnation=incarnation, retired_incarnation=retired), ()))
+            incarnation, retired = member.incarnation + skipped, member.last_incarnation_before_removal + skipped
+            self.store_member_state_and_effects(
+                (replace(member, incarnation=incarnation, last_incarnation_before_removal=retired), ())
+            )
         fingerprint = (
-            self._state.configured_fingerprints[name]
+            self._agent_state.configured_fingerprints[name]
             if member.member_id == name
-            else self._find_successor_fingerprint(name)
+            else self._find_fingerprint_for_successor(name)
         )
-        self._dispatch_to_members([member.member_id], StartAdmitted(fingerprint=fingerprint))
+        self._send_event_to_member_state_machines([member.member_id], StartAdmitted(fingerprint=fingerprint))
 
     def _find_highest_incarnation(self, name: str) -> int:
         """Return the highest incarnation that any process of a member has had."""
         own = (
             member.incarnation for member in (self._members.get(name), self._successors.get(name)) if member is not None
         )
-        return max(*own, self._state.retired_incarnations.get(name, 0), 0)
+        return max(*own, self._agent_state.retired_incarnations.get(name, 0), 0)
 
     # A changed specification, and the successors beside members
 
-    def _set_trial(self, new_trial: Trial) -> None:
-        if new_trial is (before := self._state.trial):
+    def _update_configuration_trial(self, new_trial: Trial) -> None:
+        if new_trial is (before := self._agent_state.trial):
             return
-        self._state = replace(self._state, trial=new_trial)
+        self._agent_state = replace(self._agent_state, trial=new_trial)
         if (
-            new_trial.previous_fingerprints is not None
+            new_trial.last_good_fingerprints is not None
             and new_trial.switch_time_by_member is not before.switch_time_by_member
         ):
             self._set_configured_members(
-                new_trial.configured_fingerprints,
+                new_trial.fingerprints_to_run_now,
                 added_reason="added to the configuration",
-                removed_reason=new_trial.stop_reason or "no longer configured",
+                removed_reason=new_trial.change_stop_reason or "no longer configured",
             )
 
-    def _find_successor_fingerprint(self, name: str) -> str:
+    def _find_fingerprint_for_successor(self, name: str) -> str:
         """Return the fingerprint of the launch settings that a member's successor is started with."""
         return (
-            self._state.trial.target_fingerprints[name]
+            self._agent_state.trial.new_fingerprints[name]
             if self._is_successor_for_change(name)
-            else self._state.configured_fingerprints[name]
+            else self._agent_state.configured_fingerprints[name]
         )
 
     def _is_successor_for_change(self, name: str) -> bool:
@@ -791,40 +833,44 @@ class _AgentStateTransition:
 
         The result is False for a successor of a rolling restart, which has the same settings as the old process.
         """
-        change = self._state.trial
+        change = self._agent_state.trial
         return (
             change.is_in_progress
-            and name not in self._state.rollout.restarting_members
+            and name not in self._agent_state.rollout.restarting_members
             and name in change.list_pending_members()
         )
 
-    def _switch_members_to_new_spec(self, names: Iterable[str]) -> None:
+    def _assign_new_config_to_members(self, names: Iterable[str]) -> None:
         """Make the named members, which are stopping or have no process, use the new configuration next."""
         if names := list(names):
-            change = trial.record_switched_members(self._state.trial, names, self._now, is_proven=False)
+            change = trial.record_switch_to_new_spec(self._agent_state.trial, names, self._now, is_proven=False)
             up = (
                 n
                 for n in names
-                if self._rules.has_health_check and n in self._members and self._members[n].state in HEALTHY_STATES
+                if self._supervision_settings.has_health_check
+                and n in self._members
+                and self._members[n].state in HEALTHY_STATES
             )
-            self._set_trial(replace(change, previously_serving_members=change.previously_serving_members.union(up)))
-            self._wait_until_members_offered(names)
+            self._update_configuration_trial(
+                replace(change, members_serving_before_switch=change.members_serving_before_switch.union(up))
+            )
+            self._pause_rollout_until_members_offered(names)
 
     def _start_members_without_process(self, goals: Mapping[str, str]) -> None:
         """Start the new members, and the members without a process, with the new specification."""
-        configured = self._state.configured_fingerprints
+        configured = self._agent_state.configured_fingerprints
         changed = (
             name for name, goal in goals.items() if goal != configured.get(name) and name not in self._successors
         )
-        self._start_with_new_spec(
+        self._start_members_with_new_config(
             [name for name in changed if name not in configured or self._members[name].state not in LIVE_STATES]
         )
 
-    def _start_with_new_spec(self, names: list[str]) -> None:
+    def _start_members_with_new_config(self, names: list[str]) -> None:
         known = [name for name in names if name in self._members]
-        self._switch_members_to_new_spec(names)
+        self._assign_new_config_to_members(names)
         down = [name for name in known if self._members[name].state not in LIVE_STATES]
-        self._dispatch_to_members(down, StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON))
+        self._send_event_to_member_state_machines(down, StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON))
 
     def _advance_one_off_step(self) -> None:
         """Advance a one-off step, such as a migration, during a configuration change.
@@ -832,31 +878,39 @@ class _AgentStateTransition:
         Record whether its runs have succeeded or failed, stop those that exceed their time limit, and start those that
         are due.
         """
-        if self._state.phase is AgentPhase.STOPPING:
+        if self._agent_state.phase is AgentPhase.STOPPING:
             return
-        self._set_trial(one_off.update_trial_from_runs(self._state.trial, self._members))
-        change, configured = self._state.trial, self._state.configured_fingerprints
+        self._update_configuration_trial(one_off.apply_step_result_to_trial(self._agent_state.trial, self._members))
+        change, configured = self._agent_state.trial, self._agent_state.configured_fingerprints
         if configured and one_off.have_all_members_completed(configured, self._members):
-            self._state = replace(self._state, has_completed=True)
-        is_limited = one_off.is_run_time_limited(change, self._members, had_time_limit=self._state.has_blocked_change)
-        self._state = replace(self._state, has_blocked_change=is_limited)
-        late = [name for name, at in self._list_run_deadlines().items() if at <= self._now]
-        self._dispatch_to_members(late, StopRequested(reason=one_off.describe_run_timeout(self._rules.max_run_s)))
+            self._agent_state = replace(self._agent_state, has_completed=True)
+        is_limited = one_off.is_run_time_limited(
+            change, self._members, had_time_limit=self._agent_state.has_run_blocked_config_change
+        )
+        self._agent_state = replace(self._agent_state, has_run_blocked_config_change=is_limited)
+        late = [name for name, at in self._list_one_off_step_deadlines().items() if at <= self._now]
+        self._send_event_to_member_state_machines(
+            late, StopRequested(reason=one_off.describe_run_timeout(self._supervision_settings.max_run_s))
+        )
         if due := one_off.list_members_due_to_run(change, self._members):
-            self._resume_ended_agent()
-            self._start_with_new_spec(due)
+            self._resume_given_up_or_done_agent()
+            self._start_members_with_new_config(due)
             return
         for name, fingerprint in configured.items():
-            if name in self._members and one_off.has_failed_with_other_spec(self._members[name], fingerprint):
-                self._resume_ended_agent()
-                if self._state.has_completed:
+            if name in self._members and one_off.has_failed_with_outdated_settings(self._members[name], fingerprint):
+                self._resume_given_up_or_done_agent()
+                if self._agent_state.has_completed:
                     self._members[name] = one_off.restore_completed_state(self._members[name], self._now)
                 else:
-                    self._dispatch_to_members([name], StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON))
+                    self._send_event_to_member_state_machines(
+                        [name], StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON)
+                    )
 
-    def _list_run_deadlines(self) -> dict[str, float]:
+    def _list_one_off_step_deadlines(self) -> dict[str, float]:
         return (
-            one_off.list_run_deadlines(self._members, self._rules.max_run_s) if self._state.has_blocked_change else {}
+            one_off.list_run_deadlines(self._members, self._supervision_settings.max_run_s)
+            if self._agent_state.has_run_blocked_config_change
+            else {}
         )
 
     def _start_successor(self, name: str, reason: str) -> None:
@@ -867,21 +921,21 @@ class _AgentStateTransition:
             reason=reason,
             since=self._now,
             incarnation=member.incarnation,
-            retired_incarnation=member.retired_incarnation,
+            last_incarnation_before_removal=member.last_incarnation_before_removal,
         )
 
-    def _test_changed_health_check(self) -> None:
+    def _try_new_health_check_on_one_member(self) -> None:
         """Test a changed health check on one healthy member, before it is applied to all members.
 
         The previous check keeps running meanwhile.
         """
-        if not self._state.trial.is_testing_new_health_check or self._successors:
+        if not self._agent_state.trial.is_testing_new_health_check or self._successors:
             return
         for name, member in self._members.items():
             if (
                 member.state in HEALTHY_STATES
                 and member.process is not None
-                and name in self._state.configured_fingerprints
+                and name in self._agent_state.configured_fingerprints
             ):
                 # The check does not own the process: whatever it finds, the process keeps running.
                 tried = SupervisedMember(
@@ -894,21 +948,21 @@ class _AgentStateTransition:
                     port=member.port,
                     has_foreign_process=True,
                     fingerprint=member.fingerprint,
-                    deadline=self._now + self._rules.startup_deadline_s,
+                    state_deadline=self._now + self._supervision_settings.startup_deadline_s,
                 )
                 self._successors[name] = tried
                 self._effects.append(StartProbe(member_id=tried.member_id, incarnation=tried.incarnation))
                 return
         if not any(
             trial.is_serving_or_starting(self._members[name])
-            for name in self._state.configured_fingerprints
+            for name in self._agent_state.configured_fingerprints
             if name in self._members
         ):
             # Nobody serves by the previous check, so the new one may be the remedy.
-            self._set_trial(replace(self._state.trial, is_proven=True))
+            self._update_configuration_trial(replace(self._agent_state.trial, is_proven=True))
 
     def _evaluate_changed_health_check(self, name: str, trial_process: SupervisedMember) -> None:
-        change, member = self._state.trial, self._members.get(name)
+        change, member = self._agent_state.trial, self._members.get(name)
         failure = trial.find_process_failure(trial_process)
         if (
             member is None
@@ -917,7 +971,7 @@ class _AgentStateTransition:
         ):
             self._stop_successor(name, "the health check need not be tried any more")
         elif failure and change.is_testing_new_health_check:
-            self._set_trial(
+            self._update_configuration_trial(
                 trial.fail_trial(change, name, f"the changed health check fails: {trial_process.check or failure}")
             )
             self._stop_successor(name, "the previous health check continues")
@@ -932,23 +986,23 @@ class _AgentStateTransition:
         """
         waiting = {
             to_successor_id(name) for name in self._successors if self._needs_balancer_confirmation(name)
-        } | self._state.pending_offers.unconfirmed_members
+        } | self._agent_state.pending_balancer_offers.members_not_yet_offered
         change = trial.evaluate_trial(
-            self._state.trial,
+            self._agent_state.trial,
             self._members,
             self._successors,
             self._now,
-            self._rules.settle_time_s,
+            self._supervision_settings.settle_time_s,
             unconfirmed_ids=waiting,
         )
-        self._set_trial(change)
+        self._update_configuration_trial(change)
         if (
             change.is_in_progress
-            and self._state.phase is AgentPhase.GAVE_UP
+            and self._agent_state.phase is AgentPhase.GAVE_UP
             and trial.count_pending_members(change, self._members)
         ):
             # The change may be the remedy.
-            self._resume_ended_agent()
+            self._resume_given_up_or_done_agent()
         for name, other in list(self._successors.items()):
             member = self._members.get(name)
             # A successor gets a number of its own with its start.
@@ -960,22 +1014,22 @@ class _AgentStateTransition:
 
     def _promote_or_stop_successor(self, name: str, successor: SupervisedMember) -> None:
         member = self._members.get(name)
-        if member is None or name not in self._state.configured_fingerprints:
+        if member is None or name not in self._agent_state.configured_fingerprints:
             self._stop_successor(name, "the member is no longer configured")
             return
-        change, by_hand = self._state.trial, name in self._state.rollout.restarting_members
+        change, by_hand = self._agent_state.trial, name in self._agent_state.rollout.restarting_members
         verdict = successors.decide_successor_outcome(
-            successor, member, change, goal=self._find_successor_fingerprint(name), is_manual_restart=by_hand
+            successor, member, change, goal=self._find_fingerprint_for_successor(name), is_manual_restart=by_hand
         )
         # Without a trial or an operator, there is nothing that could fail. So both processes keep serving.
         may_fail = by_hand or self._is_successor_for_change(name)
         if (
             may_fail
             and verdict.outcome in {SuccessorOutcome.WAITS, SuccessorOutcome.TAKES_OVER}
-            and to_successor_id(name) in self._offer_timeout_reasons
+            and to_successor_id(name) in self._errors_of_processes_never_offered
         ):
             verdict = SuccessorVerdict(
-                outcome=SuccessorOutcome.FAILED, reason=self._offer_timeout_reasons[to_successor_id(name)]
+                outcome=SuccessorOutcome.FAILED, reason=self._errors_of_processes_never_offered[to_successor_id(name)]
             )
         match verdict.outcome:
             case SuccessorOutcome.WAITS:
@@ -988,21 +1042,23 @@ class _AgentStateTransition:
                 self._stop_successor(name, verdict.reason)
             case SuccessorOutcome.FAILED:
                 if self._is_successor_for_change(name):
-                    self._set_trial(trial.fail_trial(change, name, verdict.reason))
+                    self._update_configuration_trial(trial.fail_trial(change, name, verdict.reason))
                 if by_hand:
                     what = (
                         ""
-                        if to_successor_id(name) in self._offer_timeout_reasons
+                        if to_successor_id(name) in self._errors_of_processes_never_offered
                         else " did not serve after its restart"
                     )
                     why = f"{name}{what}: {verdict.reason}"
-                    self._state = replace(self._state, rollout=rolling.abort_rollout(self._state.rollout, why))
+                    self._agent_state = replace(
+                        self._agent_state, rollout=rolling.abort_rollout(self._agent_state.rollout, why)
+                    )
                 self._stop_successor(name, f"{verdict.reason}; the previous process keeps running")
             case _:
                 assert_never(verdict.outcome)
 
     def _stop_successor(self, name: str, reason: str) -> None:
-        self._dispatch_to_members([to_successor_id(name)], StopRequested(reason=reason))
+        self._send_event_to_member_state_machines([to_successor_id(name)], StopRequested(reason=reason))
 
     def _switch_to_successor(self, name: str) -> None:
         """Make a successor the member's process, and drain and stop the previous process."""
@@ -1010,71 +1066,88 @@ class _AgentStateTransition:
         self._members[name] = replace(successor, member_id=name)
         self._successors[name] = replace(previous, member_id=to_successor_id(name))
         if self._is_successor_for_change(name):
-            self._set_trial(trial.record_switched_members(self._state.trial, [name], self._now, is_proven=True))
-        if to_successor_id(name) not in self._offered_processes:
-            self._wait_until_members_offered([name])
+            self._update_configuration_trial(
+                trial.record_switch_to_new_spec(self._agent_state.trial, [name], self._now, is_proven=True)
+            )
+        if to_successor_id(name) not in self._process_ids_offered_by_balancers:
+            self._pause_rollout_until_members_offered([name])
         self._effects.append(PromoteSuccessor(member_id=name))
-        if self._rules.has_health_check:
+        if self._supervision_settings.has_health_check:
             self._effects.append(StartProbe(member_id=name, incarnation=successor.incarnation))
         if previous.drained is not None:
-            self._dispatch_to_members([name], DrainRequested(reason=previous.drained))
+            self._send_event_to_member_state_machines([name], DrainRequested(reason=previous.drained))
         elif successor.port is not None:
             registered = RegisterMember(member_id=name, incarnation=successor.incarnation, port=successor.port)
             self._effects.append(registered)
         self._stop_successor(name, "its successor serves")
 
     def _update_settle_time(self) -> None:
-        change = self._state.trial
-        if self._rules.is_one_off:
-            at = min(self._list_run_deadlines().values(), default=None)
+        change = self._agent_state.trial
+        if self._supervision_settings.is_one_off:
+            at = min(self._list_one_off_step_deadlines().values(), default=None)
         else:
-            at = trial.find_settle_time(change, self._members, self._successors, self._rules.settle_time_s)
+            at = trial.find_settle_time(
+                change, self._members, self._successors, self._supervision_settings.settle_time_s
+            )
             # After the settling time, only the balancers' answer is missing.
-            at = None if at is not None and at <= self._now and self._state.pending_offers.processes_to_query else at
-        if at != self._state.settles_at:
-            self._state = replace(self._state, settles_at=at)
+            at = (
+                None
+                if at is not None
+                and at <= self._now
+                and self._agent_state.pending_balancer_offers.process_ids_for_balancer_query
+                else at
+            )
+        if at != self._agent_state.settles_at:
+            self._agent_state = replace(self._agent_state, settles_at=at)
 
     # What the balancers offer
 
-    def _set_pending_offers(self, new_offers: PendingOffers) -> None:
-        if new_offers is not self._state.pending_offers:
-            self._state = replace(self._state, pending_offers=new_offers)
+    def _store_balancer_confirmation_state(self, new_offers: PendingOffers) -> None:
+        if new_offers is not self._agent_state.pending_balancer_offers:
+            self._agent_state = replace(self._agent_state, pending_balancer_offers=new_offers)
 
-    def _wait_until_members_offered(self, names: list[str]) -> None:
+    def _pause_rollout_until_members_offered(self, names: list[str]) -> None:
         """Make the rollout wait until the balancers offer the new processes of these members to clients."""
-        if names and self._rules.balancer_offer_timeout_s is not None:
-            self._set_pending_offers(
+        if names and self._supervision_settings.balancer_offer_timeout_s is not None:
+            self._store_balancer_confirmation_state(
                 replace(
-                    self._state.pending_offers,
-                    unconfirmed_members=self._state.pending_offers.unconfirmed_members.union(names),
+                    self._agent_state.pending_balancer_offers,
+                    members_not_yet_offered=self._agent_state.pending_balancer_offers.members_not_yet_offered.union(
+                        names
+                    ),
                 )
             )
 
     def _needs_balancer_confirmation(self, name: str) -> bool:
         """Return whether a member's successor must still be confirmed as offered by the balancers."""
         if (
-            self._rules.balancer_offer_timeout_s is None
+            self._supervision_settings.balancer_offer_timeout_s is None
             or name not in self._members
-            or to_successor_id(name) in self._offered_processes
+            or to_successor_id(name) in self._process_ids_offered_by_balancers
         ):
             return False
         return offers.has_separate_location(self._successors[name], self._members[name])
 
-    def _handle_balancer_answers(self, event: OfferAnswersReceived) -> None:
-        limit_s = self._rules.balancer_offer_timeout_s
+    def _handle_is_offered_query_answers(self, event: OfferAnswersReceived) -> None:
+        limit_s = self._supervision_settings.balancer_offer_timeout_s
         for answer in event.answers:
             name, process = answer.member_id, self._find_process(answer.member_id)
             if (
-                name not in self._state.pending_offers.processes_to_query
+                name not in self._agent_state.pending_balancer_offers.process_ids_for_balancer_query
                 or process is None
                 or process.incarnation != answer.incarnation
             ):
                 continue
-            self._set_pending_offers(offers.record_balancer_answer(self._state.pending_offers, answer, self._now))
+            self._store_balancer_confirmation_state(
+                offers.record_balancer_answer(self._agent_state.pending_balancer_offers, answer, self._now)
+            )
             if not answer.not_offered_reason:
-                self._offered_processes.add(name)
-            elif limit_s is not None and self._now >= self._state.pending_offers.objections[name].since + limit_s:
-                self._offer_timeout_reasons[name] = (
+                self._process_ids_offered_by_balancers.add(name)
+            elif (
+                limit_s is not None
+                and self._now >= self._agent_state.pending_balancer_offers.objections[name].since + limit_s
+            ):
+                self._errors_of_processes_never_offered[name] = (
                     f"its new process was not offered within {limit_s:g} s: {answer.not_offered_reason}"
                 )
 
@@ -1083,22 +1156,22 @@ class _AgentStateTransition:
 
         The change waits for as long as that is undecided.
         """
-        change = self._state.trial
+        change = self._agent_state.trial
         if event.change_number != change.change_number or not change.compares_error_rates:
             return
         watch, failures = failing_calls.compare_error_rates(
-            self._state.call_monitor,
+            self._agent_state.error_rate_monitor,
             event.call_counts,
             self._now,
-            has_stopped_old=bool(change.previously_serving_members),
+            has_stopped_old=bool(change.members_serving_before_switch),
         )
-        self._state = replace(self._state, call_monitor=watch)
+        self._agent_state = replace(self._agent_state, error_rate_monitor=watch)
         for watched, reason in failures.items():
             name, second = watched.member, self._successors.get(watched.member)
             if second is not None and second.should_run and second.incarnation == watched.incarnation:
                 self._stop_successor(name, f"{reason}; the previous process keeps running")
             change = trial.fail_trial(change, name, reason)
-        self._set_trial(
+        self._update_configuration_trial(
             replace(
                 change,
                 seems_to_raise_error_rate=not failures and failing_calls.should_wait_for_more_calls(watch, self._now),
@@ -1110,47 +1183,53 @@ class _AgentStateTransition:
 
         Also stop waiting for the balancers' confirmation of members that no longer hold up a change or restart.
         """
-        if not (unconfirmed := self._state.pending_offers.unconfirmed_members):
+        if not (unconfirmed := self._agent_state.pending_balancer_offers.members_not_yet_offered):
             return
-        for name in sorted(unconfirmed & self._offer_timeout_reasons.keys()):
-            if self._state.trial.is_in_progress and self._state.trial.changes_member(name):
-                self._set_trial(trial.fail_trial(self._state.trial, name, self._offer_timeout_reasons[name]))
-            if name in self._state.rollout.restarting_members:
-                aborted = rolling.abort_rollout(self._state.rollout, f"{name}: {self._offer_timeout_reasons[name]}")
-                self._state = replace(self._state, rollout=aborted)
-        group = self._state
+        for name in sorted(unconfirmed & self._errors_of_processes_never_offered.keys()):
+            if self._agent_state.trial.is_in_progress and self._agent_state.trial.is_member_new_or_changed(name):
+                self._update_configuration_trial(
+                    trial.fail_trial(self._agent_state.trial, name, self._errors_of_processes_never_offered[name])
+                )
+            if name in self._agent_state.rollout.restarting_members:
+                aborted = rolling.abort_rollout(
+                    self._agent_state.rollout, f"{name}: {self._errors_of_processes_never_offered[name]}"
+                )
+                self._agent_state = replace(self._agent_state, rollout=aborted)
+        group = self._agent_state
         has_outdated = bool(rolling.list_outdated_members(self._members, group.configured_fingerprints))
         awaited = frozenset(
             name
             for name in unconfirmed
-            if self._rules.balancer_offer_timeout_s is not None
+            if self._supervision_settings.balancer_offer_timeout_s is not None
             and name not in group.rollout.remaining_members
             and offers.can_be_offered(self._members.get(name), group.configured_fingerprints.get(name))
             and (
                 has_outdated
                 or name in group.rollout.restarting_members
-                or (group.trial.is_in_progress and group.trial.changes_member(name))
+                or (group.trial.is_in_progress and group.trial.is_member_new_or_changed(name))
             )
         )
         if awaited != unconfirmed:
-            self._set_pending_offers(replace(group.pending_offers, unconfirmed_members=awaited))
+            self._store_balancer_confirmation_state(
+                replace(group.pending_balancer_offers, members_not_yet_offered=awaited)
+            )
 
-    def _update_processes_to_query(self) -> None:
+    def _choose_processes_to_ask_balancers_about(self) -> None:
         """Update the list of new processes that the balancers must be asked whether they offer.
 
         These are the processes whose next step waits only for that answer.
         """
-        change, unconfirmed = self._state.trial, self._state.pending_offers.unconfirmed_members
+        change, unconfirmed = self._agent_state.trial, self._agent_state.pending_balancer_offers.members_not_yet_offered
         # A process may be offered at first, and withheld before it has proven the change.
         is_proving = change.is_in_progress and not change.is_proven
 
-        def is_due(process: SupervisedMember) -> bool:
+        def is_ready_for_balancer_query(process: SupervisedMember) -> bool:
             name = strip_successor_suffix(process.member_id)
-            is_tried = is_proving and change.is_applied_to_process(process)
+            is_tried = is_proving and change.is_process_running_new_spec(process)
             is_settling = (
                 is_tried
                 and name not in self._successors_awaiting_offer
-                and self._now < process.since + self._rules.settle_time_s
+                and self._now < process.since + self._supervision_settings.settle_time_s
             )
             return process.state is MemberState.SERVING and not is_settling
 
@@ -1163,5 +1242,7 @@ class _AgentStateTransition:
             for name, second in self._successors.items()
             if self._needs_balancer_confirmation(name) and (name in self._successors_awaiting_offer or is_proving)
         )
-        asked = (each.member_id for each in (*seconds, *members) if is_due(each))
-        self._set_pending_offers(offers.set_processes_to_query(self._state.pending_offers, tuple(asked)))
+        asked = (each.member_id for each in (*seconds, *members) if is_ready_for_balancer_query(each))
+        self._store_balancer_confirmation_state(
+            offers.with_processes_for_balancer_query(self._agent_state.pending_balancer_offers, tuple(asked))
+        )

@@ -9,7 +9,7 @@ from itertools import groupby
 from pathlib import PurePath
 from typing import Final
 
-from quaestor_actors.core.agent.rules import compute_max_surge
+from quaestor_actors.core.agent.rules import compute_max_concurrent_successors
 from quaestor_actors.core.spec import AgentSpec
 
 _SINGLE_INSTANCE_PROGRAMS: Final = {
@@ -106,7 +106,11 @@ def describe_second_process_risk(agent: AgentSpec) -> tuple[str, str] | None:
     This happens if the agent runs a well-known database or queue, and the default settings start its new process before
     the old one has stopped. Otherwise return None.
     """
-    if agent.executable is None or agent.recycling.max_surge is not None or not compute_max_surge(agent):
+    if (
+        agent.executable is None
+        or agent.recycling.max_surge is not None
+        or not compute_max_concurrent_successors(agent)
+    ):
         return None
     if (known := detect_single_instance_program([agent.executable, *shlex.split(agent.arguments)])) is None:
         return None

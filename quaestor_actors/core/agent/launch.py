@@ -69,12 +69,12 @@ class LaunchSpec:
         for each in fields(self):
             value = getattr(self, each.name)
             if each.compare and value != each.default:
-                is_named = each.default is not MISSING and each.name not in _FIELDS_HASHED_BY_VALUE_ONLY
+                is_named = each.default is not MISSING and each.name not in _FIELDS_HASHED_WITHOUT_THEIR_NAME
                 digested.append((each.name, value) if is_named else value)
         return hashlib.sha256(repr(digested).encode()).hexdigest()[:32]
 
 
-_FIELDS_HASHED_BY_VALUE_ONLY: Final = frozenset({"release", "token"})
+_FIELDS_HASHED_WITHOUT_THEIR_NAME: Final = frozenset({"release", "token"})
 
 JOB_FINGERPRINT_PREFIX: Final = "job "
 """The prefix of the launch fingerprint of a job's member."""
@@ -88,7 +88,7 @@ These are the fields whose configuration keys restart a member when changed, and
 loader computes.
 """
 
-_FIELDS_SHARED_BY_ALL_MEMBERS: Final = LAUNCH_SPEC_FIELD_NAMES - {"ports"}
+_LAUNCH_FIELDS_COPIED_FROM_AGENT: Final = LAUNCH_SPEC_FIELD_NAMES - {"ports"}
 
 
 def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
@@ -96,11 +96,11 @@ def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
     return LaunchSpec(
         port=agent.ports[number - 1] if agent.ports else None,
         token=agent.token(number),
-        **{name: getattr(agent, name) for name in _FIELDS_SHARED_BY_ALL_MEMBERS},
+        **{name: getattr(agent, name) for name in _LAUNCH_FIELDS_COPIED_FROM_AGENT},
     )
 
 
-def has_uniform_launch_spec(agent: AgentSpec) -> bool:
+def are_all_members_launched_alike(agent: AgentSpec) -> bool:
     """Return whether all members of an agent have the same `LaunchSpec`, so that it is built only once.
 
     An agent may have a thousand members.
@@ -113,6 +113,6 @@ def compute_launch_fingerprints(agent: AgentSpec) -> dict[str, str]:
     if agent.job is not None:
         # A run continues as it has begun, and the next one has the changes. Only another fencing token ends it.
         return {name: f"{JOB_FINGERPRINT_PREFIX}{agent.token(number)}" for name, number in agent.members.items()}
-    if has_uniform_launch_spec(agent):
+    if are_all_members_launched_alike(agent):
         return dict.fromkeys(agent.members, build_launch_spec(agent, 1).fingerprint)
     return {name: build_launch_spec(agent, number).fingerprint for name, number in agent.members.items()}

@@ -59,9 +59,9 @@ class NotOfferedStatus:
 class PendingOffers:
     """The new processes of an agent that the balancers have not yet confirmed they offer to clients."""
 
-    unconfirmed_members: frozenset[str] = frozenset()
+    members_not_yet_offered: frozenset[str] = frozenset()
     """The replaced members for which the balancers have not yet confirmed that they offer the new process."""
-    processes_to_query: tuple[str, ...] = ()
+    process_ids_for_balancer_query: tuple[str, ...] = ()
     """The ids of the members and successors about which the supervisor must query the balancers now."""
     objections: Mapping[str, NotOfferedStatus] = field(default_factory=lambda: MappingProxyType({}))
     """The reason why each queried process is not offered to clients yet, by the process's id."""
@@ -93,7 +93,7 @@ def record_balancer_answer(offers: PendingOffers, answer: BalancerOfferAnswer, n
     """Return the pending offers updated with the balancers' answer about one process."""
     name = answer.member_id
     if not answer.not_offered_reason:
-        return replace(offers, unconfirmed_members=offers.unconfirmed_members - {name})
+        return replace(offers, members_not_yet_offered=offers.members_not_yet_offered - {name})
     known = offers.objections.get(name)
     since = known.since if known is not None and known.incarnation == answer.incarnation else now
     visible_text = answer.not_offered_reason if now >= since + NOT_OFFERED_DISPLAY_DELAY_S else ""
@@ -101,12 +101,12 @@ def record_balancer_answer(offers: PendingOffers, answer: BalancerOfferAnswer, n
     return replace(offers, objections=MappingProxyType({**offers.objections, name: objection}))
 
 
-def set_processes_to_query(offers: PendingOffers, processes_to_query: tuple[str, ...]) -> PendingOffers:
+def with_processes_for_balancer_query(offers: PendingOffers, processes_to_query: tuple[str, ...]) -> PendingOffers:
     """Return the pending offers with a new list of the processes to query the balancers about."""
-    if processes_to_query == offers.processes_to_query:
+    if processes_to_query == offers.process_ids_for_balancer_query:
         return offers
     objections = {name: each for name, each in offers.objections.items() if name in processes_to_query}
-    return replace(offers, processes_to_query=processes_to_query, objections=MappingProxyType(objections))
+    return replace(offers, process_ids_for_balancer_query=processes_to_query, objections=MappingProxyType(objections))
 
 
 def list_not_offered_reasons(offers: PendingOffers) -> dict[str, str]:

@@ -30,7 +30,7 @@ def list_members_due_to_run(change: Trial, members: Mapping[str, SupervisedMembe
         return []
     return [
         name
-        for name, goal in change.target_fingerprints.items()
+        for name, goal in change.new_fingerprints.items()
         if name not in change.switch_time_by_member and _can_begin_run(members.get(name), goal)
     ]
 
@@ -61,15 +61,15 @@ def describe_run_timeout(limit_s: float) -> str:
     return f"took longer than maxRunSeconds ({limit_s:g} s)"
 
 
-def update_trial_from_runs(change: Trial, members: Mapping[str, SupervisedMember]) -> Trial:
+def apply_step_result_to_trial(change: Trial, members: Mapping[str, SupervisedMember]) -> Trial:
     """Return the change's trial as passed if the one-off step has completed, or as failed if it has failed."""
-    if change.previous_fingerprints is None:
+    if change.last_good_fingerprints is None:
         return (
             change
             if change.is_proven
-            else replace(change, is_proven=have_all_members_completed(change.target_fingerprints, members))
+            else replace(change, is_proven=have_all_members_completed(change.new_fingerprints, members))
         )
-    for name, since in () if change.is_proven or change.stop_reason else change.switch_time_by_member.items():
+    for name, since in () if change.is_proven or change.change_stop_reason else change.switch_time_by_member.items():
         member = members.get(name)
         if member is None or member.completed or member.state in LIVE_STATES:
             continue
@@ -77,10 +77,10 @@ def update_trial_from_runs(change: Trial, members: Mapping[str, SupervisedMember
             return trial.fail_trial(change, name, failure)
     if (
         change.is_in_progress
-        and change.target_fingerprints.keys() <= change.switch_time_by_member.keys()
-        and have_all_members_completed(change.target_fingerprints, members)
+        and change.new_fingerprints.keys() <= change.switch_time_by_member.keys()
+        and have_all_members_completed(change.new_fingerprints, members)
     ):
-        return replace(change, is_proven=True, unproven_switch_times=MappingProxyType({}))
+        return replace(change, is_proven=True, switch_time_by_unproven_member=MappingProxyType({}))
     return change
 
 
@@ -89,7 +89,7 @@ def have_all_members_completed(names: Mapping[str, str], members: Mapping[str, S
     return all(name in members and members[name].completed for name in names)
 
 
-def find_finished_trial_stage(change: Trial) -> TrialStage:
+def find_last_completed_change_stage(change: Trial) -> TrialStage:
     """Return how far a one-off step has got in a configuration change.
 
     That is the change's current stage if the step has completed or there is no change, and `WAIT` otherwise.
@@ -97,7 +97,7 @@ def find_finished_trial_stage(change: Trial) -> TrialStage:
     return change.stage if change.is_proven or not change.change_number else TrialStage.WAIT
 
 
-def has_failed_with_other_spec(member: SupervisedMember, fingerprint: str) -> bool:
+def has_failed_with_outdated_settings(member: SupervisedMember, fingerprint: str) -> bool:
     """Return whether a member's last run failed with launch settings other than the configured ones."""
     has_failed = (
         member.state not in LIVE_STATES
@@ -113,5 +113,5 @@ def restore_completed_state(member: SupervisedMember, now: float) -> SupervisedM
     The step had completed before that change, and the agents that depend on it must not be blocked by the failure.
     """
     reason = f"had completed before a change in which it failed: {member.cause or member.reason}"
-    done = replace(member, state=MemberState.STOPPED, reason=reason, since=now, deadline=None, should_run=False)
+    done = replace(member, state=MemberState.STOPPED, reason=reason, since=now, state_deadline=None, should_run=False)
     return replace(done, completed=True, consecutive_failures=0, failing_since=None, failed_starts=0)

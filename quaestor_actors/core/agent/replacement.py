@@ -16,7 +16,7 @@ from quaestor_actors.core.member.state import MemberRules, ProcessExited, SpawnP
 from quaestor_actors.core.restart import RestartType, Strategy
 from quaestor_actors.core.states import AgentPhase, MemberState
 
-_STATES_USING_START_SLOT = frozenset({MemberState.PENDING, MemberState.STARTING})
+_PENDING_OR_STARTING_STATES = frozenset({MemberState.PENDING, MemberState.STARTING})
 
 
 def predict_immediate_restarts(
@@ -38,9 +38,9 @@ def predict_immediate_restarts(
         and not group.held_members
         and not group.rollout.is_active
         and not group.successors
-        and group.trial.previous_fingerprints is None
+        and group.trial.last_good_fingerprints is None
         and not rules.is_one_off
-        and _are_within_restart_limits(group, len(exits), now, rules)
+        and _can_restart_members_within_limits(group, len(exits), now, rules)
         and all(
             _will_restart_immediately(group, group.members.get(name), exit_, now, rules)
             for name, exit_ in exits.items()
@@ -51,7 +51,7 @@ def predict_immediate_restarts(
     return tuple(SpawnProcess(member_id=name, incarnation=exit_.incarnation + 1) for name, exit_ in exits.items())
 
 
-def _are_within_restart_limits(group: AgentState, count: int, now: float, rules: MemberRules) -> bool:
+def _can_restart_members_within_limits(group: AgentState, count: int, now: float, rules: MemberRules) -> bool:
     """Return whether `count` more restarts fit the intensity and the limit on concurrent starts."""
     if (
         rules.intensity is not None
@@ -61,7 +61,7 @@ def _are_within_restart_limits(group: AgentState, count: int, now: float, rules:
     if not rules.has_health_check or rules.start_concurrency is None:
         return True
     return (
-        sum(member.state in _STATES_USING_START_SLOT for member in group.members.values()) + count
+        sum(member.state in _PENDING_OR_STARTING_STATES for member in group.members.values()) + count
         <= rules.start_concurrency
     )
 

@@ -27,7 +27,7 @@ UNAVAILABLE_STATES = frozenset(MemberState) - HEALTHY_STATES - {MemberState.STOP
 
 A member that an operator has stopped or drained does not count.
 """
-NO_TRAFFIC_STATES = frozenset({MemberState.STARTING, MemberState.DRAINED, MemberState.DEGRADED})
+MEMBER_STATES_WITHOUT_REQUESTS = frozenset({MemberState.STARTING, MemberState.DRAINED, MemberState.DEGRADED})
 """The states in which a member gets no requests, so that clients lose nothing if it is stopped."""
 SUCCESSFULLY_STARTED_STATES = HEALTHY_STATES | {MemberState.DEGRADED, MemberState.DRAINING}
 
@@ -43,7 +43,7 @@ class MembersToReplace:
 
     Each comes with the reason.
     """
-    members_to_watch_for_idleness: Sequence[str]
+    members_to_recycle_once_idle: Sequence[str]
     """The members that are due for recycling, and must be watched until they become idle."""
 
 
@@ -77,7 +77,7 @@ def choose_replacements(
     successor_first_members: dict[str, str] = {}
     for name, member in members.items():
         reason = _find_replacement_reason(member, configured_members, by_hand)
-        if member.state in NO_TRAFFIC_STATES and name not in members_with_successor and reason is not None:
+        if member.state in MEMBER_STATES_WITHOUT_REQUESTS and name not in members_with_successor and reason is not None:
             stop_first_members[name] = reason
     slots = max_unavailable - sum(
         member.state in UNAVAILABLE_STATES for name, member in members.items() if name in configured_members
@@ -113,7 +113,7 @@ def choose_replacements(
     return MembersToReplace(
         stop_first_members=stop_first_members,
         successor_first_members=successor_first_members,
-        members_to_watch_for_idleness=idle_watch_members,
+        members_to_recycle_once_idle=idle_watch_members,
     )
 
 
@@ -155,7 +155,7 @@ class Rollout:
     """Members that are restarting, each with its incarnation before the restart."""
     abort_reason: str = ""
     """The reason why the rolling restart was aborted, or an empty string if it was not."""
-    number: int = 0
+    rolling_restart_count: int = 0
     """The number of rolling restarts that the agent has had so far, including this one."""
 
     @property
@@ -233,4 +233,4 @@ def abort_rollout(rollout: Rollout, reason: str) -> Rollout:
     spared = (
         f"{', '.join(rollout.remaining_members)} not restarted" if rollout.remaining_members else "it was the last one"
     )
-    return Rollout(abort_reason=f"{reason}; {spared}", number=rollout.number)
+    return Rollout(abort_reason=f"{reason}; {spared}", rolling_restart_count=rollout.rolling_restart_count)

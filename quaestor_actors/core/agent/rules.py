@@ -29,13 +29,13 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
         # Only gRPC services report how many requests they work on.
         drain_s=stop.drain_s if probe.kind is ProbeKind.GRPC and agent.service_names else 0.0,
         startup_retries=cluster.startup_retries,
-        needs_other_hosts_to_serve=is_multi_host_etcd(agent),
+        needs_members_on_other_hosts=is_multi_host_etcd(agent),
         has_health_check=probe.kind is not ProbeKind.NONE,
         probe_interval_s=cluster.heartbeat_interval_s if probe.interval_s is None else probe.interval_s,
         failure_threshold=probe.failure_threshold,
         max_busy_s=probe.busy_s,
         # Only gRPC tells a busy server from a hung one.
-        can_detect_busy=probe.kind is ProbeKind.GRPC,
+        can_distinguish_busy_from_hung=probe.kind is ProbeKind.GRPC,
         restart=restart.type,
         backoff=restart.backoff,
         recycling_interval_s=agent.recycling.interval_s,
@@ -47,7 +47,7 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
         start_concurrency=agent.start_concurrency or CONCURRENT_STARTS_PER_CPU * cpu_count,
         needs_start_slot=agent.start_concurrency is None and probe.kind is not ProbeKind.NONE,
         max_unavailable=agent.recycling.max_unavailable,
-        max_surge=compute_max_surge(agent),
+        max_surge=compute_max_concurrent_successors(agent),
         settle_time_s=agent.recycling.settle_s,
         balancer_offer_timeout_s=max(agent.startup_deadline_s, MIN_OFFER_TIMEOUT_S) if is_offered else None,
         is_job=agent.job is not None,
@@ -55,7 +55,7 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
     )
 
 
-def compute_max_surge(agent: AgentSpec) -> int:
+def compute_max_concurrent_successors(agent: AgentSpec) -> int:
     """Return how many members of an agent may have a successor at the same time."""
     return 0 if explain_why_no_successors(agent) else agent.recycling.max_surge or agent.recycling.max_unavailable
 

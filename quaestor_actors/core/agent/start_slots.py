@@ -34,7 +34,7 @@ class StartSlots:
 
 def count_free_slots(slots: StartSlots, now: float) -> int:
     """Return how many members may start now."""
-    return max(0, slots.capacity - len(_list_recent_start_times(slots, now)))
+    return max(0, slots.capacity - len(_list_start_times_holding_slots(slots, now)))
 
 
 def list_start_times(group: AgentState) -> tuple[float, ...]:
@@ -72,7 +72,7 @@ def record_starting_members(
     return slots
 
 
-def select_agents_to_start(slots: StartSlots, now: float) -> tuple[tuple[str, ...], float]:
+def select_next_agents_for_start_slots(slots: StartSlots, now: float) -> tuple[tuple[str, ...], float]:
     """Return the waiting agents that get the next start slots, and the time at which those are free.
 
     The caller must call this again whenever `slots` has changed.
@@ -81,10 +81,10 @@ def select_agents_to_start(slots: StartSlots, now: float) -> tuple[tuple[str, ..
         return (), now
     if count := count_free_slots(slots, now):
         return slots.waiting_agents[:count], now
-    return slots.waiting_agents[:1], min(_list_recent_start_times(slots, now)) + MAX_START_SLOT_HOLD_S
+    return slots.waiting_agents[:1], min(_list_start_times_holding_slots(slots, now)) + MAX_START_SLOT_HOLD_S
 
 
-def _list_recent_start_times(slots: StartSlots, now: float) -> list[float]:
+def _list_start_times_holding_slots(slots: StartSlots, now: float) -> list[float]:
     return [
         began
         for start_times in slots.start_times.values()

@@ -10,7 +10,7 @@ from quaestor_actors.core.agent.failing_calls import CallCountSnapshot, CallMoni
 from quaestor_actors.core.agent.offers import BalancerOfferAnswer, PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
 from quaestor_actors.core.agent.trial import Trial, TrialStage
-from quaestor_actors.core.member.state import Fact, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.member.state import MemberEvent, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.states import AgentPhase
 
 
@@ -52,15 +52,15 @@ class AgentState:
     """The fixed port of each member in the newest specification."""
     previous_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member in the last good specification, during a trial."""
-    pending_offers: PendingOffers = field(default_factory=PendingOffers)
+    pending_balancer_offers: PendingOffers = field(default_factory=PendingOffers)
     """The new processes that the balancers do not offer yet."""
-    call_monitor: CallMonitorState = field(default_factory=CallMonitorState)
+    error_rate_monitor: CallMonitorState = field(default_factory=CallMonitorState)
     """The results of the calls to the old and the new version during the last change."""
-    must_stop_before_start: bool = False
+    must_stop_old_processes_first: bool = False
     """Whether old processes must end before new ones start, because they hold a port that those need."""
     has_completed: bool = False
     """Whether all members of a one-off step have completed once since the cluster's start."""
-    has_blocked_change: bool = False
+    has_run_blocked_config_change: bool = False
     """Whether the current run of a one-off step has blocked a configuration change."""
     settles_at: float | None = None
     """The time at which a new process will have served for the settle time, or None if none is awaited."""
@@ -76,7 +76,7 @@ class AgentState:
         """The processes of all members, including the second process of those being replaced."""
         return [*self.members.values(), *self.successors.values()]
 
-    def shares_port(self, process: SupervisedMember) -> bool:
+    def is_port_shared_within_member(self, process: SupervisedMember) -> bool:
         """Return whether another process of the same member listens on the port of `process`."""
         name = strip_successor_suffix(process.member_id)
         return process.port is not None and any(
@@ -90,7 +90,7 @@ class AgentState:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StartAll:
+class AgentStartRequested:
     """The event that tells an agent to start all its members."""
 
     can_start_members: bool = True
@@ -118,7 +118,7 @@ class MemberStartsBlocked:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StopAll:
+class AgentStopRequested:
     """The event that tells an agent to stop, with all its members."""
 
     reason: str
@@ -126,7 +126,7 @@ class StopAll:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ReplaceAll:
+class AgentRestartRequested:
     """Restart the whole agent, because another agent restarts, or because it gave up and gets another try.
 
     The root sends this to the agent's supervisor.
@@ -136,26 +136,26 @@ class ReplaceAll:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MembersReconfigured:
+class AgentSpecChanged:
     """The event that an agent has a new specification, which may add, replace or remove members."""
 
     configured_fingerprints: Mapping[str, str]
     """The fingerprint of each member's `LaunchSpec`, for all members of the agent."""
-    added_reason: str = "added to the configuration"
+    reason_for_added_members: str = "added to the configuration"
     """The reason that is reported for new members."""
-    removed_reason: str = "no longer configured"
+    reason_for_removed_members: str = "no longer configured"
     """The reason that is reported for members that stop."""
     change_number: int = 0
     """The number of the change that brings the specification, or 0 if it applies without a trial."""
-    previous_fingerprints: Mapping[str, str] | None = None
+    last_good_fingerprints: Mapping[str, str] | None = None
     """The fingerprint of each member in the last good configuration, or None if there is no trial.
 
     The mapping is empty for a new agent.
     """
     stage: TrialStage = TrialStage.REPLACE
-    early_stopped_members: frozenset[str] = frozenset()
+    members_stopped_for_conflict: frozenset[str] = frozenset()
     """The members that had to stop early, because other members need their ports or their data."""
-    stop_reason: str = ""
+    change_stop_reason: str = ""
     """The reason why the configuration change has stopped, or "" if it has not."""
     ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member."""
@@ -171,22 +171,22 @@ class MembersReconfigured:
         """A new `Trial` built from this event's fields, in which no member has been changed yet."""
         return Trial(
             change_number=self.change_number,
-            target_fingerprints=self.configured_fingerprints,
-            previous_fingerprints=self.previous_fingerprints,
+            new_fingerprints=self.configured_fingerprints,
+            last_good_fingerprints=self.last_good_fingerprints,
             stage=self.stage,
-            early_stopped_members=self.early_stopped_members,
-            stop_reason=self.stop_reason,
+            members_stopped_for_conflict=self.members_stopped_for_conflict,
+            change_stop_reason=self.change_stop_reason,
             max_members=self.max_members,
             has_new_health_check=self.has_new_health_check,
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberFactReported:
+class MemberEventReported:
     """The event that something was observed about one member's process."""
 
     member_id: str
-    fact: Fact
+    fact: MemberEvent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -198,7 +198,7 @@ class RestartMember:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RestartRolling:
+class RollingRestartRequested:
     """An operator's request to restart members one after the other.
 
     It replaces an earlier rolling restart.
@@ -222,7 +222,7 @@ class JobRunDue:
 class OfferAnswersReceived:
     """The event that the balancers have reported whether they offer an agent's new processes.
 
-    The processes are those of `PendingOffers.processes_to_query`.
+    The processes are those of `PendingOffers.process_ids_for_balancer_query`.
     """
 
     answers: tuple[BalancerOfferAnswer, ...]
@@ -238,22 +238,22 @@ class CallCountsReceived:
 
 
 @dataclass(frozen=True, slots=True)
-class DeadlinesDue:
+class DeadlineCheckDue:
     """The event that it is time to check the members for expired deadlines."""
 
 
 Event = (
-    StartAll
+    AgentStartRequested
     | MemberStartsAllowed
     | MemberStartsBlocked
-    | StopAll
-    | ReplaceAll
-    | MembersReconfigured
-    | MemberFactReported
+    | AgentStopRequested
+    | AgentRestartRequested
+    | AgentSpecChanged
+    | MemberEventReported
     | RestartMember
-    | RestartRolling
+    | RollingRestartRequested
     | JobRunDue
     | OfferAnswersReceived
     | CallCountsReceived
-    | DeadlinesDue
+    | DeadlineCheckDue
 )

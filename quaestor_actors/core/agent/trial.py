@@ -36,15 +36,15 @@ class Trial:
 
     change_number: int = 0
     """The number of the configuration change, or 0 if there is none."""
-    target_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    new_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """The fingerprint of each member in the new specification."""
-    previous_fingerprints: Mapping[str, str] | None = None
+    last_good_fingerprints: Mapping[str, str] | None = None
     """The fingerprint of each member in the last good specification, which is empty for a new agent.
 
     None means that no rollback is possible, so all members change.
     """
     stage: TrialStage = TrialStage.REPLACE
-    early_stopped_members: frozenset[str] = frozenset()
+    members_stopped_for_conflict: frozenset[str] = frozenset()
     """The members that were stopped before the commit, because others need their ports or their data."""
     max_members: int | None = None
     """The maximum number of members that get the new specification, or None for all members."""
@@ -52,9 +52,9 @@ class Trial:
     """Whether the configuration on trial changes the members' health check."""
     switch_time_by_member: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
     """The time at which each member was switched from the old to the new configuration, by member."""
-    unproven_switch_times: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
+    switch_time_by_unproven_member: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
     """The switch times of the members that have not proven the new specification yet."""
-    previously_serving_members: frozenset[str] = frozenset()
+    members_serving_before_switch: frozenset[str] = frozenset()
     """The members whose healthy old process had to stop before the new one could start.
 
     Since they served before, their new process must serve, too.
@@ -66,31 +66,33 @@ class Trial:
 
     If so, the change waits (`core.agent.failing_calls`).
     """
-    stop_reason: str = ""
+    change_stop_reason: str = ""
     """The reason why the configuration change has stopped, or "" if it has not."""
 
     @property
-    def configured_fingerprints(self) -> Mapping[str, str]:
+    def fingerprints_to_run_now(self) -> Mapping[str, str]:
         """The members that have to run now, each with its fingerprint."""
-        if self.previous_fingerprints is None:
-            return self.target_fingerprints
-        kept = {name: old for name, old in self.previous_fingerprints.items() if name not in self.early_stopped_members}
-        now = kept | {
-            name: self.target_fingerprints[name]
-            for name in self.switch_time_by_member
-            if name in self.target_fingerprints
+        if self.last_good_fingerprints is None:
+            return self.new_fingerprints
+        kept = {
+            name: old
+            for name, old in self.last_good_fingerprints.items()
+            if name not in self.members_stopped_for_conflict
         }
-        return MappingProxyType({name: now[name] for name in (*self.target_fingerprints, *kept) if name in now})
+        now = kept | {
+            name: self.new_fingerprints[name] for name in self.switch_time_by_member if name in self.new_fingerprints
+        }
+        return MappingProxyType({name: now[name] for name in (*self.new_fingerprints, *kept) if name in now})
 
     @property
     def is_in_progress(self) -> bool:
         """Whether the trial has begun and not stopped, so that members may get the new configuration."""
-        return self.previous_fingerprints is not None and self.stage > TrialStage.WAIT and not self.stop_reason
+        return self.last_good_fingerprints is not None and self.stage > TrialStage.WAIT and not self.change_stop_reason
 
     @property
     def replaces_processes(self) -> bool:
         """Whether the change replaces the process of any existing member."""
-        return any(map(self.changes_member, self.previous_fingerprints or ()))
+        return any(map(self.is_member_new_or_changed, self.last_good_fingerprints or ()))
 
     @property
     def compares_error_rates(self) -> bool:
@@ -98,7 +100,7 @@ class Trial:
 
         A new agent has no old processes, so it is compared with members that the change removes.
         """
-        return self.is_in_progress and (self.replaces_processes or not self.previous_fingerprints)
+        return self.is_in_progress and (self.replaces_processes or not self.last_good_fingerprints)
 
     @property
     def keeps_old_health_check(self) -> bool:
@@ -109,7 +111,7 @@ class Trial:
         is_over = self.is_proven and self.stage is TrialStage.REPLACE and self.max_members is None
         return (
             self.has_new_health_check
-            and bool(self.previous_fingerprints)
+            and bool(self.last_good_fingerprints)
             and not is_over
             and not self.replaces_processes
         )
@@ -120,46 +122,47 @@ class Trial:
         return self.is_in_progress and not self.is_proven and self.keeps_old_health_check
 
     @property
-    def affected_member_count(self) -> int:
+    def new_or_changed_member_count(self) -> int:
         """The number of members that the configuration on trial adds or replaces."""
-        return sum(map(self.changes_member, self.target_fingerprints))
+        return sum(map(self.is_member_new_or_changed, self.new_fingerprints))
 
-    def changes_member(self, name: str) -> bool:
+    def is_member_new_or_changed(self, name: str) -> bool:
         """Return whether the configuration on trial adds this member, or changes how it is started."""
-        if self.previous_fingerprints is None or name not in self.target_fingerprints:
+        if self.last_good_fingerprints is None or name not in self.new_fingerprints:
             return False
-        return self.target_fingerprints[name] != self.previous_fingerprints.get(name)
+        return self.new_fingerprints[name] != self.last_good_fingerprints.get(name)
 
-    def is_applied_to_member(self, member: SupervisedMember) -> bool:
+    def is_member_running_new_spec(self, member: SupervisedMember) -> bool:
         """Return whether a member is new or changed, and already runs with the configuration on trial."""
         return (
-            self.changes_member(member.member_id) and member.fingerprint == self.target_fingerprints[member.member_id]
+            self.is_member_new_or_changed(member.member_id)
+            and member.fingerprint == self.new_fingerprints[member.member_id]
         )
 
-    def is_applied_to_process(self, process: SupervisedMember) -> bool:
+    def is_process_running_new_spec(self, process: SupervisedMember) -> bool:
         """Return whether a process (or successor) of a changed member runs with the configuration on trial."""
         name = strip_successor_suffix(process.member_id)
-        return self.changes_member(name) and process.fingerprint == self.target_fingerprints[name]
+        return self.is_member_new_or_changed(name) and process.fingerprint == self.new_fingerprints[name]
 
-    def has_member_exited_early(self, member: SupervisedMember) -> bool:
+    def has_member_exited_before_proof(self, member: SupervisedMember) -> bool:
         """Return whether a member that served before the change has exited normally without proving it."""
         return (
             member.completed
-            and member.member_id in self.previously_serving_members
-            and member.member_id in self.unproven_switch_times
+            and member.member_id in self.members_serving_before_switch
+            and member.member_id in self.switch_time_by_unproven_member
         )
 
     def list_pending_members(self) -> list[str]:
         """Return the members that have yet to get the new specification, now or at a later stage."""
-        if self.stop_reason or (
+        if self.change_stop_reason or (
             self.max_members is not None
-            and sum(map(self.changes_member, self.switch_time_by_member)) >= self.max_members
+            and sum(map(self.is_member_new_or_changed, self.switch_time_by_member)) >= self.max_members
         ):
             return []
         return [
             name
-            for name in self.target_fingerprints
-            if name not in self.switch_time_by_member and self.changes_member(name)
+            for name in self.new_fingerprints
+            if name not in self.switch_time_by_member and self.is_member_new_or_changed(name)
         ]
 
 
@@ -173,8 +176,8 @@ def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming
         now: monotonic seconds.
     """
     is_same = incoming.change_number == before.change_number
-    if incoming.previous_fingerprints is None:
-        everyone = dict.fromkeys(incoming.target_fingerprints if incoming.change_number else (), now)
+    if incoming.last_good_fingerprints is None:
+        everyone = dict.fromkeys(incoming.new_fingerprints if incoming.change_number else (), now)
         return replace(
             incoming, switch_time_by_member=MappingProxyType(everyone), is_proven=is_same and before.is_proven
         )
@@ -182,28 +185,28 @@ def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming
         running = (
             name
             for name, member in members.items()
-            if member.process is not None and incoming.is_applied_to_member(member)
+            if member.process is not None and incoming.is_member_running_new_spec(member)
         )
-        return record_switched_members(incoming, running, now, is_proven=False)
+        return record_switch_to_new_spec(incoming, running, now, is_proven=False)
     # A canary's failures were the operator's to judge.
     is_promoted = before.max_members is not None and incoming.max_members is None
     return replace(
         incoming,
         # A new root begins with the first step again.
         stage=max(before.stage, incoming.stage),
-        early_stopped_members=before.early_stopped_members | incoming.early_stopped_members,
+        members_stopped_for_conflict=before.members_stopped_for_conflict | incoming.members_stopped_for_conflict,
         switch_time_by_member=MappingProxyType(
             {
                 n: now if is_promoted else at
                 for n, at in before.switch_time_by_member.items()
-                if n in incoming.target_fingerprints
+                if n in incoming.new_fingerprints
             }
         ),
-        unproven_switch_times=before.unproven_switch_times,
-        previously_serving_members=before.previously_serving_members,
+        switch_time_by_unproven_member=before.switch_time_by_unproven_member,
+        members_serving_before_switch=before.members_serving_before_switch,
         is_proven=before.is_proven,
         seems_to_raise_error_rate=before.seems_to_raise_error_rate,
-        stop_reason=before.stop_reason or incoming.stop_reason,
+        change_stop_reason=before.change_stop_reason or incoming.change_stop_reason,
     )
 
 
@@ -229,11 +232,13 @@ def count_pending_members(trial: Trial, members: Mapping[str, SupervisedMember])
     return (
         left
         if trial.max_members is None
-        else max(0, min(left, trial.max_members - sum(map(trial.changes_member, trial.switch_time_by_member))))
+        else max(
+            0, min(left, trial.max_members - sum(map(trial.is_member_new_or_changed, trial.switch_time_by_member)))
+        )
     )
 
 
-def choose_target_fingerprints(
+def choose_old_or_new_fingerprints(
     trial: Trial,
     members: Mapping[str, SupervisedMember],
     *,
@@ -250,7 +255,7 @@ def choose_target_fingerprints(
     """
     left = trial.list_pending_members()
     if not left or not trial.is_in_progress or trial.is_testing_new_health_check:
-        return trial.configured_fingerprints
+        return trial.fingerprints_to_run_now
     under_way = [name for name in left if name in with_successor]
     waiting = [
         name
@@ -260,17 +265,17 @@ def choose_target_fingerprints(
     waiting.sort(key=lambda name: _compute_rollout_order(members.get(name)))
     free = count_pending_members(trial, members) - len(under_way)
     is_risky = trial.replaces_processes and any(
-        is_serving_or_starting(member) for name, member in members.items() if name in trial.target_fingerprints
+        is_serving_or_starting(member) for name, member in members.items() if name in trial.new_fingerprints
     )
     if trial.seems_to_raise_error_rate:
         free = 0
     elif is_risky and not trial.is_proven:
-        free = min(free, 1 - len(under_way) - len(trial.unproven_switch_times))
+        free = min(free, 1 - len(under_way) - len(trial.switch_time_by_unproven_member))
     elif is_risky and trial.stage is not TrialStage.REPLACE:
         free = 0
     chosen = {*under_way, *waiting[: max(0, free)]}
     return MappingProxyType(
-        {**trial.configured_fingerprints, **{name: trial.target_fingerprints[name] for name in left if name in chosen}}
+        {**trial.fingerprints_to_run_now, **{name: trial.new_fingerprints[name] for name in left if name in chosen}}
     )
 
 
@@ -285,7 +290,7 @@ def _compute_rollout_order(member: SupervisedMember | None) -> int:
     return 2 if member.state is MemberState.DRAINED else 1
 
 
-def record_switched_members(trial: Trial, names: Iterable[str], now: float, *, is_proven: bool) -> Trial:
+def record_switch_to_new_spec(trial: Trial, names: Iterable[str], now: float, *, is_proven: bool) -> Trial:
     """Return the trial after members were switched to the new specification.
 
     Args:
@@ -299,7 +304,9 @@ def record_switched_members(trial: Trial, names: Iterable[str], now: float, *, i
     return (
         trial
         if is_proven
-        else replace(trial, unproven_switch_times=MappingProxyType({**trial.unproven_switch_times, **new}))
+        else replace(
+            trial, switch_time_by_unproven_member=MappingProxyType({**trial.switch_time_by_unproven_member, **new})
+        )
     )
 
 
@@ -324,11 +331,11 @@ def evaluate_trial(
 
     The processes in `unconfirmed_ids`, which the balancers have not confirmed yet, cannot prove the change.
     """
-    if trial.is_proven and trial.previous_fingerprints is None:
+    if trial.is_proven and trial.last_good_fingerprints is None:
         return trial
     for name, failure in _find_failed_members(trial, members):
         trial = fail_trial(trial, name, failure)
-    if trial.stop_reason:
+    if trial.change_stop_reason:
         return trial
     if not trial.is_proven and not trial.seems_to_raise_error_rate:
         own, second = (
@@ -338,13 +345,13 @@ def evaluate_trial(
             trial = replace(trial, is_proven=True)
     attempts = {
         name: at
-        for name, at in trial.unproven_switch_times.items()
+        for name, at in trial.switch_time_by_unproven_member.items()
         if _is_member_unproven(trial, name, members.get(name))
     }
     return (
         trial
-        if attempts == trial.unproven_switch_times
-        else replace(trial, unproven_switch_times=MappingProxyType(attempts))
+        if attempts == trial.switch_time_by_unproven_member
+        else replace(trial, switch_time_by_unproven_member=MappingProxyType(attempts))
     )
 
 
@@ -352,10 +359,10 @@ def _is_member_unproven(trial: Trial, name: str, member: SupervisedMember | None
     """Return whether a member that was switched to the new specification has yet to prove it."""
     if member is None or member.completed or not member.should_run or name not in trial.switch_time_by_member:
         return False
-    if not trial.changes_member(name):
+    if not trial.is_member_new_or_changed(name):
         # `scale` has given it to the last good specification, too.
         return False
-    serves = member.state in HEALTHY_STATES and member.fingerprint == trial.target_fingerprints.get(name)
+    serves = member.state in HEALTHY_STATES and member.fingerprint == trial.new_fingerprints.get(name)
     return not (serves and trial.is_proven)
 
 
@@ -365,20 +372,22 @@ def _iter_settle_times(
     """Yield the time at which each process with the new specification completes the settle time."""
     for name, since in trial.switch_time_by_member.items():
         member = members.get(name)
-        is_new = trial.previous_fingerprints is None or trial.changes_member(name)
-        if member is None or not is_new or member.fingerprint != trial.target_fingerprints.get(name):
+        is_new = trial.last_good_fingerprints is None or trial.is_member_new_or_changed(name)
+        if member is None or not is_new or member.fingerprint != trial.new_fingerprints.get(name):
             continue
         if member.state in HEALTHY_STATES:
             yield max(member.since, since) + settle_s
         elif member.completed:
             yield member.since
     for name, second in successors.items() if trial.is_in_progress else ():
-        is_tried = trial.is_testing_new_health_check if second.has_foreign_process else trial.changes_member(name)
+        is_tried = (
+            trial.is_testing_new_health_check if second.has_foreign_process else trial.is_member_new_or_changed(name)
+        )
         if (
             is_tried
             and second.should_run
             and second.state in HEALTHY_STATES
-            and second.fingerprint == trial.target_fingerprints.get(name)
+            and second.fingerprint == trial.new_fingerprints.get(name)
         ):
             yield second.since + settle_s
 
@@ -392,16 +401,16 @@ def _find_failed_members(trial: Trial, members: Mapping[str, SupervisedMember]) 
     goes_on = (
         trial.max_members is None or trial.stage is not TrialStage.REPLACE or count_pending_members(trial, members) > 0
     )
-    is_watched = goes_on and not trial.stop_reason
+    is_watched = goes_on and not trial.change_stop_reason
     for name, since in trial.switch_time_by_member.items():
         member = members.get(name)
         if (
             member is None
-            or not trial.is_applied_to_member(member)
-            or not (is_watched or name in trial.unproven_switch_times)
+            or not trial.is_member_running_new_spec(member)
+            or not (is_watched or name in trial.switch_time_by_unproven_member)
         ):
             continue
-        has_ended = member.state is MemberState.FAILED or trial.has_member_exited_early(member)
+        has_ended = member.state is MemberState.FAILED or trial.has_member_exited_before_proof(member)
         if failure := find_process_failure(member, since) or (member.reason if has_ended else ""):
             yield name, failure
 
@@ -413,14 +422,14 @@ def fail_trial(trial: Trial, name: str, reason: str) -> Trial:
     """
     taken, attempts = (
         {n: at for n, at in each.items() if n != name}
-        for each in (trial.switch_time_by_member, trial.unproven_switch_times)
+        for each in (trial.switch_time_by_member, trial.switch_time_by_unproven_member)
     )
-    stopped = trial.stop_reason or f"{name}: {reason}"
+    stopped = trial.change_stop_reason or f"{name}: {reason}"
     return replace(
         trial,
         switch_time_by_member=MappingProxyType(taken),
-        unproven_switch_times=MappingProxyType(attempts),
-        stop_reason=stopped,
+        switch_time_by_unproven_member=MappingProxyType(attempts),
+        change_stop_reason=stopped,
     )
 
 
@@ -431,26 +440,26 @@ def find_settle_time(
 
     The result is None if no new process serves, or if the change is already proven.
     """
-    if trial.stop_reason or trial.is_proven or trial.seems_to_raise_error_rate:
+    if trial.change_stop_reason or trial.is_proven or trial.seems_to_raise_error_rate:
         return None
     return min(_iter_settle_times(trial, members, successors, settle_s), default=None)
 
 
-def find_finished_stage(trial: Trial, members: Mapping[str, SupervisedMember]) -> TrialStage:
+def find_last_finished_trial_stage(trial: Trial, members: Mapping[str, SupervisedMember]) -> TrialStage:
     """Return the last trial stage that the agent has finished."""
-    if trial.previous_fingerprints is None:
+    if trial.last_good_fingerprints is None:
         needs_proof = bool(trial.change_number) and any(
             member.should_run for member in members.values() if member.configured
         )
     else:
         tried = (
-            trial.target_fingerprints
+            trial.new_fingerprints
             if trial.is_testing_new_health_check
-            else filter(trial.changes_member, trial.target_fingerprints)
+            else filter(trial.is_member_new_or_changed, trial.new_fingerprints)
         )
         needs_proof = any(not _is_stopped_by_operator(members.get(name)) for name in tried)
     if needs_proof and not trial.is_proven:
         return TrialStage.WAIT
-    if trial.unproven_switch_times or trial.seems_to_raise_error_rate:
+    if trial.switch_time_by_unproven_member or trial.seems_to_raise_error_rate:
         return TrialStage.WAIT
     return min(trial.stage, TrialStage.PROVE if count_pending_members(trial, members) else TrialStage.REPLACE)

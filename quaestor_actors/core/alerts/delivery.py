@@ -36,7 +36,7 @@ class NotificationOutbox:
     """The messages for one receiver, the oldest first."""
 
     notifications: tuple[PendingNotification, ...] = ()
-    in_flight_number: int | None = None
+    in_flight_sequence_number: int | None = None
     """The sequence number of the notification that is being sent."""
     last_sequence_number: int = 0
     """The number of the newest notification."""
@@ -55,10 +55,10 @@ def enqueue_message(outbox: NotificationOutbox, message: AlertMessage, *, at: fl
 
 def find_due_notification(outbox: NotificationOutbox, now: float) -> PendingNotification | None:
     """Return the notification to send now, or None if none is due or one is in flight."""
-    if outbox.in_flight_number is not None:
+    if outbox.in_flight_sequence_number is not None:
         return None
     return min(
-        (each for each in _list_oldest_per_incident(outbox) if each.due_at <= now),
+        (each for each in _list_first_notification_per_incident(outbox) if each.due_at <= now),
         key=lambda each: (each.tries, each.sequence_number),
         default=None,
     )
@@ -71,25 +71,27 @@ def find_next_due_time(outbox: NotificationOutbox) -> float | None:
     """
     return (
         None
-        if outbox.in_flight_number is not None
-        else min((each.due_at for each in _list_oldest_per_incident(outbox)), default=None)
+        if outbox.in_flight_sequence_number is not None
+        else min((each.due_at for each in _list_first_notification_per_incident(outbox)), default=None)
     )
 
 
-def _list_oldest_per_incident(outbox: NotificationOutbox) -> tuple[PendingNotification, ...]:
+def _list_first_notification_per_incident(outbox: NotificationOutbox) -> tuple[PendingNotification, ...]:
     """Return the oldest notification about each incident."""
     return tuple({each.message.id: each for each in reversed(outbox.notifications)}.values())
 
 
 def mark_in_flight(outbox: NotificationOutbox, notification: PendingNotification) -> NotificationOutbox:
     """Return the outbox with a notification marked as being sent."""
-    return replace(outbox, in_flight_number=notification.sequence_number)
+    return replace(outbox, in_flight_sequence_number=notification.sequence_number)
 
 
 def record_delivery(outbox: NotificationOutbox) -> NotificationOutbox:
     """Return the outbox after the notification in flight was delivered."""
-    notifications = tuple(each for each in outbox.notifications if each.sequence_number != outbox.in_flight_number)
-    return replace(outbox, notifications=notifications, in_flight_number=None)
+    notifications = tuple(
+        each for each in outbox.notifications if each.sequence_number != outbox.in_flight_sequence_number
+    )
+    return replace(outbox, notifications=notifications, in_flight_sequence_number=None)
 
 
 def record_delivery_failure(
@@ -104,10 +106,12 @@ def record_delivery_failure(
         at: the same time in seconds since the epoch.
         wait_s: the delay that the receiver has asked for.
     """
-    notification = next(each for each in outbox.notifications if each.sequence_number == outbox.in_flight_number)
+    notification = next(
+        each for each in outbox.notifications if each.sequence_number == outbox.in_flight_sequence_number
+    )
     if at - notification.created_at >= MAX_MESSAGE_AGE_S:
         return record_delivery(outbox), False
     delay_s = max(wait_s, grow_delay(FIRST_RETRY_DELAY_S, max_s=MAX_RETRY_DELAY_S, steps=notification.tries))
     again = replace(notification, tries=notification.tries + 1, last_error=problem, due_at=now + delay_s)
     notifications = tuple(again if each is notification else each for each in outbox.notifications)
-    return replace(outbox, notifications=notifications, in_flight_number=None), True
+    return replace(outbox, notifications=notifications, in_flight_sequence_number=None), True

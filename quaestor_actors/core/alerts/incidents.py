@@ -63,7 +63,7 @@ class ConditionsObserved:
     """The event that lists all current alert conditions."""
 
     conditions: tuple[AlertCondition, ...]
-    uncertain_subjects: frozenset[str] = frozenset()
+    subjects_with_unknown_health: frozenset[str] = frozenset()
     """The names of the members or hosts whose recovery is still uncertain.
 
     Their incidents do not change. All other subjects without a condition are healthy.
@@ -86,7 +86,7 @@ class Incident:
     kind: IncidentKind
     since: float
     """When the incident began, in seconds since the epoch."""
-    reported_stages: frozenset[str]
+    reported_escalation_stages: frozenset[str]
     """The stages of the incident's conditions that were already reported to the receiver."""
 
 
@@ -130,7 +130,7 @@ class IncidentState:
     """The conditions that are not reported yet, by subject."""
     last_sent_at: Mapping[IncidentKind, float] = field(default_factory=dict)
     """When a condition of each kind was last reported, in monotonic seconds."""
-    restored_at: float = -math.inf
+    loaded_from_file_at: float = -math.inf
     """The monotonic time at which this state was loaded from its file after a restart."""
 
 
@@ -150,8 +150,8 @@ def decide_alerts(
     active = {
         condition.subject: condition for condition in observation.conditions if _concerns_receiver(receiver, condition)
     }
-    lasting = {condition.subject for condition in observation.conditions} | observation.uncertain_subjects
-    is_early = now < state.restored_at + RESTART_GRACE_S
+    lasting = {condition.subject for condition in observation.conditions} | observation.subjects_with_unknown_health
+    is_early = now < state.loaded_from_file_at + RESTART_GRACE_S
     alerts = [
         SendAlert(action=AlertAction.RESOLVE, incident=incident)
         for incident in state.incidents
@@ -194,16 +194,16 @@ def _concerns_receiver(receiver: ReceiverSpec, condition: AlertCondition) -> boo
     return condition.kind in receiver.incidents and (not receiver.agents or condition.agent in receiver.agents)
 
 
-def _format_stage(condition: AlertCondition) -> str:
+def _format_escalation_stage(condition: AlertCondition) -> str:
     return f"{condition.kind} {condition.stage}"
 
 
-def _list_reported_stages(conditions: Iterable[AlertCondition]) -> frozenset[str]:
+def _list_implied_escalation_stages(conditions: Iterable[AlertCondition]) -> frozenset[str]:
     """Return the incident stages that count as reported once an alert about these conditions is sent.
 
     "Given up" implies "unhealthy".
     """
-    found = {_format_stage(condition) for condition in conditions}
+    found = {_format_escalation_stage(condition) for condition in conditions}
     return frozenset(found | {each.replace(IncidentKind.GIVEN_UP, IncidentKind.UNHEALTHY) for each in found})
 
 
@@ -219,7 +219,7 @@ def _update_pending_alert(
     if condition is None:
         # It may fail again at once. What was given up is started by somebody, or reported in another way.
         return replace(before, is_active=False) if before is not None and before.condition.has_grace_period else None
-    if incident is not None and _format_stage(condition) in incident.reported_stages:
+    if incident is not None and _format_escalation_stage(condition) in incident.reported_escalation_stages:
         return None
     due_at = now
     if condition.has_grace_period:
@@ -261,7 +261,7 @@ def _compute_send_time(
     )
 
 
-def _build_sort_key(condition: AlertCondition) -> tuple[str, int, str]:
+def _build_condition_sort_key(condition: AlertCondition) -> tuple[str, int, str]:
     """Return a sort key by which `W/10` comes after `W/2`."""
     return condition.agent, len(condition.subject), condition.subject
 
@@ -271,18 +271,22 @@ def _build_trigger_alerts(
 ) -> list[SendAlert]:
     """Return an alert for each incident that has become worse, and one per kind of new condition."""
     groups: dict[Incident | IncidentKind, list[AlertCondition]] = {}
-    for condition in sorted(due_conditions, key=_build_sort_key):
+    for condition in sorted(due_conditions, key=_build_condition_sort_key):
         groups.setdefault(incidents.get(condition.subject, condition.kind), []).append(condition)
     alerts = []
     for known, conditions in groups.items():
         if isinstance(known, Incident):
-            incident = replace(known, reported_stages=known.reported_stages | _list_reported_stages(conditions))
+            incident = replace(
+                known,
+                reported_escalation_stages=known.reported_escalation_stages
+                | _list_implied_escalation_stages(conditions),
+            )
         else:
             incident = Incident(
                 subjects=tuple(condition.subject for condition in conditions),
                 kind=known,
                 since=min(condition.since for condition in conditions),
-                reported_stages=_list_reported_stages(conditions),
+                reported_escalation_stages=_list_implied_escalation_stages(conditions),
             )
         alerts.append(SendAlert(action=AlertAction.TRIGGER, incident=incident, conditions=tuple(conditions)))
     return alerts

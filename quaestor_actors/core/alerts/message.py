@@ -22,7 +22,7 @@ _MAX_REASONS: Final = 3
 _MAX_REASON_LENGTH: Final = 250
 MAX_OUTPUT_CHARACTERS: Final = 1000
 """The maximum length of the output in a message. Slack accepts 3000 characters in one text."""
-_NUMBER_PATTERN: Final = re.compile(r"\d+")
+_NUMBER_IN_REASON_PATTERN: Final = re.compile(r"\d+")
 """The pattern of numbers, which are ignored when failure reasons are compared.
 
 Ports and pids differ among members that fail for the same reason.
@@ -39,7 +39,7 @@ _PHRASES_BY_KIND: Final[Mapping[IncidentKind, tuple[str, str]]] = {
     IncidentKind.JOB_FAILED: ("has failed", "have failed"),
 }
 """The words for each kind of incident, in the singular and in the plural."""
-_PAST_TENSE_FORMS: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "had", "have": "had"}
+_PAST_TENSE_BY_COMMAND: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "had", "have": "had"}
 _COMMANDS_BY_KIND: Final = {
     IncidentKind.HOST_LOST: "hosts",
     IncidentKind.ETCD_AWAY: "status",
@@ -152,7 +152,8 @@ def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence
     subjects = incident.subjects if is_over else tuple(condition.subject for condition in alert.conditions)
     auxiliary, _, rest = _PHRASES_BY_KIND[kind][len(subjects) > 1].partition(" ")
     what = (
-        f"{format_member_list(subjects)} {_PAST_TENSE_FORMS.get(auxiliary, auxiliary) if is_over else auxiliary} {rest}"
+        f"{format_member_list(subjects)} "
+        f"{_PAST_TENSE_BY_COMMAND.get(auxiliary, auxiliary) if is_over else auxiliary} {rest}"
     )
     return AlertMessage(
         id=f"{cluster} {incident.subjects[0]}",
@@ -189,9 +190,9 @@ def build_test_message(*, cluster: str, host: str, at: float) -> AlertMessage:
 def _summarize_reasons(conditions: Sequence[AlertCondition]) -> str:
     """Return the reasons of the conditions, each once, the most frequent first."""
     alike: dict[str, str] = {}
-    counts = Counter(_NUMBER_PATTERN.sub("", condition.reason) for condition in conditions)
+    counts = Counter(_NUMBER_IN_REASON_PATTERN.sub("", condition.reason) for condition in conditions)
     for condition in conditions:
-        alike.setdefault(_NUMBER_PATTERN.sub("", condition.reason), condition.reason)
+        alike.setdefault(_NUMBER_IN_REASON_PATTERN.sub("", condition.reason), condition.reason)
     found = [(alike[each][:_MAX_REASON_LENGTH], count) for each, count in counts.most_common(_MAX_REASONS)]
     if len(counts) == 1:
         return found[0][0]

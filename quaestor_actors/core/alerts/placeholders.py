@@ -54,17 +54,17 @@ def fill_placeholders(template: Any, values: Mapping[str, str], secrets: Mapping
             return template
 
 
-def iter_strings(template: Any) -> Iterator[str]:
+def iter_template_strings(template: Any) -> Iterator[str]:
     """Yield all strings in nested lists and mappings."""
     match template:
         case str():
             yield template
         case Mapping():
             for value in template.values():
-                yield from iter_strings(value)
+                yield from iter_template_strings(value)
         case list() | tuple():
             for value in template:
-                yield from iter_strings(value)
+                yield from iter_template_strings(value)
 
 
 def strip_placeholders(text: str) -> str:
@@ -75,7 +75,9 @@ def strip_placeholders(text: str) -> str:
 def list_secret_names(template: Any) -> tuple[str, ...]:
     """Return the names of the secrets that a template refers to."""
     return tuple(
-        dict.fromkeys(name for text in iter_strings(template) for name in _SECRET_PLACEHOLDER_PATTERN.findall(text))
+        dict.fromkeys(
+            name for text in iter_template_strings(template) for name in _SECRET_PLACEHOLDER_PATTERN.findall(text)
+        )
     )
 
 

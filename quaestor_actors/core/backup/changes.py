@@ -6,10 +6,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from quaestor_actors.core.backup.contents import Backup, JobName
+from quaestor_actors.core.backup.contents import Backup, JobHistoryKey
 from quaestor_actors.core.etcd.space import DatabaseSpace
 from quaestor_actors.core.job.record import JobHistory
-from quaestor_actors.core.peers.keys import ValueName
+from quaestor_actors.core.peers.keys import GroupDataKey
 from quaestor_actors.core.store import MAX_OPERATIONS, Delete, Operation, Put
 
 MAX_BATCH_BYTES: Final = 250_000
@@ -23,7 +23,9 @@ ETCD_PAGE_OVERHEAD_FACTOR: Final = 1.25
 """The overhead factor of etcd's database, whose pages are not full."""
 
 
-def iter_value_changes(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[tuple[ValueName, str | None]]:
+def iter_value_changes(
+    backup: Backup, current: Mapping[GroupDataKey, str]
+) -> Iterator[tuple[GroupDataKey, str | None]]:
     """Yield the name and the new value of each group value that a restore changes.
 
     Deletions come first, with None as the value. Groups that are not in the backup keep their values.
@@ -32,7 +34,7 @@ def iter_value_changes(backup: Backup, current: Mapping[ValueName, str]) -> Iter
     yield from ((name, value) for name, value in backup.values.items() if current.get(name) != value)
 
 
-def count_changes(backup: Backup, current: Mapping[ValueName, str]) -> dict[tuple[str, str], Counter[str]]:
+def count_changes(backup: Backup, current: Mapping[GroupDataKey, str]) -> dict[tuple[str, str], Counter[str]]:
     """Count the keys that a restore would `add`, `replace` and `delete` in each group's shared states.
 
     The result is by group name and state name. States without changes are left out.
@@ -43,13 +45,13 @@ def count_changes(backup: Backup, current: Mapping[ValueName, str]) -> dict[tupl
     return dict(counts)
 
 
-def list_restore_operations(backup: Backup, current: Mapping[ValueName, str]) -> Iterator[Operation]:
+def list_restore_operations(backup: Backup, current: Mapping[GroupDataKey, str]) -> Iterator[Operation]:
     """Yield the etcd operations that restore the group values of a backup."""
     for name, value in iter_value_changes(backup, current):
         yield Delete(key=name.etcd_key) if value is None else Put(key=name.etcd_key, value=value)
 
 
-def describe_space_shortage(backup: Backup, current: Mapping[ValueName, str], space: DatabaseSpace) -> str:
+def describe_space_shortage(backup: Backup, current: Mapping[GroupDataKey, str], space: DatabaseSpace) -> str:
     """Return why etcd has too little space for a restore, or "" if it is estimated to fit.
 
     Deletions free no space: previous values take space until the history is compacted.
@@ -83,9 +85,9 @@ def split_into_batches(operations: Iterable[Operation]) -> Iterator[list[Operati
     yield batch
 
 
-def assign_job_histories(
-    saved_records: Mapping[JobName, JobHistory], jobs: Iterable[JobName]
-) -> dict[JobName, JobHistory]:
+def choose_job_histories_to_restore(
+    saved_records: Mapping[JobHistoryKey, JobHistory], jobs: Iterable[JobHistoryKey]
+) -> dict[JobHistoryKey, JobHistory]:
     """Return the saved history to restore for each job whose agent is in the backup.
 
     A job gets the history that was saved for its own host. If the backup has none for that host, the job gets that of

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from quaestor_actors.core.job.record import JobHistory
-from quaestor_actors.core.peers.keys import ValueName
+from quaestor_actors.core.peers.keys import GroupDataKey
 
 
-class JobName(NamedTuple):
+class JobHistoryKey(NamedTuple):
     """The agent and host that identify a job's history in a backup."""
 
     agent: str
@@ -43,8 +43,8 @@ class Backup:
     """A number that no fencing token or etcd revision exceeded at the backup, or 0 without etcd."""
     groups: frozenset[str] = frozenset()
     """The names of all groups that had members or values."""
-    values: Mapping[ValueName, str] = field(default_factory=dict)
-    job_histories: Mapping[JobName, JobHistory] = field(default_factory=dict)
+    values: Mapping[GroupDataKey, str] = field(default_factory=dict)
+    job_histories: Mapping[JobHistoryKey, JobHistory] = field(default_factory=dict)
     steps: Mapping[str, str] = field(default_factory=dict)
     """The records of floating one-off steps, by their agents."""
 
@@ -66,13 +66,13 @@ def select_group(backup: Backup, group: str) -> Backup:
     )
 
 
-def describe_overwrite_risk(previous: Backup, new: Backup) -> str:
+def describe_backup_overwrite_risk(previous: Backup, new: Backup) -> str:
     """Return why overwriting a previous backup with a new one may lose data, or "" if it is safe.
 
     The text is the rest of a sentence about the file.
     """
-    if (scope := _describe_scope(previous)) != _describe_scope(new):
-        return f"has a backup of {scope}, and the new one is of {_describe_scope(new)}"
+    if (scope := _describe_what_is_backed_up(previous)) != _describe_what_is_backed_up(new):
+        return f"has a backup of {scope}, and the new one is of {_describe_what_is_backed_up(new)}"
     if previous.highest_revision and not (previous.source_id and previous.source_id == new.source_id):
         return "has a backup that is not known to be of this etcd's current data, so it may have data that are lost"
     if previous.highest_revision > new.highest_revision:
@@ -84,7 +84,7 @@ def describe_overwrite_risk(previous: Backup, new: Backup) -> str:
     return ""
 
 
-def _describe_scope(backup: Backup) -> str:
+def _describe_what_is_backed_up(backup: Backup) -> str:
     if backup.cluster:
         return f"the cluster {backup.cluster!r}"
     return f"the group {backup.only_group!r}" if backup.only_group else "all groups"

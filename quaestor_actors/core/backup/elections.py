@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import (
-    RESTORE_CANDIDATE_NAME,
+    BACKUP_RESTORE_CANDIDATE_NAME,
     GroupState,
     HandOverRequest,
     apply_group_events,
@@ -57,22 +57,25 @@ def plan_leadership_takeover(
     """
     leaders = find_leaders_to_replace(groups, lease)
     for name in sorted({*restored_groups, *leaders}):
-        group, own = groups.get(name, GroupState()), keys.build_candidate_key(name, lease, RESTORE_CANDIDATE_NAME)
+        group, own = (
+            groups.get(name, GroupState()),
+            keys.build_candidate_key(name, lease, BACKUP_RESTORE_CANDIDATE_NAME),
+        )
         if own not in group.candidates:
-            yield Put(key=own, value=RESTORE_CANDIDATE_NAME, lease=lease)
-        request = HandOverRequest(token=group.token, next_leader=RESTORE_CANDIDATE_NAME, requester=by)
+            yield Put(key=own, value=BACKUP_RESTORE_CANDIDATE_NAME, lease=lease)
+        request = HandOverRequest(token=group.token, next_leader=BACKUP_RESTORE_CANDIDATE_NAME, requester=by)
         if name in leaders and group.hand_over != request:
             yield Put(key=keys.build_hand_over_key(name), value=encode_hand_over(request), lease=lease)
 
 
-def build_resignation_operations(group: str, lease: int) -> list[Operation]:
+def build_operations_to_resign_as_leader(group: str, lease: int) -> list[Operation]:
     """Return the etcd operations that end the restore's leadership of a group.
 
     They let the next member lead, and tell it why.
     """
     why = Put(
         key=keys.build_end_reason_key(group),
-        value=encode_end_reason(RESTORE_CANDIDATE_NAME, "the backup is restored"),
+        value=encode_end_reason(BACKUP_RESTORE_CANDIDATE_NAME, "the backup is restored"),
         lease=lease,
     )
-    return [Delete(key=keys.build_candidate_key(group, lease, RESTORE_CANDIDATE_NAME)), why]
+    return [Delete(key=keys.build_candidate_key(group, lease, BACKUP_RESTORE_CANDIDATE_NAME)), why]

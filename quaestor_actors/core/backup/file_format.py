@@ -14,9 +14,9 @@ from hashlib import sha256
 from sys import intern
 from typing import TYPE_CHECKING, Final, NotRequired, TypedDict, TypeVar
 
-from quaestor_actors.core.backup.contents import Backup, JobName
+from quaestor_actors.core.backup.contents import Backup, JobHistoryKey
 from quaestor_actors.core.job.record import JobHistory, format_job_record, parse_job_record
-from quaestor_actors.core.peers.keys import ValueName
+from quaestor_actors.core.peers.keys import GroupDataKey
 
 T = TypeVar("T")
 
@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     class _StepLineJson(TypedDict):
         step: str
         record: str
-        """The runs of the one-off step, as formatted by `core.hosts.step_record.format_runs`."""
+        """The runs of the one-off step, as formatted by `core.hosts.step_record.format_one_off_run_record`."""
 
 
 class UnusableBackupError(ValueError):
@@ -106,8 +106,8 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
     rest = iter(lines)
     first = next(rest, b"")
     header, checksum = parse_header(first), sha256(first)
-    values: dict[ValueName, str] = {}
-    jobs: dict[JobName, JobHistory] = {}
+    values: dict[GroupDataKey, str] = {}
+    jobs: dict[JobHistoryKey, JobHistory] = {}
     steps: dict[str, str] = {}
     for number, line in enumerate(rest, start=2):
         try:
@@ -115,13 +115,13 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
             if "sha256" in document:
                 break
             if "job" in document:
-                job = JobName(_read_field(document, "job", str), _read_field(document, "host", str))
+                job = JobHistoryKey(_read_field(document, "job", str), _read_field(document, "host", str))
                 jobs[job] = parse_job_record(_read_field(document, "record", str))
             elif "step" in document:
                 steps[_read_field(document, "step", str)] = _read_field(document, "record", str)
             else:
                 group, state = intern(_read_field(document, "group", str)), intern(_read_field(document, "state", str))
-                name = ValueName(group, state, _read_field(document, "key", str))
+                name = GroupDataKey(group, state, _read_field(document, "key", str))
                 values[name] = _read_field(document, "value", str)
         except _PARSE_ERRORS as error:
             raise _build_damage_error(line, number) from error

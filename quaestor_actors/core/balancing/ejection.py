@@ -25,20 +25,20 @@ EJECTION_ODDS_RATIO = 2.0
 The margin between the error rates must be reached, too.
 """
 
-AFFINITY_ERROR_RATE_MARGIN = 0.75
+SESSION_AFFINITY_EJECTION_MARGIN = 0.75
 """How much worse than its siblings a member must be for an ejection, if sessions stick to members.
 
 The margin is a fraction of the siblings' success rate. It is high because all calls of one broken session fail at the
 same member, even a healthy one, whereas a broken member fails nearly all its calls.
 """
 
-EJECTION_EVIDENCE_THRESHOLD = 13.0
+LOG_LIKELIHOOD_TO_EJECT = 13.0
 """The log-likelihood ratio at which a member's higher error rate counts as significant.
 
 It corresponds to a chance of about one in a million.
 """
 
-PROBATION_EVIDENCE_THRESHOLD = 3.0
+LOG_LIKELIHOOD_TO_EJECT_ON_PROBATION = 3.0
 """The log-likelihood ratio at which a member on probation is ejected again.
 
 One failed call is enough, unless its siblings fail, too.
@@ -78,17 +78,17 @@ CALLS_TO_END_PROBATION = 50
 Each call multiplies its share by `PROBATION_SHARE_GROWTH`.
 """
 
-IDLE_SHARE_RESET_S = 60.0
+IDLE_TIME_TO_END_EJECTIONS_S = 60.0
 """The seconds without any call to the service after which all its members get their full shares again."""
 
-SIBLING_WINDOW_CALLS = 20
-EARLY_PROBATION_ERROR_RATIO = 0.75
+MIN_CALLS_PER_SIBLING_SAMPLE = 20
+SIBLING_ERROR_RATIO_TO_END_EJECTION = 0.75
 """The fraction of an ejected member's error rate that its siblings must reach to end its ejection early.
 
 The member's probation then begins at once. The siblings' rate is that of their latest sample of calls.
 """
 
-FAILURES_TO_DISTRUST_LOAD = 2
+FAILED_CALLS_TO_IGNORE_REPORTED_LOAD = 2
 """The number of failed calls in a row after which a member's low load is no longer trusted.
 
 The load may be low only because its calls fail quickly.
@@ -127,8 +127,8 @@ class CallCounts(NamedTuple):
         return CallCounts(self.ended - other.ended, self.failed_calls - other.failed_calls)
 
 
-ONE_SUCCESSFUL_CALL = CallCounts(1, 0)
-ONE_FAILED_CALL = CallCounts(1, 1)
+COUNTS_OF_ONE_SUCCESSFUL_CALL = CallCounts(1, 0)
+COUNTS_OF_ONE_FAILED_CALL = CallCounts(1, 1)
 _NO_CALLS = CallCounts()
 
 
@@ -136,11 +136,11 @@ def has_clearly_higher_error_rate(
     own: CallCounts,
     others: CallCounts,
     *,
-    evidence: float = EJECTION_EVIDENCE_THRESHOLD,
+    evidence: float = LOG_LIKELIHOOD_TO_EJECT,
     margin: float = EJECTION_ERROR_RATE_MARGIN,
 ) -> bool:
     """Return whether a member's error rate is higher than its siblings', with statistical significance."""
-    if not _has_higher_error_rate(own, others, margin):
+    if not _exceeds_sibling_error_rate(own, others, margin):
         return False
     return (
         _compute_log_likelihood(own) + _compute_log_likelihood(others) - _compute_log_likelihood(own.add(others))
@@ -164,7 +164,7 @@ def pick_member_by_share(shares: Mapping[K, float], *, others: int, chance: floa
     return None
 
 
-def _has_higher_error_rate(own: CallCounts, others: CallCounts, margin: float) -> bool:
+def _exceeds_sibling_error_rate(own: CallCounts, others: CallCounts, margin: float) -> bool:
     has_higher_odds = own.failed_calls * (
         others.ended - others.failed_calls
     ) >= EJECTION_ODDS_RATIO * others.failed_calls * (own.ended - own.failed_calls)
@@ -220,25 +220,25 @@ class _FailureWindow:
     """The calls counted since a member's first failure, to decide whether to eject the member."""
 
     began_at: float
-    healthy_calls_at_start: CallCounts
-    success_streak_at_start: int
+    service_calls_at_first_failure: CallCounts
+    successes_before_first_failure: int
     """The number of successful calls in a row that the service had when the failure window began."""
-    evidence_threshold: float
+    log_likelihood_to_eject: float
     member_calls: CallCounts = _NO_CALLS
 
 
 @dataclass(slots=True, kw_only=True)
-class _EjectionState:
+class _EjectedMemberState:
     """The state of a member that is ejected or on probation."""
 
     ejection: Ejection
     ejection_duration_s: float
     probation_starts_at: float
-    healthy_calls_at_start: CallCounts
-    earlier_sibling_calls: CallCounts
+    service_calls_at_sample_start: CallCounts
+    last_sibling_call_sample: CallCounts
     """The latest complete sample of the siblings' calls, with which the member is compared.
 
-    The next sample is counted from `healthy_calls_at_start`.
+    The next sample is counted from `service_calls_at_sample_start`.
     """
     probation_calls: CallCounts | None = None
     """The member's call counts during its probation, or None if the probation has not begun."""
@@ -265,13 +265,13 @@ class EjectionTracker(Generic[K]):
         A change replaces the dictionary.
         """
         self.failing_members: frozenset[K] = frozenset()
-        """The members that have failed at least `FAILURES_TO_DISTRUST_LOAD` calls in a row."""
+        """The members that have failed at least `FAILED_CALLS_TO_IGNORE_REPORTED_LOAD` calls in a row."""
         self._stats_by_member: dict[K, _MemberCallStats] = {}
         self._failure_windows: dict[K, _FailureWindow] = {}
-        self._ejection_states: dict[K, _EjectionState] = {}
-        self._healthy_member_calls = _NO_CALLS
+        self._ejection_states: dict[K, _EjectedMemberState] = {}
+        self._healthy_members_call_counts = _NO_CALLS
         """All calls that members have ended while they were neither ejected nor on probation."""
-        self._success_streak = 0
+        self._consecutive_successful_calls = 0
         self._decayed_failure_count = 0.0
         self._decayed_at: float | None = None
         self._checked_at = -math.inf
@@ -287,8 +287,8 @@ class EjectionTracker(Generic[K]):
 
     def record_calls(self, results: Iterable[tuple[K, CallCounts]], *, now: float) -> None:
         """Record calls that have ended at about the same time, with one entry for each member."""
-        self._decay_recent_calls(now)
-        pool, successes, has_failures = self._healthy_member_calls, self._success_streak, False
+        self._decay_call_counts(now)
+        pool, successes, has_failures = self._healthy_members_call_counts, self._consecutive_successful_calls, False
         touched: list[K] = []
         for key, calls in results:
             if not calls.ended:
@@ -300,22 +300,24 @@ class EjectionTracker(Generic[K]):
                     restriction.probation_calls = restriction.probation_calls.add(calls)
                     touched.append(key)
                 continue
-            self._healthy_member_calls = self._healthy_member_calls.add(calls)
+            self._healthy_members_call_counts = self._healthy_members_call_counts.add(calls)
             if calls.failed_calls and key not in self._failure_windows:
                 # A service that fails all the time has many failure windows, and so more of them are long by chance.
-                evidence = EJECTION_EVIDENCE_THRESHOLD + math.log1p(self._decayed_failure_count)
+                evidence = LOG_LIKELIHOOD_TO_EJECT + math.log1p(self._decayed_failure_count)
                 self._failure_windows[key] = _FailureWindow(
                     began_at=now,
-                    healthy_calls_at_start=pool,
-                    success_streak_at_start=successes,
-                    evidence_threshold=evidence,
+                    service_calls_at_first_failure=pool,
+                    successes_before_first_failure=successes,
+                    log_likelihood_to_eject=evidence,
                 )
             if (run := self._failure_windows.get(key)) is not None:
                 run.member_calls = run.member_calls.add(calls)
                 touched.append(key)
             has_failures = has_failures or bool(calls.failed_calls)
-        self._decayed_failure_count += self._healthy_member_calls.failed_calls - pool.failed_calls
-        self._success_streak = 0 if has_failures else successes + self._healthy_member_calls.ended - pool.ended
+        self._decayed_failure_count += self._healthy_members_call_counts.failed_calls - pool.failed_calls
+        self._consecutive_successful_calls = (
+            0 if has_failures else successes + self._healthy_members_call_counts.ended - pool.ended
+        )
         for key in touched:
             if key in self._failure_windows:
                 self._evaluate_failure_window(key, now, may_end=True)
@@ -327,12 +329,12 @@ class EjectionTracker(Generic[K]):
     def advance(self, now: float) -> None:
         """Eject the members that fail too many calls, and begin the probations that are due."""
         self._checked_at = now
-        self._decay_recent_calls(now)
+        self._decay_call_counts(now)
         for key in [
             key for key, run in self._failure_windows.items() if run.member_calls.failed_calls >= MIN_FAILURES_TO_EJECT
         ]:
             self._evaluate_failure_window(key, now, may_end=False)
-        if self.reduced_shares and now >= self._last_call_at + IDLE_SHARE_RESET_S:
+        if self.reduced_shares and now >= self._last_call_at + IDLE_TIME_TO_END_EJECTIONS_S:
             self._ejection_states, self.reduced_shares = {}, {}
         for key, restriction in self._ejection_states.items():
             if restriction.probation_calls is None and (
@@ -383,10 +385,10 @@ class EjectionTracker(Generic[K]):
         member.decayed_ended_calls += ended
         member.decayed_failed_calls += failed
         member.failures_in_a_row = member.failures_in_a_row + failed if failed == ended else 0
-        if (member.failures_in_a_row >= FAILURES_TO_DISTRUST_LOAD) != (key in self.failing_members):
+        if (member.failures_in_a_row >= FAILED_CALLS_TO_IGNORE_REPORTED_LOAD) != (key in self.failing_members):
             self.failing_members ^= {key}
 
-    def _decay_recent_calls(self, now: float) -> None:
+    def _decay_call_counts(self, now: float) -> None:
         if self._decayed_at is None:
             self._decayed_at = now
         if now < self._decayed_at + ERROR_RATE_HALF_LIFE_S / 4:
@@ -399,13 +401,15 @@ class EjectionTracker(Generic[K]):
 
     def _evaluate_failure_window(self, key: K, now: float, *, may_end: bool) -> None:
         run = self._failure_windows[key]
-        siblings = compared = self._healthy_member_calls.subtract(run.healthy_calls_at_start).subtract(run.member_calls)
+        siblings = compared = self._healthy_members_call_counts.subtract(run.service_calls_at_first_failure).subtract(
+            run.member_calls
+        )
         if not siblings.failed_calls and siblings.ended * run.member_calls.error_rate >= MIN_EXPECTED_SIBLING_FAILURES:
-            compared = CallCounts(siblings.ended + run.success_streak_at_start, 0)
+            compared = CallCounts(siblings.ended + run.successes_before_first_failure, 0)
         if now >= run.began_at + MAX_FAILURE_WINDOW_S:
             del self._failure_windows[key]
         elif run.member_calls.failed_calls >= MIN_FAILURES_TO_EJECT and has_clearly_higher_error_rate(
-            run.member_calls, compared, evidence=run.evidence_threshold, margin=self.error_rate_margin
+            run.member_calls, compared, evidence=run.log_likelihood_to_eject, margin=self.error_rate_margin
         ):
             del self._failure_windows[key]
             self._eject_member(
@@ -416,7 +420,7 @@ class EjectionTracker(Generic[K]):
                 now,
             )
         elif may_end and (
-            not _has_higher_error_rate(run.member_calls, siblings, self.error_rate_margin)
+            not _exceeds_sibling_error_rate(run.member_calls, siblings, self.error_rate_margin)
             or run.member_calls.ended >= MAX_FAILURE_WINDOW_CALLS
         ):
             del self._failure_windows[key]
@@ -424,11 +428,11 @@ class EjectionTracker(Generic[K]):
     def _evaluate_probation(self, key: K, now: float) -> None:
         restriction = self._ejection_states[key]
         own = restriction.probation_calls or _NO_CALLS
-        siblings = self._healthy_member_calls.subtract(restriction.healthy_calls_at_start).add(
-            restriction.earlier_sibling_calls
+        siblings = self._healthy_members_call_counts.subtract(restriction.service_calls_at_sample_start).add(
+            restriction.last_sibling_call_sample
         )
         if has_clearly_higher_error_rate(
-            own, siblings, evidence=PROBATION_EVIDENCE_THRESHOLD, margin=self.error_rate_margin
+            own, siblings, evidence=LOG_LIKELIHOOD_TO_EJECT_ON_PROBATION, margin=self.error_rate_margin
         ):
             last = restriction.ejection
             ejection = Ejection(
@@ -448,26 +452,29 @@ class EjectionTracker(Generic[K]):
         self._set_share(key, self._compute_probation_share(own.ended))
 
     def _eject_member(self, key: K, ejection: Ejection, siblings: CallCounts, delay_s: float, now: float) -> None:
-        self._ejection_states[key] = _EjectionState(
+        self._ejection_states[key] = _EjectedMemberState(
             ejection=ejection,
             ejection_duration_s=delay_s,
             probation_starts_at=now + delay_s,
-            healthy_calls_at_start=self._healthy_member_calls,
-            earlier_sibling_calls=siblings,
+            service_calls_at_sample_start=self._healthy_members_call_counts,
+            last_sibling_call_sample=siblings,
         )
         # It gets too few calls to outweigh its earlier successes.
         self._set_recent_calls(key, ejection.member_calls)
         self._set_share(key, 0.0)
 
-    def _are_siblings_failing_too(self, restriction: _EjectionState) -> bool:
+    def _are_siblings_failing_too(self, restriction: _EjectedMemberState) -> bool:
         """Return whether the siblings have lately failed nearly as often as the ejected member did."""
-        window = self._healthy_member_calls.subtract(restriction.healthy_calls_at_start)
-        if window.ended < SIBLING_WINDOW_CALLS:
+        window = self._healthy_members_call_counts.subtract(restriction.service_calls_at_sample_start)
+        if window.ended < MIN_CALLS_PER_SIBLING_SAMPLE:
             return False
-        restriction.healthy_calls_at_start, restriction.earlier_sibling_calls = self._healthy_member_calls, window
+        restriction.service_calls_at_sample_start, restriction.last_sibling_call_sample = (
+            self._healthy_members_call_counts,
+            window,
+        )
         return (
             window.failed_calls > MIN_FAILURES_TO_EJECT
-            and window.error_rate >= EARLY_PROBATION_ERROR_RATIO * restriction.ejection.member_calls.error_rate
+            and window.error_rate >= SIBLING_ERROR_RATIO_TO_END_EJECTION * restriction.ejection.member_calls.error_rate
         )
 
     def _compute_probation_share(self, calls: int) -> float:

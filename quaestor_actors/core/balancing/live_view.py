@@ -3,11 +3,11 @@
 Clients are answered from this view alone.
 
 - `decide` takes an event and returns the next view and the effects to perform.
-- `discover` returns usable locations in random order, `discover_top` the best ones.
+- `discover_shuffled_locations` returns usable locations in random order, `discover_top` the best ones.
 
 The balancer offers a location while its health is serving and its last `ReportLoad` was answered in time with a
-capacity above 0. `discover` also returns locations that serve but do not report their load. A location that is too
-busy to answer is handed out only if its service has no other: a queue is better than no answer.
+capacity above 0. `discover_shuffled_locations` also returns locations that serve but do not report their load. A
+location that is too busy to answer is handed out only if its service has no other: a queue is better than no answer.
 
 Views are immutable, so a reader on any thread sees a complete one. Events of an older incarnation of a location are
 dropped.
@@ -61,13 +61,13 @@ class HandOuts(NamedTuple):
     Each bucket has the time of its first hand-out and their number. The oldest bucket comes first.
     """
 
-    time_buckets: tuple[tuple[float, int], ...] = ()
+    counts_per_time_bucket: tuple[tuple[float, int], ...] = ()
     total: int = 0
     """The number of hand-outs in all time buckets."""
 
     def with_new_hand_outs(self, times: int, *, lifetime_s: float, now: float) -> HandOuts:
         """Return the hand-outs with `times` new ones, and without those whose lifetime is over."""
-        groups, total = self.time_buckets, self.total + times
+        groups, total = self.counts_per_time_bucket, self.total + times
         if groups and now < groups[-1][0] + lifetime_s / _HAND_OUT_BUCKET_COUNT:
             began_at, number = groups[-1]
             return HandOuts((*groups[:-1], (began_at, number + times)), total)
@@ -79,7 +79,7 @@ class HandOuts(NamedTuple):
         """Return the hand-outs without the oldest `number` of them; none if there are fewer."""
         if number >= self.total:
             return NO_HAND_OUTS
-        left, groups = number, list(self.time_buckets)
+        left, groups = number, list(self.counts_per_time_bucket)
         while left >= groups[0][1]:
             left -= groups.pop(0)[1]
         groups[0] = groups[0][0], groups[0][1] - left
@@ -108,7 +108,7 @@ class LiveLocation:
 
     It is None unless the location serves and answers `ReportLoad`.
     """
-    busy_ranking_candidate: Candidate | None = None
+    fallback_candidate_while_busy: Candidate | None = None
     """The input for ranking a location that is too busy to answer, or None if it is not busy.
 
     It is used only if its service offers no other location.
@@ -116,12 +116,12 @@ class LiveLocation:
     reports_no_load: bool = False
     """Whether the location serves but reports no load.
 
-    `discover` can return such a location, but it cannot be ranked.
+    `discover_shuffled_locations` can return such a location, but it cannot be ranked.
     """
     load_reported_at: float | None = None
-    pending_hand_outs: HandOuts = NO_HAND_OUTS
+    hand_outs_not_in_load_report: HandOuts = NO_HAND_OUTS
     """The hand-outs that the location's load report does not include yet."""
-    hand_outs_at_last_poll: int = 0
+    hand_out_count_at_last_load_poll: int = 0
     """The number of hand-outs that were pending when `ReportLoad` was last called.
 
     The answer to that call may include their requests.
@@ -139,7 +139,7 @@ class LiveLocation:
 
     @property
     def status(self) -> OfferStatus:
-        """Whether the balancer sends clients to the location; `reason` says why."""
+        """Whether the balancer sends clients to the location; `offer_status_reason` says why."""
         if self.is_usable:
             return OfferStatus.OFFERED
         awaits_load = self.health is Health.SERVING and self.ranking_candidate is None and self.load_failure is None
@@ -148,16 +148,16 @@ class LiveLocation:
         return OfferStatus.WITHHELD
 
     @property
-    def reason(self) -> str:
+    def offer_status_reason(self) -> str:
         """A readable explanation of why the location is offered, pending or withheld."""
         if self.health is None:
             return "waiting for the first health check"
         if self.health is not Health.SERVING:
-            return self.health_detail if self.busy_ranking_candidate is None else f"busy: {self.health_detail}"
+            return self.health_detail if self.fallback_candidate_while_busy is None else f"busy: {self.health_detail}"
         if self.reports_no_load:
             return f"DiscoverTopServices leaves it out: {self.load_failure}"
         if self.load_failure is not None:
-            return self.load_failure if self.busy_ranking_candidate is None else f"busy: {self.load_failure}"
+            return self.load_failure if self.fallback_candidate_while_busy is None else f"busy: {self.load_failure}"
         if self.ranking_candidate is None:
             return "waiting for the first load report"
         return "serving" if self.is_offered else "its request capacity is 0"
@@ -178,12 +178,14 @@ class LiveLocation:
             Candidate(location=self.registration.location, report=_FULL_LOAD_REPORT) if health is Health.BUSY else None
         )
         return LiveLocation(
-            registration=self.registration, health=health, health_detail=detail, busy_ranking_candidate=busy
+            registration=self.registration, health=health, health_detail=detail, fallback_candidate_while_busy=busy
         )
 
-    def with_load_requested(self) -> LiveLocation:
+    def with_load_poll_started(self) -> LiveLocation:
         """Return the entry updated for a `ReportLoad` call that has just begun."""
-        return replace(self, hand_outs_at_last_poll=self.ranking_candidate.handed_out if self.ranking_candidate else 0)
+        return replace(
+            self, hand_out_count_at_last_load_poll=self.ranking_candidate.handed_out if self.ranking_candidate else 0
+        )
 
     def with_load_report(self, report: LoadReport, *, now: float) -> LiveLocation:
         """Return the entry updated with a new load report.
@@ -192,11 +194,15 @@ class LiveLocation:
         """
         if self.health is not Health.SERVING:
             return self
-        candidate, on_their_way, asked = self.ranking_candidate, self.pending_hand_outs, self.hand_outs_at_last_poll
+        candidate, on_their_way, asked = (
+            self.ranking_candidate,
+            self.hand_outs_not_in_load_report,
+            self.hand_out_count_at_last_load_poll,
+        )
         if candidate is None:
             candidate = Candidate(location=self.registration.location, report=report)
         elif candidate.report != report:
-            arrived = self._count_arrived_hand_outs(candidate.report, report)
+            arrived = self._count_hand_outs_in_new_report(candidate.report, report)
             on_their_way, asked = on_their_way.drop_oldest(arrived), max(asked - arrived, 0)
             candidate = Candidate(
                 location=candidate.location,
@@ -211,16 +217,16 @@ class LiveLocation:
             health_detail=self.health_detail,
             ranking_candidate=candidate,
             load_reported_at=now,
-            pending_hand_outs=on_their_way,
-            hand_outs_at_last_poll=asked,
+            hand_outs_not_in_load_report=on_their_way,
+            hand_out_count_at_last_load_poll=asked,
         )
 
-    def _count_arrived_hand_outs(self, before: LoadReport, after: LoadReport) -> int:
+    def _count_hand_outs_in_new_report(self, before: LoadReport, after: LoadReport) -> int:
         """Return how many of the oldest pending hand-outs are included in the newer load report."""
         if before.started_requests is not None and after.started_requests is not None:
             return max(after.started_requests - before.started_requests, 0)
         # Any change may mean that they arrived, but the answer cannot include hand-outs made after the call.
-        return self.hand_outs_at_last_poll
+        return self.hand_out_count_at_last_load_poll
 
     def build_ranking_update(self, now: float, *, hand_out_lifetime_s: float, report_max_age_s: float) -> RankingUpdate:
         """Return the location's current ranking candidate, and the time until which it stays valid.
@@ -234,10 +240,10 @@ class LiveLocation:
         if candidate is None or self.load_reported_at is None or candidate.report.request_capacity == 0:
             return RankingUpdate(location, None)
         valid_until = math.inf
-        if self.pending_hand_outs.time_buckets:
+        if self.hand_outs_not_in_load_report.counts_per_time_bucket:
             # Earlier hand-outs expire at the next hand-out: each expiry moves the candidate in the order, which is
             # slow.
-            valid_until = self.pending_hand_outs.time_buckets[-1][0] + hand_out_lifetime_s
+            valid_until = self.hand_outs_not_in_load_report.counts_per_time_bucket[-1][0] + hand_out_lifetime_s
             if now >= valid_until:
                 candidate, valid_until = replace(candidate, handed_out=0), math.inf
         stale_at = self.load_reported_at + report_max_age_s
@@ -252,15 +258,15 @@ class LiveLocation:
         """
         if self.health is not Health.SERVING:
             return self
-        busy_candidate = self.ranking_candidate if self.is_offered else self.busy_ranking_candidate
+        busy_candidate = self.ranking_candidate if self.is_offered else self.fallback_candidate_while_busy
         return replace(
             self,
             ranking_candidate=None,
-            busy_ranking_candidate=busy_candidate if is_busy else None,
+            fallback_candidate_while_busy=busy_candidate if is_busy else None,
             load_failure=reason,
             reports_no_load=is_refusal,
-            pending_hand_outs=NO_HAND_OUTS,
-            hand_outs_at_last_poll=0,
+            hand_outs_not_in_load_report=NO_HAND_OUTS,
+            hand_out_count_at_last_load_poll=0,
         )
 
     def with_hand_outs(self, times: int, *, lifetime_s: float, now: float) -> LiveLocation:
@@ -271,9 +277,9 @@ class LiveLocation:
             lifetime_s: Hand-outs older than this are dropped: their clients never came.
             now: Seconds of the monotonic clock.
         """
-        hand_outs = self.pending_hand_outs.with_new_hand_outs(times, lifetime_s=lifetime_s, now=now)
-        lapsed = self.pending_hand_outs.total + times - hand_outs.total
-        candidate, busy_candidate = self.ranking_candidate, self.busy_ranking_candidate
+        hand_outs = self.hand_outs_not_in_load_report.with_new_hand_outs(times, lifetime_s=lifetime_s, now=now)
+        lapsed = self.hand_outs_not_in_load_report.total + times - hand_outs.total
+        candidate, busy_candidate = self.ranking_candidate, self.fallback_candidate_while_busy
         if candidate is not None:
             candidate = candidate.handed_out_to(hand_outs.total, now=now)
         elif busy_candidate is not None:
@@ -285,11 +291,11 @@ class LiveLocation:
             health_detail=self.health_detail,
             load_failure=self.load_failure,
             ranking_candidate=candidate,
-            busy_ranking_candidate=busy_candidate,
+            fallback_candidate_while_busy=busy_candidate,
             load_reported_at=self.load_reported_at,
-            pending_hand_outs=hand_outs,
+            hand_outs_not_in_load_report=hand_outs,
             # Expired hand-outs must not be subtracted twice.
-            hand_outs_at_last_poll=max(self.hand_outs_at_last_poll - lapsed, 0),
+            hand_out_count_at_last_load_poll=max(self.hand_out_count_at_last_load_poll - lapsed, 0),
         )
 
 
@@ -300,23 +306,23 @@ class ServiceLocations:
     A changed copy shares all unchanged shards with the original.
     """
 
-    shards: tuple[Mapping[Location, LiveLocation], ...] = ({},) * _SHARD_COUNT
+    location_shards: tuple[Mapping[Location, LiveLocation], ...] = ({},) * _SHARD_COUNT
     """The entries, split into shards. The hash of a location selects its shard."""
-    order_cache: RankingCache = field(default=RankingCache(), compare=False)
+    ranking_cache: RankingCache = field(default=RankingCache(), compare=False)
 
     def __iter__(self) -> Iterator[Location]:
-        return chain.from_iterable(self.shards)
+        return chain.from_iterable(self.location_shards)
 
     def __getitem__(self, location: Location) -> LiveLocation:
-        return self.shards[hash(location) % _SHARD_COUNT][location]
+        return self.location_shards[hash(location) % _SHARD_COUNT][location]
 
     def get(self, location: Location) -> LiveLocation | None:
         """Return the entry of the location, or None."""
-        return self.shards[hash(location) % _SHARD_COUNT].get(location)
+        return self.location_shards[hash(location) % _SHARD_COUNT].get(location)
 
     def iter_entries(self) -> Iterator[LiveLocation]:
         """Yield every entry."""
-        return chain.from_iterable(shard.values() for shard in self.shards)
+        return chain.from_iterable(shard.values() for shard in self.location_shards)
 
     def with_entries(
         self,
@@ -335,20 +341,20 @@ class ServiceLocations:
         changed: dict[int, dict[Location, LiveLocation]] = {}
         for entry in entries:
             location = entry.registration.location
-            _copy_shard_on_write(changed, self.shards, location)[location] = entry
+            _get_writable_shard_copy(changed, self.location_shards, location)[location] = entry
         return ServiceLocations(
-            shards=_replace_shards(self.shards, changed),
-            order_cache=(order_cache or self.order_cache).with_outdated_locations(reranked),
+            location_shards=_merge_changed_location_shards(self.location_shards, changed),
+            ranking_cache=(order_cache or self.ranking_cache).with_outdated_locations(reranked),
         )
 
     def remove_locations(self, locations: Collection[Location]) -> ServiceLocations:
         """Return a copy without these locations, all of which must be in it."""
         changed: dict[int, dict[Location, LiveLocation]] = {}
         for location in locations:
-            del _copy_shard_on_write(changed, self.shards, location)[location]
+            del _get_writable_shard_copy(changed, self.location_shards, location)[location]
         return ServiceLocations(
-            shards=_replace_shards(self.shards, changed),
-            order_cache=self.order_cache.with_outdated_locations(locations),
+            location_shards=_merge_changed_location_shards(self.location_shards, changed),
+            ranking_cache=self.ranking_cache.with_outdated_locations(locations),
         )
 
     def with_all_entries_replaced(self, entries: Mapping[Location, LiveLocation]) -> ServiceLocations:
@@ -359,13 +365,15 @@ class ServiceLocations:
         shards: list[dict[Location, LiveLocation]] = [{} for _ in range(_SHARD_COUNT)]
         for location, entry in entries.items():
             shards[hash(location) % _SHARD_COUNT][location] = entry
-        return ServiceLocations(shards=tuple(shards), order_cache=self.order_cache.with_outdated_locations(changed))
+        return ServiceLocations(
+            location_shards=tuple(shards), ranking_cache=self.ranking_cache.with_outdated_locations(changed)
+        )
 
 
 _Shards = tuple[Mapping[Location, LiveLocation], ...]
 
 
-def _copy_shard_on_write(
+def _get_writable_shard_copy(
     changed: dict[int, dict[Location, LiveLocation]], shards: _Shards, location: Location
 ) -> dict[Location, LiveLocation]:
     index = hash(location) % _SHARD_COUNT
@@ -374,7 +382,7 @@ def _copy_shard_on_write(
     return changed[index]
 
 
-def _replace_shards(shards: _Shards, changed: Mapping[int, Mapping[Location, LiveLocation]]) -> _Shards:
+def _merge_changed_location_shards(shards: _Shards, changed: Mapping[int, Mapping[Location, LiveLocation]]) -> _Shards:
     result = list(shards)
     for index, shard in changed.items():
         result[index] = shard
@@ -402,7 +410,7 @@ class LiveView:
         for service in self.services.values():
             yield from service.iter_entries()
 
-    def find_entry(self, registration: Registration) -> LiveLocation | None:
+    def find_live_location(self, registration: Registration) -> LiveLocation | None:
         """Return the entry with exactly this location and incarnation, or None if there is none."""
         entry = self.services.get(get_service_key(registration.location), _NO_LOCATIONS).get(registration.location)
         return entry if entry is not None and entry.registration == registration else None
@@ -417,7 +425,7 @@ class LiveView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LocationsChanged:
+class LocationListReplaced:
     """The event that gives the complete new list of registered locations.
 
     Of two incarnations of one location, the newer counts.
@@ -427,7 +435,7 @@ class LocationsChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LocationsUpdated:
+class LocationsAddedOrRemoved:
     """The registry has added or replaced some locations and removed others."""
 
     added_registrations: tuple[Registration, ...] = ()
@@ -469,13 +477,15 @@ class LoadRequestFailed:
 
     registration: Registration
     reason: str
-    is_busy: bool = False
+    is_server_busy: bool = False
     """Whether the server is alive, but too busy to answer."""
     reports_no_load: bool = False
     """Whether the server is alive, but does not report its load."""
 
 
-Event = LocationsChanged | LocationsUpdated | HealthChanged | LoadRequested | LoadReported | LoadRequestFailed
+Event = (
+    LocationListReplaced | LocationsAddedOrRemoved | HealthChanged | LoadRequested | LoadReported | LoadRequestFailed
+)
 
 
 # Effects
@@ -531,11 +541,11 @@ Effect = (
 
 def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple[Effect, ...]]:
     """Apply an event to the view, and return the new view and the effects to perform in order."""
-    if isinstance(event, LocationsChanged):
+    if isinstance(event, LocationListReplaced):
         return _replace_all_locations(view, event)
-    if isinstance(event, LocationsUpdated):
+    if isinstance(event, LocationsAddedOrRemoved):
         return _update_locations(view, event)
-    before = view.find_entry(event.registration)
+    before = view.find_live_location(event.registration)
     if before is None:
         return view, ()
     match event:
@@ -545,11 +555,13 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
             serves = event.is_health_unknown and not event.registration.is_static
             after = before.with_health(Health.SERVING if serves else event.health, event.detail)
         case LoadRequested():
-            after = before.with_load_requested()
+            after = before.with_load_poll_started()
         case LoadReported():
             after = before.with_load_report(event.report, now=now)
         case LoadRequestFailed():
-            after = before.with_load_failure(event.reason, is_busy=event.is_busy, is_refusal=event.reports_no_load)
+            after = before.with_load_failure(
+                event.reason, is_busy=event.is_server_busy, is_refusal=event.reports_no_load
+            )
         case _:
             assert_never(event)
     # Most reports repeat the last one. They do not change the order, unless the last one was already too old.
@@ -559,10 +571,10 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
     location = event.registration.location
     key = get_service_key(location)
     service = view.services[key].with_entries((after,), reranked=() if is_renewal else (location,))
-    return _with_service(view, key, service), _list_transition_effects(before, after)
+    return _with_service_locations(view, key, service), _list_transition_effects(before, after)
 
 
-def discover(
+def discover_shuffled_locations(
     view: LiveView,
     *,
     scope: str,
@@ -595,12 +607,12 @@ def list_usable_entries(view: LiveView, *, scope: str, service_name: str) -> lis
     """
     entries = list(view.services.get((scope, service_name), _NO_LOCATIONS).iter_entries())
     usable = [each for each in entries if each.is_usable]
-    return usable or [each for each in entries if each.busy_ranking_candidate is not None]
+    return usable or [each for each in entries if each.fallback_candidate_while_busy is not None]
 
 
 def is_last_usable_location(view: LiveView, registration: Registration) -> bool:
     """Return whether this is the only location of its service to which clients are sent."""
-    entry = view.find_entry(registration)
+    entry = view.find_live_location(registration)
     if entry is None or not entry.is_usable:
         return False
     others = (
@@ -609,7 +621,7 @@ def is_last_usable_location(view: LiveView, registration: Registration) -> bool:
     return not any(each.is_usable for each in others)
 
 
-def select_majority_tls_mode(entries: Sequence[LiveLocation]) -> Sequence[LiveLocation]:
+def select_locations_in_majority_tls_mode(entries: Sequence[LiveLocation]) -> Sequence[LiveLocation]:
     """Return only the locations with TLS, or only those without, whichever are the majority.
 
     An xDS client uses either TLS or plain text for a whole service. So while a service switches between the two, the
@@ -656,8 +668,8 @@ def discover_top(
     service = view.services.get((scope, service_name))
     if service is None:
         return (), view
-    memory = service.order_cache
-    find_change = partial(_build_ranking_update, view, service, now=now)
+    memory = service.ranking_cache
+    find_change = partial(_build_location_ranking_update, view, service, now=now)
     count = max_count and max_count + len(shares)
     # For all locations, sorting is faster: the kept order would have to move every one of them afterwards.
     if max_count and isinstance(ranking, KeyedRanking):
@@ -666,7 +678,7 @@ def discover_top(
     else:
         candidates = [change.candidate for change in map(find_change, service) if change.candidate is not None]
         best = ranking.rank(candidates, now=now)[: count or None]
-    if not best and (busy := _list_busy_candidates(service)):
+    if not best and (busy := _list_candidates_too_busy_to_report(service)):
         best = ranking.rank(busy, now=now)[: count or None]
     found = tuple(each.location for each in best)
     if shares:
@@ -694,14 +706,16 @@ def record_remote_hand_outs(view: LiveView, locations: Sequence[Location], *, no
     return _with_hand_outs(view, key, service, offered, now=now) if offered else view
 
 
-def _list_busy_candidates(service: ServiceLocations) -> list[Candidate]:
+def _list_candidates_too_busy_to_report(service: ServiceLocations) -> list[Candidate]:
     """Return the locations that are too busy to report their load, with their last reports."""
     return [
-        entry.busy_ranking_candidate for entry in service.iter_entries() if entry.busy_ranking_candidate is not None
+        entry.fallback_candidate_while_busy
+        for entry in service.iter_entries()
+        if entry.fallback_candidate_while_busy is not None
     ]
 
 
-def _build_ranking_update(
+def _build_location_ranking_update(
     view: LiveView, service: ServiceLocations, location: Location, *, now: float
 ) -> RankingUpdate:
     """Return a location's current ranking candidate, and the time until which it stays valid."""
@@ -713,7 +727,7 @@ def _build_ranking_update(
     )
 
 
-def _replace_all_locations(view: LiveView, event: LocationsChanged) -> tuple[LiveView, tuple[Effect, ...]]:
+def _replace_all_locations(view: LiveView, event: LocationListReplaced) -> tuple[LiveView, tuple[Effect, ...]]:
     wanted: dict[Location, Registration] = {}
     for registration in sorted(event.registrations, key=lambda each: each.incarnation):
         wanted[registration.location] = registration
@@ -724,7 +738,7 @@ def _replace_all_locations(view: LiveView, event: LocationsChanged) -> tuple[Liv
             effects += _list_removal_effects(entry, successor)
     entries: dict[tuple[str, str], dict[Location, LiveLocation]] = {}
     for location, registration in wanted.items():
-        known = view.find_entry(registration)
+        known = view.find_live_location(registration)
         if known is None:
             effects.append(ConnectLocation(registration=registration))
         entries.setdefault(get_service_key(location), {})[location] = known or LiveLocation(registration=registration)
@@ -735,7 +749,7 @@ def _replace_all_locations(view: LiveView, event: LocationsChanged) -> tuple[Liv
     return replace(view, services=services), tuple(effects)
 
 
-def _update_locations(view: LiveView, event: LocationsUpdated) -> tuple[LiveView, tuple[Effect, ...]]:
+def _update_locations(view: LiveView, event: LocationsAddedOrRemoved) -> tuple[LiveView, tuple[Effect, ...]]:
     effects: list[Effect] = []
     services = dict(view.services)
     for key, locations in _group_by_service(event.removed_locations).items():
@@ -785,7 +799,7 @@ def _list_transition_effects(before: LiveLocation, after: LiveLocation) -> tuple
     if after.is_usable and not before.is_usable:
         effects.append(LocationOffered(registration=registration))
     if after.status is OfferStatus.WITHHELD and before.status is not OfferStatus.WITHHELD:
-        effects.append(LocationWithheld(registration=registration, reason=after.reason))
+        effects.append(LocationWithheld(registration=registration, reason=after.offer_status_reason))
     return tuple(effects)
 
 
@@ -801,10 +815,12 @@ def _with_hand_outs(
     lifetime_s = view.hand_out_lifetime_s
     times = dict.fromkeys(locations, 1) if len(locations) == 1 else Counter(locations)
     handed_out = [service[each].with_hand_outs(count, lifetime_s=lifetime_s, now=now) for each, count in times.items()]
-    return _with_service(view, key, service.with_entries(handed_out, reranked=times.keys(), order_cache=memory))
+    return _with_service_locations(
+        view, key, service.with_entries(handed_out, reranked=times.keys(), order_cache=memory)
+    )
 
 
-def _with_service(view: LiveView, key: tuple[str, str], service: ServiceLocations) -> LiveView:
+def _with_service_locations(view: LiveView, key: tuple[str, str], service: ServiceLocations) -> LiveView:
     # Not replace(), which takes three times as long: this runs for each request and each report.
     return LiveView(
         hand_out_lifetime_s=view.hand_out_lifetime_s,

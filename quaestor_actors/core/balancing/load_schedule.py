@@ -29,7 +29,7 @@ If there are too many locations for this rate, each is polled less often. While 
 waiting, `MAX_BUSY_POLLS_PER_S` applies instead.
 """
 
-MAX_POLL_CATCH_UP_S = 0.02
+MAX_COMPENSATED_TIMER_DELAY_S = 0.02
 """The maximum lateness of a timer, in seconds, that is compensated by making extra load calls.
 
 Timers fire late by a millisecond or more, which would otherwise lower the rate of calls.
@@ -48,8 +48,8 @@ Such a location may hang.
 IDLE_SILENCE_TIMEOUT_S = 2.0
 """The seconds without a load report after which a watched location is polled, while no client asks."""
 
-BUSY_SILENT_WATCH_POLLS_PER_S = 10
-IDLE_SILENT_WATCH_POLLS_PER_S = 5
+MAX_SILENT_LOCATION_POLLS_BUSY_PER_S = 10
+MAX_SILENT_LOCATION_POLLS_IDLE_PER_S = 5
 """The maximum polls per second of watched locations that send no reports, while no client asks.
 
 Idle locations are silent, and polling a thousand of them every second would take a whole CPU. Their repeated reports
@@ -108,7 +108,7 @@ class LoadPollResult(StrEnum):
     """There is no connection, or no server at its other end."""
 
 
-_RESULTS_WITHOUT_LOAD = frozenset({LoadPollResult.REFUSAL, LoadPollResult.UNREACHABLE})
+_POLL_RESULTS_WITHOUT_LOAD_REPORT = frozenset({LoadPollResult.REFUSAL, LoadPollResult.UNREACHABLE})
 
 
 # Effects
@@ -141,29 +141,29 @@ class MarkLoadUnknown(Generic[Key]):
 
 
 @dataclass(frozen=True, slots=True)
-class WakeUp:
+class SetWakeUpTimer:
     """The effect that sets the timer at which the owner calls `LoadSchedule.on_wake_up`.
 
-    It replaces any earlier `WakeUp`.
+    It replaces any earlier `SetWakeUpTimer`.
     """
 
-    at: float
+    fires_at: float
 
 
-Effect = WatchLoad[Key] | PollLoad[Key] | MarkLoadUnknown[Key] | WakeUp
+Effect = WatchLoad[Key] | PollLoad[Key] | MarkLoadUnknown[Key] | SetWakeUpTimer
 
 
-class _CallQueue(Generic[Key]):
+class _LoadCallQueue(Generic[Key]):
     """A rate-limited FIFO queue of locations that wait for a `WatchLoad` or `ReportLoad` call."""
 
     __slots__ = (
-        "busy_call_interval_s",
-        "busy_wait_s",
+        "call_interval_with_clients_s",
+        "call_interval_without_clients_s",
         "enqueued_at",
-        "idle_call_interval_s",
-        "idle_wait_s",
-        "is_for_watching",
+        "is_for_watch_load_calls",
         "last_call_at",
+        "wait_with_clients_s",
+        "wait_without_clients_s",
     )
 
     def __init__(
@@ -184,11 +184,11 @@ class _CallQueue(Generic[Key]):
             idle_calls_per_s: The same while no client asks.
             is_for_watching: The locations wait for `WatchLoad`, not for `ReportLoad`.
         """
-        self.busy_wait_s = busy_s
-        self.idle_wait_s = busy_s if idle_s is None else idle_s
-        self.busy_call_interval_s = 1 / busy_calls_per_s
-        self.idle_call_interval_s = 1 / idle_calls_per_s
-        self.is_for_watching = is_for_watching
+        self.wait_with_clients_s = busy_s
+        self.wait_without_clients_s = busy_s if idle_s is None else idle_s
+        self.call_interval_with_clients_s = 1 / busy_calls_per_s
+        self.call_interval_without_clients_s = 1 / idle_calls_per_s
+        self.is_for_watch_load_calls = is_for_watching
         self.enqueued_at: OrderedDict[Key, float] = OrderedDict()
         self.last_call_at = -math.inf
 
@@ -212,8 +212,8 @@ class _ScheduledLocation(Generic[Key]):
     """
 
     state: _LoadWatchState = _LoadWatchState.UNWATCHED
-    poll_queue: _CallQueue[Key] | None = None
-    watch_queue: _CallQueue[Key] | None = None
+    queue_for_next_poll: _LoadCallQueue[Key] | None = None
+    queue_for_next_watch: _LoadCallQueue[Key] | None = None
     poll_started_at: float | None = None
     """The time at which the pending `ReportLoad` call began, or None if there is none."""
     last_report_at: float = 0.0
@@ -235,34 +235,34 @@ class LoadSchedule(Generic[Key]):
     def __init__(self) -> None:
         """Create an empty schedule, with no locations and no recent client requests."""
         self._locations: dict[Key, _ScheduledLocation[Key]] = {}
-        self._first_watch_queue = _CallQueue[Key](0.0, is_for_watching=True)
-        self._first_report_queue = _CallQueue[Key](FIRST_REPORT_TIMEOUT_S)
-        self._immediate_poll_queue = _CallQueue[Key](0.0)
-        self._periodic_poll_queue = _CallQueue[Key](BUSY_POLL_INTERVAL_S, idle_s=IDLE_POLL_INTERVAL_S)
-        self._silent_watch_queue = _CallQueue[Key](
+        self._first_watch_attempt_queue = _LoadCallQueue[Key](0.0, is_for_watching=True)
+        self._first_report_queue = _LoadCallQueue[Key](FIRST_REPORT_TIMEOUT_S)
+        self._immediate_poll_queue = _LoadCallQueue[Key](0.0)
+        self._periodic_poll_queue = _LoadCallQueue[Key](BUSY_POLL_INTERVAL_S, idle_s=IDLE_POLL_INTERVAL_S)
+        self._poll_after_silence_queue = _LoadCallQueue[Key](
             BUSY_SILENCE_TIMEOUT_S,
             idle_s=IDLE_SILENCE_TIMEOUT_S,
-            busy_calls_per_s=BUSY_SILENT_WATCH_POLLS_PER_S,
-            idle_calls_per_s=IDLE_SILENT_WATCH_POLLS_PER_S,
+            busy_calls_per_s=MAX_SILENT_LOCATION_POLLS_BUSY_PER_S,
+            idle_calls_per_s=MAX_SILENT_LOCATION_POLLS_IDLE_PER_S,
         )
-        self._suspected_hang_queue = _CallQueue[Key](
+        self._poll_after_hand_out_queue = _LoadCallQueue[Key](
             BUSY_SILENCE_TIMEOUT_S,
             busy_calls_per_s=SUSPECTED_HANG_POLLS_PER_S,
             idle_calls_per_s=SUSPECTED_HANG_POLLS_PER_S,
         )
-        self._hung_location_queue = _CallQueue[Key](HUNG_LOCATION_POLL_DELAY_S)
+        self._hung_location_poll_queue = _LoadCallQueue[Key](HUNG_LOCATION_POLL_DELAY_S)
         self._watch_retry_queues = tuple(
-            _CallQueue[Key](delay_s, is_for_watching=True) for delay_s in WATCH_RETRY_DELAYS_S
+            _LoadCallQueue[Key](delay_s, is_for_watching=True) for delay_s in WATCH_RETRY_DELAYS_S
         )
-        self._watcher_limit_queue = _CallQueue[Key](WATCHER_LIMIT_RETRY_DELAY_S, is_for_watching=True)
-        watched = (self._suspected_hang_queue, self._silent_watch_queue)
+        self._too_many_watchers_retry_queue = _LoadCallQueue[Key](WATCHER_LIMIT_RETRY_DELAY_S, is_for_watching=True)
+        watched = (self._poll_after_hand_out_queue, self._poll_after_silence_queue)
         unwatched = (
-            self._first_watch_queue,
+            self._first_watch_attempt_queue,
             self._immediate_poll_queue,
             self._first_report_queue,
             self._periodic_poll_queue,
-            self._hung_location_queue,
-            self._watcher_limit_queue,
+            self._hung_location_poll_queue,
+            self._too_many_watchers_retry_queue,
         )
         # The queue that was served longest ago comes first.
         self._queues = [*unwatched, *watched, *self._watch_retry_queues]
@@ -275,28 +275,30 @@ class LoadSchedule(Generic[Key]):
         self.stop_monitoring(key)
         location = self._locations[key] = _ScheduledLocation[Key]()
         if is_watchable:
-            self._enqueue_watch(key, location, self._first_watch_queue, now=now)
+            self._enqueue_watch(key, location, self._first_watch_attempt_queue, now=now)
         else:
             self._enqueue_poll(key, location, self._immediate_poll_queue, now=now)
-        return self._schedule_due_calls(now)
+        return self._build_effects_for_due_load_calls(now)
 
     def stop_monitoring(self, key: Key) -> None:
         """Stop monitoring a location. The caller cancels its open calls."""
         location = self._locations.pop(key, None)
         if location is not None:
-            _remove_from_queue(key, location.poll_queue)
-            _remove_from_queue(key, location.watch_queue)
+            _remove_from_queue(key, location.queue_for_next_poll)
+            _remove_from_queue(key, location.queue_for_next_watch)
 
     def record_demand(self, *, now: float) -> list[Effect[Key]]:
         """Record that a client has asked for the best locations, so their loads must be fresh from now on."""
         was_busy = now < self._client_demand_ends_at
         self._client_demand_ends_at = now + CLIENT_DEMAND_WINDOW_S
-        return [] if was_busy else self._schedule_due_calls(now)
+        return [] if was_busy else self._build_effects_for_due_load_calls(now)
 
     def on_wake_up(self, *, now: float) -> list[Effect[Key]]:
-        """Handle the timer of the last `WakeUp`, and return the load calls that are due."""
+        """Handle the timer of the last `SetWakeUpTimer`, and return the load calls that are due."""
         planned, self._wake_at = self._wake_at, None
-        return self._schedule_due_calls(now, late_s=0.0 if planned is None else min(now - planned, MAX_POLL_CATCH_UP_S))
+        return self._build_effects_for_due_load_calls(
+            now, late_s=0.0 if planned is None else min(now - planned, MAX_COMPENSATED_TIMER_DELAY_S)
+        )
 
     def on_load_reported(self, key: Key, *, now: float) -> None:
         """Record that a watched location has sent a load report.
@@ -309,13 +311,13 @@ class LoadSchedule(Generic[Key]):
         location.state = _LoadWatchState.WATCHED
         location.last_report_at = now
         if location.poll_started_at is None:
-            self._enqueue_poll(key, location, self._silent_watch_queue, now=now)
+            self._enqueue_poll(key, location, self._poll_after_silence_queue, now=now)
 
     def on_hand_out(self, key: Key, *, now: float) -> None:
         """Record that a client was sent to the location, which should report soon if it is watched."""
         location = self._locations.get(key)
-        if location is not None and location.poll_queue is self._silent_watch_queue:
-            self._enqueue_poll(key, location, self._suspected_hang_queue, now=now)
+        if location is not None and location.queue_for_next_poll is self._poll_after_silence_queue:
+            self._enqueue_poll(key, location, self._poll_after_hand_out_queue, now=now)
 
     def on_watch_ended(self, key: Key, end: WatchEndReason, *, reason: str, now: float) -> list[Effect[Key]]:
         """Handle a watch that has ended or could not begin; `reason` is for users."""
@@ -328,7 +330,7 @@ class LoadSchedule(Generic[Key]):
             case WatchEndReason.UNKNOWN:
                 self._poll_soon(key, location, now=now)
             case WatchEndReason.CROWDED:
-                self._enqueue_watch(key, location, self._watcher_limit_queue, now=now)
+                self._enqueue_watch(key, location, self._too_many_watchers_retry_queue, now=now)
                 self._poll_soon(key, location, now=now)
             case WatchEndReason.BROKEN:
                 self._schedule_watch_retry(key, location, now=now)
@@ -338,7 +340,7 @@ class LoadSchedule(Generic[Key]):
                 self._schedule_watch_retry(key, location, now=now)
                 self._enqueue_poll(key, location, None, now=now)
                 effects.append(MarkLoadUnknown(key, reason, reports_no_load=True))
-        return effects + self._schedule_due_calls(now)
+        return effects + self._build_effects_for_due_load_calls(now)
 
     def on_poll_ended(
         self, key: Key, answer: LoadPollResult, *, reason: str = "", is_busy: bool = False, now: float
@@ -356,30 +358,32 @@ class LoadSchedule(Generic[Key]):
         if location is None or location.poll_started_at is None:
             return []
         effects = list[Effect[Key]]()
-        is_silent = answer is LoadPollResult.TIMEOUT and not self._has_reported_since(
+        is_silent = answer is LoadPollResult.TIMEOUT and not self._has_watch_reported_since_poll(
             location, location.poll_started_at
         )
-        if is_silent or (answer in _RESULTS_WITHOUT_LOAD and location.state is not _LoadWatchState.WATCHED):
+        if is_silent or (answer in _POLL_RESULTS_WITHOUT_LOAD_REPORT and location.state is not _LoadWatchState.WATCHED):
             is_refusal = answer is LoadPollResult.REFUSAL and not is_busy
             effects.append(MarkLoadUnknown(key, reason, is_busy=is_busy, reports_no_load=is_refusal))
         location.poll_started_at = None
         self._enqueue_poll(key, location, self._choose_next_queue(location, is_silent=is_silent), now=now)
-        return effects + self._schedule_due_calls(now)
+        return effects + self._build_effects_for_due_load_calls(now)
 
     @staticmethod
-    def _has_reported_since(location: _ScheduledLocation[Key], poll_started_at: float) -> bool:
+    def _has_watch_reported_since_poll(location: _ScheduledLocation[Key], poll_started_at: float) -> bool:
         """Return whether a location's `WatchLoad` stream has delivered a report since a poll began.
 
         If so, the location is alive even if the poll times out: its other requests may only have delayed the answer.
         """
         return location.state is _LoadWatchState.WATCHED and location.last_report_at >= poll_started_at
 
-    def _choose_next_queue(self, location: _ScheduledLocation[Key], *, is_silent: bool) -> _CallQueue[Key] | None:
+    def _choose_next_queue(self, location: _ScheduledLocation[Key], *, is_silent: bool) -> _LoadCallQueue[Key] | None:
         if location.state is _LoadWatchState.UNMONITORED:
             return None
         if is_silent:
-            return self._hung_location_queue
-        return self._silent_watch_queue if location.state is _LoadWatchState.WATCHED else self._periodic_poll_queue
+            return self._hung_location_poll_queue
+        return (
+            self._poll_after_silence_queue if location.state is _LoadWatchState.WATCHED else self._periodic_poll_queue
+        )
 
     def _poll_soon(self, key: Key, location: _ScheduledLocation[Key], *, now: float) -> None:
         if location.poll_started_at is None:
@@ -394,25 +398,25 @@ class LoadSchedule(Generic[Key]):
         self._enqueue_watch(key, location, self._watch_retry_queues[delay_index], now=now)
 
     def _enqueue_poll(
-        self, key: Key, location: _ScheduledLocation[Key], queue: _CallQueue[Key] | None, *, now: float
+        self, key: Key, location: _ScheduledLocation[Key], queue: _LoadCallQueue[Key] | None, *, now: float
     ) -> None:
-        if queue is location.poll_queue and queue is not None:
+        if queue is location.queue_for_next_poll and queue is not None:
             queue.enqueued_at[key] = now
             queue.enqueued_at.move_to_end(key)
             return
-        _remove_from_queue(key, location.poll_queue)
-        location.poll_queue = queue
+        _remove_from_queue(key, location.queue_for_next_poll)
+        location.queue_for_next_poll = queue
         if queue is not None:
             queue.enqueued_at[key] = now
 
     def _enqueue_watch(
-        self, key: Key, location: _ScheduledLocation[Key], queue: _CallQueue[Key], *, now: float
+        self, key: Key, location: _ScheduledLocation[Key], queue: _LoadCallQueue[Key], *, now: float
     ) -> None:
-        _remove_from_queue(key, location.watch_queue)
-        location.watch_queue = queue
+        _remove_from_queue(key, location.queue_for_next_watch)
+        location.queue_for_next_watch = queue
         queue.enqueued_at[key] = now
 
-    def _schedule_due_calls(self, now: float, *, late_s: float = 0.0) -> list[Effect[Key]]:
+    def _build_effects_for_due_load_calls(self, now: float, *, late_s: float = 0.0) -> list[Effect[Key]]:
         """Return the load calls that are due and within the rate limits, and a wake-up for the next one.
 
         Args:
@@ -422,7 +426,9 @@ class LoadSchedule(Generic[Key]):
         """
         effects = list[Effect[Key]]()
         is_busy = now < self._client_demand_ends_at
-        is_urgent = is_busy or bool(self._first_watch_queue.enqueued_at) or bool(self._immediate_poll_queue.enqueued_at)
+        is_urgent = (
+            is_busy or bool(self._first_watch_attempt_queue.enqueued_at) or bool(self._immediate_poll_queue.enqueued_at)
+        )
         gap_s = 1 / (MAX_BUSY_POLLS_PER_S if is_urgent else MAX_IDLE_POLLS_PER_S)
         at = now - late_s
         while (at := max(at, self._last_call_at + gap_s)) <= now:
@@ -439,35 +445,35 @@ class LoadSchedule(Generic[Key]):
             wake_at = max(min(dues), self._last_call_at + gap_s)
             if self._wake_at is None or wake_at < self._wake_at:
                 self._wake_at = wake_at
-                effects.append(WakeUp(wake_at))
+                effects.append(SetWakeUpTimer(wake_at))
         return effects
 
-    def _dequeue_call(self, queue: _CallQueue[Key], *, now: float) -> Effect[Key]:
+    def _dequeue_call(self, queue: _LoadCallQueue[Key], *, now: float) -> Effect[Key]:
         self._queues.remove(queue)
         self._queues.append(queue)
         queue.last_call_at = now
         key, _ = queue.enqueued_at.popitem(last=False)
         location = self._locations[key]
-        if not queue.is_for_watching:
-            location.poll_queue = None
+        if not queue.is_for_watch_load_calls:
+            location.queue_for_next_poll = None
             location.poll_started_at = now
             return PollLoad(key)
-        location.watch_queue = None
+        location.queue_for_next_watch = None
         location.watch_started_at = now
         location.state = _LoadWatchState.OPENING
-        if location.poll_queue is None and location.poll_started_at is None:
+        if location.queue_for_next_poll is None and location.poll_started_at is None:
             self._enqueue_poll(key, location, self._first_report_queue, now=now)
         return WatchLoad(key)
 
 
-def _compute_due_time(queue: _CallQueue[Key], is_busy: bool) -> float | None:  # noqa: FBT001 - called for each queue at each event
+def _compute_due_time(queue: _LoadCallQueue[Key], is_busy: bool) -> float | None:  # noqa: FBT001 - called for each queue at each event
     for since in queue.enqueued_at.values():
         if is_busy:
-            return max(since + queue.busy_wait_s, queue.last_call_at + queue.busy_call_interval_s)
-        return max(since + queue.idle_wait_s, queue.last_call_at + queue.idle_call_interval_s)
+            return max(since + queue.wait_with_clients_s, queue.last_call_at + queue.call_interval_with_clients_s)
+        return max(since + queue.wait_without_clients_s, queue.last_call_at + queue.call_interval_without_clients_s)
     return None
 
 
-def _remove_from_queue(key: Key, queue: _CallQueue[Key] | None) -> None:
+def _remove_from_queue(key: Key, queue: _LoadCallQueue[Key] | None) -> None:
     if queue is not None:
         del queue.enqueued_at[key]

@@ -15,33 +15,33 @@ from quaestor_actors.core.balancing.live_view import (
     LiveLocation,
     LiveView,
     list_usable_entries,
-    select_majority_tls_mode,
+    select_locations_in_majority_tls_mode,
 )
 from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.offer_question import (
-    DEPARTED_MEMBERS_PSEUDO_ADDRESS,
+    ADDRESS_KEY_FOR_REMOVED_MEMBERS,
+    IsSuccessorOfferedQuery,
     LocationCallCounts,
     ServiceAddress,
-    SuccessorOfferQuery,
 )
 
-IsPublishedPredicate = Callable[[Registration], bool]
+IsLocationPublishedCheck = Callable[[Registration], bool]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PublishedLocations:
     """The checks that tell whether a balancer gives out a location by xDS or by DNS."""
 
-    is_in_xds: IsPublishedPredicate | None = None
+    is_in_xds: IsLocationPublishedCheck | None = None
     """The predicate for whether xDS clients get a location, or None if xDS is off."""
-    has_dns_address: IsPublishedPredicate | None = None
+    has_dns_address: IsLocationPublishedCheck | None = None
     """The predicate for whether DNS knows the IP address of a location, or None if DNS is off."""
     non_grpc_servers: Container[Registration] = ()
     """The serving servers that use a protocol other than gRPC."""
 
 
-def count_calls_by_address(
+def collect_call_counts_per_location(
     view: LiveView, places: Sequence[ServiceAddress], traffic: TrafficTracker
 ) -> tuple[LocationCallCounts, ...]:
     """Return the calls that a balancer has counted for each pair of service and address."""
@@ -55,7 +55,7 @@ def count_calls_by_address(
     def count_at_address(name: str, address: str) -> LocationCallCounts:
         if (location := known.get((name, address))) is None:
             total = (
-                traffic.describe_departed(("", name)) if address == DEPARTED_MEMBERS_PSEUDO_ADDRESS else CallCounts()
+                traffic.describe_departed(("", name)) if address == ADDRESS_KEY_FOR_REMOVED_MEMBERS else CallCounts()
             )
             return LocationCallCounts(service=name, address=address, total=(total.ended, total.failed_calls))
         errors = traffic.get_error_stats(location)
@@ -67,19 +67,19 @@ def count_calls_by_address(
             if errors.ejection is None
             else (errors.ejection.member_calls.ended, errors.ejection.member_calls.failed_calls),
             is_from_server=traffic.counts_failures(location),
-            has_affinity=traffic.has_affinity(("", name)),
+            has_affinity=traffic.has_session_affinity(("", name)),
         )
 
     return tuple(count_at_address(*place) for place in places)
 
 
-def explain_unsafe_replacement(view: LiveView, question: SuccessorOfferQuery, protocols: PublishedLocations) -> str:
+def explain_unsafe_replacement(view: LiveView, question: IsSuccessorOfferedQuery, protocols: PublishedLocations) -> str:
     """Return why a new location cannot yet replace the old ones for clients, or "" if it can."""
     service = view.services.get(("", question.service))
     entries = {} if service is None else {each.registration.location.address: each for each in service.iter_entries()}
     usable = list_usable_entries(view, scope="", service_name=question.service)
     listed = {each.registration for each in usable}
-    alike = {each.registration for each in select_majority_tls_mode(usable)}
+    alike = {each.registration for each in select_locations_in_majority_tls_mode(usable)}
     is_in_xds, has_dns_address = protocols.is_in_xds, protocols.has_dns_address
 
     def list_discovery_methods(entry: LiveLocation) -> Iterator[str]:
@@ -109,5 +109,5 @@ def explain_unsafe_replacement(view: LiveView, question: SuccessorOfferQuery, pr
         return ""
     how = f" by {' and '.join(missing)}" if current else ""
     is_address_missing = current and set(missing) <= {"xDS", "DNS"}
-    why = "its IP address is not known" if is_address_missing else new.reason
+    why = "its IP address is not known" if is_address_missing else new.offer_status_reason
     return f"does not offer {question.service} at {question.address}{how}: {why}"

@@ -286,7 +286,7 @@ class _RankingEntry:
     candidate: Candidate
     key: Key
     """The candidate's sort key for a host load of 0, which is enough to compare within one host."""
-    heap_item_due_at: float
+    scheduled_rerank_at: float
     """The time at which this entry is scheduled to be ranked again, or infinity if it is not scheduled.
 
     Most changes only postpone the time that is really needed. The old item then stays in the heap, so this time may be
@@ -322,20 +322,20 @@ class IncrementalRanking:
         "_entries",
         "_heap_sequence_number",
         "_hosts",
-        "_update_time_heap",
+        "_rerank_time_heap",
         "ranking",
-        "version",
+        "update_count",
     )
 
     def __init__(self, ranking: KeyedRanking) -> None:
         """Start without candidates."""
         self.ranking = ranking
-        self.version = 0
+        self.update_count = 0
         """The number of updates that `RankingCache` has begun on this ranking."""
         self._entries: dict[Location, _RankingEntry] = {}
         self._hosts: dict[str, _HostCandidates] = {}
         self._best_candidate_per_host: list[tuple[Key, Location, str]] = []
-        self._update_time_heap: list[tuple[float, int, Location]] = []
+        self._rerank_time_heap: list[tuple[float, int, Location]] = []
         """A heap of the times at which locations must be ranked again.
 
         Items whose entry is gone or has another time are ignored. The number in the middle is unique, so that the heap
@@ -343,17 +343,17 @@ class IncrementalRanking:
         """
         self._heap_sequence_number = 0
 
-    def pop_due_locations(self, *, now: float) -> list[Location]:
+    def pop_locations_due_for_reranking(self, *, now: float) -> list[Location]:
         """Return the locations that are due to be ranked again, and remove them from the schedule.
 
         A location is not returned a second time before it has been passed to `update`.
         """
         found: list[Location] = []
-        while self._update_time_heap and self._update_time_heap[0][0] <= now:
-            at, _, location = heappop(self._update_time_heap)
+        while self._rerank_time_heap and self._rerank_time_heap[0][0] <= now:
+            at, _, location = heappop(self._rerank_time_heap)
             place = self._entries.get(location)
-            if place is not None and place.heap_item_due_at == at:
-                place.heap_item_due_at = math.inf
+            if place is not None and place.scheduled_rerank_at == at:
+                place.scheduled_rerank_at = math.inf
                 found.append(location)
         return found
 
@@ -375,7 +375,7 @@ class IncrementalRanking:
             if taken[name] == len(host.sorted_candidates):
                 heappop(heap)
             else:
-                heapreplace(heap, self._build_host_sort_entry(name, host, rank=taken[name], now=now))
+                heapreplace(heap, self._build_sort_item_for_host(name, host, rank=taken[name], now=now))
         return found
 
     def update(self, changes: Iterable[RankingUpdate], *, now: float) -> None:
@@ -394,7 +394,7 @@ class IncrementalRanking:
             if not host.sorted_candidates:
                 del self._hosts[name]
                 continue
-            host.best_candidate = self._build_host_sort_entry(name, host, rank=0, now=now)
+            host.best_candidate = self._build_sort_item_for_host(name, host, rank=0, now=now)
             insort(self._best_candidate_per_host, host.best_candidate)
 
     def _apply_change(self, change: RankingUpdate, host: _HostCandidates, *, now: float) -> None:
@@ -402,7 +402,7 @@ class IncrementalRanking:
         item_due_at = math.inf
         known = self._entries.pop(location, None)
         if known is not None:
-            item_due_at = known.heap_item_due_at
+            item_due_at = known.scheduled_rerank_at
             host.count(known.candidate, -1)
             _remove_from_sorted_list(host.sorted_candidates, (known.key, location))
         if candidate is None:
@@ -411,13 +411,13 @@ class IncrementalRanking:
         if due_at < item_due_at:
             item_due_at = due_at
             self._heap_sequence_number += 1
-            heappush(self._update_time_heap, (due_at, self._heap_sequence_number, location))
+            heappush(self._rerank_time_heap, (due_at, self._heap_sequence_number, location))
         key = self.ranking.key(candidate, host_load=0.0, now=now)
         self._entries[location] = _RankingEntry(candidate, key, item_due_at)
         host.count(candidate)
         insort(host.sorted_candidates, (key, location))
 
-    def _build_host_sort_entry(
+    def _build_sort_item_for_host(
         self, name: str, host: _HostCandidates, *, rank: int, now: float
     ) -> tuple[Key, Location, str]:
         location = host.sorted_candidates[rank][1]
@@ -433,7 +433,7 @@ class RankingCache:
     """
 
     order: IncrementalRanking | None = None
-    version: int = 0
+    expected_update_count: int = 0
     outdated_locations: frozenset[Location] = frozenset()
     """The locations that have changed since the cached ranking was last updated.
 
@@ -445,7 +445,7 @@ class RankingCache:
         """Return the cache with these locations marked as changed."""
         if self.order is None or self.outdated_locations.issuperset(locations):
             return self
-        return RankingCache(self.order, self.version, self.outdated_locations.union(locations))
+        return RankingCache(self.order, self.expected_update_count, self.outdated_locations.union(locations))
 
     def refresh_ranking(
         self,
@@ -464,11 +464,14 @@ class RankingCache:
             now: Seconds of the monotonic clock; must not decrease between calls.
         """
         order, outdated_locations = self.order, self.outdated_locations
-        if order is None or order.ranking is not ranking or order.version != self.version:
+        if order is None or order.ranking is not ranking or order.update_count != self.expected_update_count:
             order, outdated_locations = IncrementalRanking(ranking), frozenset(locations)
-        order.version += 1
-        order.update([find_change(each) for each in {*outdated_locations, *order.pop_due_locations(now=now)}], now=now)
-        return RankingCache(order, order.version), order
+        order.update_count += 1
+        order.update(
+            [find_change(each) for each in {*outdated_locations, *order.pop_locations_due_for_reranking(now=now)}],
+            now=now,
+        )
+        return RankingCache(order, order.update_count), order
 
 
 def _remove_from_sorted_list(items: list[Any], item: object) -> None:

@@ -18,8 +18,8 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.ejection import (
-    AFFINITY_ERROR_RATE_MARGIN,
     ERROR_RATE_HALF_LIFE_S,
+    SESSION_AFFINITY_EJECTION_MARGIN,
     CallCounts,
     EjectionTracker,
     MemberErrorStats,
@@ -46,7 +46,7 @@ Each step causes an update for all clients.
 CLIENT_REPORT_TTL_S = 3.0
 """The seconds after a client's last report during which its running calls still count."""
 
-FAILURE_MATCH_WINDOW_S = 5.0
+DUPLICATE_FAILURE_REPORT_WINDOW_S = 5.0
 """The seconds within which a server's and a client's failure report count as the same failure."""
 
 REMOVED_MEMBER_RETENTION_S = 600.0
@@ -91,7 +91,7 @@ class ClientReport(NamedTuple):
     ended_calls: Mapping[Location, CallCounts]
     """The calls that have ended since the client's previous report, by location."""
     running_calls: Mapping[Location, int]
-    counts_caller_errors: bool = False
+    counts_caller_errors_as_failures: bool = False
     """Whether the client counts every status but OK as a failure, even those that the caller caused."""
 
 
@@ -105,11 +105,11 @@ class _MemberTraffic:
     self_reported_calls: CallCounts | None = None
     """The call counts that the member has reported itself, or None if it has reported none."""
     orca_load: OrcaLoad | None = None
-    failure_report_difference: int = 0
+    own_minus_client_reported_failures: int = 0
     """The number of failures that the member has reported, minus the number that its clients have."""
-    last_unmatched_failure_at: float = -math.inf
+    last_one_sided_failure_report_at: float = -math.inf
 
-    def deduplicate_failures(self, failed: int, *, is_own: bool, now: float) -> int:
+    def count_newly_reported_failures(self, failed: int, *, is_own: bool, now: float) -> int:
         """Record failures reported by the member or by a client, and return how many of them are new.
 
         A failure is not new if the other of the two has already reported it.
@@ -118,13 +118,13 @@ class _MemberTraffic:
             return 0
         sign = 1 if is_own else -1
         before = (
-            sign * self.failure_report_difference
-            if now < self.last_unmatched_failure_at + FAILURE_MATCH_WINDOW_S
+            sign * self.own_minus_client_reported_failures
+            if now < self.last_one_sided_failure_report_at + DUPLICATE_FAILURE_REPORT_WINDOW_S
             else 0
         )
-        self.failure_report_difference = sign * (before + failed)
+        self.own_minus_client_reported_failures = sign * (before + failed)
         if before + failed > 0:
-            self.last_unmatched_failure_at = now
+            self.last_one_sided_failure_report_at = now
         return max(0, failed + min(before, 0))
 
 
@@ -134,7 +134,7 @@ class _ServiceTraffic:
     members: dict[Location, _MemberTraffic] = field(default_factory=dict)
     ejection_tracker: EjectionTracker[Location] = field(default_factory=EjectionTracker)
     shares: Mapping[Location, float] = field(default_factory=dict)
-    load_independent_shares: Mapping[Location, float] = field(default_factory=dict)
+    shares_overriding_load_ranking: Mapping[Location, float] = field(default_factory=dict)
     """The shares of the members that get calls at random by their share, and not by their load.
 
     These are the members in `shares`, plus each member whose last calls have failed, with the normal share of 1.
@@ -158,16 +158,16 @@ class TrafficTracker:
 
     def __init__(self, find_spec: Callable[[ServiceKey], ServiceSpec]) -> None:
         """Start without members."""
-        self._find_spec = find_spec
+        self._find_service_spec = find_spec
         self._services: dict[ServiceKey, _ServiceTraffic] = {}
-        self._services_needing_ticks: set[ServiceKey] = set()
+        self._services_needing_periodic_updates: set[ServiceKey] = set()
         """The services whose state changes with time, and so must be updated periodically."""
         self._removed_member_calls: dict[ServiceKey, tuple[float, CallCounts]] = {}
 
     @property
     def needs_ticks(self) -> bool:
         """Whether any service's state changes with time, so that `advance` must be called periodically."""
-        return bool(self._services_needing_ticks)
+        return bool(self._services_needing_periodic_updates)
 
     def track_member(self, registration: Registration, *, is_usable: bool, is_new: bool, now: float) -> list[Effect]:
         """Start tracking a member that serves, or update whether it is usable.
@@ -181,9 +181,9 @@ class TrafficTracker:
         location = registration.location
         key = get_service_key(location)
         if (service := self._services.get(key)) is None:
-            service = self._services[key] = _ServiceTraffic(spec=self._find_spec(key))
+            service = self._services[key] = _ServiceTraffic(spec=self._find_service_spec(key))
             if service.spec.affinity_key is not None:
-                service.ejection_tracker.error_rate_margin = AFFINITY_ERROR_RATE_MARGIN
+                service.ejection_tracker.error_rate_margin = SESSION_AFFINITY_EJECTION_MARGIN
         if (member := service.members.get(location)) is None:
             slow_start_at = now if is_new and service.spec.slow_start_s else None
             service.members[location] = _MemberTraffic(
@@ -215,7 +215,7 @@ class TrafficTracker:
         if service.members:
             return self._update_shares(key, service, now)
         del self._services[key]
-        self._services_needing_ticks.discard(key)
+        self._services_needing_periodic_updates.discard(key)
         return []
 
     def record_load_report(self, location: Location, report: LoadReport, *, now: float) -> list[Effect]:
@@ -233,7 +233,7 @@ class TrafficTracker:
         # Lower counts are those of a successor on the same port.
         if not calls.ended or not 0 <= calls.failed_calls <= calls.ended:
             return []
-        known = calls.failed_calls - member.deduplicate_failures(calls.failed_calls, is_own=True, now=now)
+        known = calls.failed_calls - member.count_newly_reported_failures(calls.failed_calls, is_own=True, now=now)
         return self._record_calls(key, service, [(location, calls.subtract(CallCounts(known, known)))], now)
 
     def clear_load_report(self, location: Location) -> None:
@@ -249,21 +249,21 @@ class TrafficTracker:
         """Record a client's calls. For a member that counts its own calls, only additional failures count."""
         if (service := self._services.get(report.service)) is None:
             return []
-        _drop_client_report(service, report.client)
+        _forget_running_calls_of_client(service, report.client)
         if running := {
             each: count for each, count in report.running_calls.items() if count and each in service.members
         }:
             service.client_reports[report.client] = now, running
             service.running_calls.update(running)
-            self._services_needing_ticks.add(report.service)
+            self._services_needing_periodic_updates.add(report.service)
         results = []
         for location, (ended, failed) in report.ended_calls.items():
             if (member := service.members.get(location)) is None:
                 continue
             if member.self_reported_calls is None:
                 results.append((location, CallCounts(ended, min(failed, ended))))
-            elif not report.counts_caller_errors:
-                unseen = member.deduplicate_failures(min(failed, ended), is_own=False, now=now)
+            elif not report.counts_caller_errors_as_failures:
+                unseen = member.count_newly_reported_failures(min(failed, ended), is_own=False, now=now)
                 results.append((location, CallCounts(unseen, unseen)))
         return self._record_calls(report.service, service, results, now)
 
@@ -282,12 +282,12 @@ class TrafficTracker:
     def advance(self, now: float) -> list[Effect]:
         """Begin the due probations and slow start steps, and drop the expired reports of clients."""
         effects: list[Effect] = []
-        for key in list(self._services_needing_ticks):
+        for key in list(self._services_needing_periodic_updates):
             service = self._services[key]
             for client in [
                 client for client, (at, _) in service.client_reports.items() if now >= at + CLIENT_REPORT_TTL_S
             ]:
-                _drop_client_report(service, client)
+                _forget_running_calls_of_client(service, client)
             service.ejection_tracker.advance(now)
             effects += self._update_shares(key, service, now)
         return effects
@@ -300,7 +300,7 @@ class TrafficTracker:
         found = self._services.get(service)
         return _NO_SHARES if found is None else found.shares
 
-    def pick_fixed_share_member(
+    def pick_member_by_share_not_load(
         self, service: ServiceKey, chance: Callable[[], float]
     ) -> tuple[Mapping[Location, float], Location | None]:
         """Draw by lot whether the next call goes to a member that is chosen by its share instead of its load.
@@ -309,7 +309,7 @@ class TrafficTracker:
         members.
         """
         found = self._services.get(service)
-        if found is None or not (shares := found.load_independent_shares):
+        if found is None or not (shares := found.shares_overriding_load_ranking):
             return _NO_SHARES, None
         return shares, pick_member_by_share(shares, others=max(0, len(found.members) - len(shares)), chance=chance())
 
@@ -325,9 +325,9 @@ class TrafficTracker:
         """Return the summed recent call counts of the members that were lately removed from a service."""
         return self._removed_member_calls.get(service, (0.0, CallCounts()))[1]
 
-    def has_affinity(self, service: ServiceKey) -> bool:
+    def has_session_affinity(self, service: ServiceKey) -> bool:
         """Return whether a service has an affinity key, so that its members get different kinds of calls."""
-        return self._find_spec(service).affinity_key is not None
+        return self._find_service_spec(service).affinity_key is not None
 
     def counts_failures(self, location: Location) -> bool:
         """Return whether a member reports its own counts of answered and failed calls.
@@ -400,14 +400,14 @@ class TrafficTracker:
                 registration = service.members[location].registration
                 effects.append(LocationEjected(registration=registration, reason=ejection.reason))
         shares = _compute_shares(service, now)
-        service.load_independent_shares = {**dict.fromkeys(ejections.failing_members, 1.0), **shares}
+        service.shares_overriding_load_ranking = {**dict.fromkeys(ejections.failing_members, 1.0), **shares}
         if shares != service.shares:
             service.shares = shares
             effects.append(SharesChanged(service=key))
         if service.slow_start_locations or service.client_reports or ejections.reduced_shares:
-            self._services_needing_ticks.add(key)
+            self._services_needing_periodic_updates.add(key)
         else:
-            self._services_needing_ticks.discard(key)
+            self._services_needing_periodic_updates.discard(key)
         return effects
 
     def _record_removed_member(self, key: ServiceKey, errors: MemberErrorStats, now: float) -> None:
@@ -449,6 +449,6 @@ def _compute_shares(service: _ServiceTraffic, now: float) -> dict[Location, floa
     return {location: share / largest for location, share in shares.items() if share < largest}
 
 
-def _drop_client_report(service: _ServiceTraffic, client: str) -> None:
+def _forget_running_calls_of_client(service: _ServiceTraffic, client: str) -> None:
     if (known := service.client_reports.pop(client, None)) is not None:
         service.running_calls -= Counter(known[1])

@@ -23,11 +23,11 @@ WEIGHT_STEP_FACTOR = 1.25
 A member's weight is its capacity times a power of this factor.
 """
 
-WEIGHT_HYSTERESIS_STEPS = 0.5
-SPEED_NOISE_STANDARD_ERRORS = 3.0
+MIN_STEPS_OFF_TO_CHANGE_WEIGHT = 0.5
+STANDARD_ERRORS_TO_CHANGE_WEIGHT = 3.0
 """The number of standard errors of a member's measured speed that count as noise.
 
-The weight changes only if the speed is off by more than this plus `WEIGHT_HYSTERESIS_STEPS`.
+The weight changes only if the speed is off by more than this plus `MIN_STEPS_OFF_TO_CHANGE_WEIGHT`.
 """
 
 MIN_REQUESTS_FOR_SPEED = 20
@@ -40,7 +40,7 @@ SPEED_HALF_LIFE_S = 30.0
 `SPEED_HALF_LIFE_REQUESTS` requests halve them, too.
 """
 
-WAITING_REQUEST_WEIGHT = 0.1
+QUEUED_REQUEST_BUSY_FRACTION = 0.1
 """How much a queued request counts in measuring a member's speed, relative to a running one.
 
 With 0, a member that overstates its request capacity would keep getting all its calls while it is full.
@@ -51,24 +51,24 @@ With 0, a member that overstates its request capacity would keep getting all its
 class _MemberSpeed:
     """A location's last report, and the counts from which its speed is computed."""
 
-    capacity: int
-    busy_slots: float
+    request_capacity: int
+    requests_in_progress: float
     successful_requests: int | None
     """The number of requests that the member has ended without failure, or None if it does not count."""
     updated_at: float
-    counts_halved_at: float
+    last_decay_at: float
     recent_requests: float = 0.0
-    busy_slot_time_s: float = 0.0
-    weight_exponent: int = 0
+    total_request_time_s: float = 0.0
+    weight_steps_above_average: int = 0
 
     def add_busy_time(self, now: float) -> None:
         """Add the busy time since the last report, and halve old counts when that is due."""
-        self.busy_slot_time_s += self.busy_slots * (now - self.updated_at)
+        self.total_request_time_s += self.requests_in_progress * (now - self.updated_at)
         self.updated_at = now
-        if self.recent_requests >= SPEED_HALF_LIFE_REQUESTS or now - self.counts_halved_at >= SPEED_HALF_LIFE_S:
-            self.recent_requests, self.busy_slot_time_s, self.counts_halved_at = (
+        if self.recent_requests >= SPEED_HALF_LIFE_REQUESTS or now - self.last_decay_at >= SPEED_HALF_LIFE_S:
+            self.recent_requests, self.total_request_time_s, self.last_decay_at = (
                 self.recent_requests / 2,
-                self.busy_slot_time_s / 2,
+                self.total_request_time_s / 2,
                 now,
             )
 
@@ -85,7 +85,9 @@ class MemberWeights:
     def get_weight(self, location: Location) -> float | None:
         """Return the weight of a member, or None if it has never reported a load."""
         member = self._members.get(location)
-        return None if member is None else member.capacity * WEIGHT_STEP_FACTOR**member.weight_exponent
+        return (
+            None if member is None else member.request_capacity * WEIGHT_STEP_FACTOR**member.weight_steps_above_average
+        )
 
     def record_load(self, location: Location, report: LoadReport, *, now: float) -> None:
         """Record the load of a member. A capacity of 0 is ignored: nobody calls the member."""
@@ -96,19 +98,22 @@ class MemberWeights:
             # A member that fails quickly is not fast.
             successful_requests = report.started_requests - report.current_requests - (report.failed_requests or 0)
         member = self._members.get(location)
-        if member is None or member.capacity != report.request_capacity:
+        if member is None or member.request_capacity != report.request_capacity:
             self._members[location] = _MemberSpeed(
-                capacity=report.request_capacity,
-                busy_slots=_count_busy_slots(report),
+                request_capacity=report.request_capacity,
+                requests_in_progress=_count_requests_in_progress(report),
                 successful_requests=successful_requests,
                 updated_at=now,
-                counts_halved_at=now,
+                last_decay_at=now,
             )
             return
         member.add_busy_time(now)
         if successful_requests is not None and member.successful_requests is not None:
             member.recent_requests += max(0, successful_requests - member.successful_requests)
-        member.busy_slots, member.successful_requests = _count_busy_slots(report), successful_requests
+        member.requests_in_progress, member.successful_requests = (
+            _count_requests_in_progress(report),
+            successful_requests,
+        )
 
     def forget_member(self, location: Location) -> None:
         """Forget the weight of a location, so that its next process starts without a history."""
@@ -122,22 +127,24 @@ class MemberWeights:
         measured = [
             member
             for member in members
-            if member.recent_requests >= MIN_REQUESTS_FOR_SPEED and member.busy_slot_time_s > 0
+            if member.recent_requests >= MIN_REQUESTS_FOR_SPEED and member.total_request_time_s > 0
         ]
         if not measured:
             return
-        speeds = [member.recent_requests / member.busy_slot_time_s for member in measured]
+        speeds = [member.recent_requests / member.total_request_time_s for member in measured]
         mean = sum(speeds) / len(speeds)
         for member, speed in zip(measured, speeds, strict=True):
             steps = math.log(speed / mean, WEIGHT_STEP_FACTOR)
-            noise_steps = SPEED_NOISE_STANDARD_ERRORS / math.sqrt(member.recent_requests) / math.log(WEIGHT_STEP_FACTOR)
-            if abs(steps - member.weight_exponent) > WEIGHT_HYSTERESIS_STEPS + noise_steps:
-                member.weight_exponent = round(steps)
+            noise_steps = (
+                STANDARD_ERRORS_TO_CHANGE_WEIGHT / math.sqrt(member.recent_requests) / math.log(WEIGHT_STEP_FACTOR)
+            )
+            if abs(steps - member.weight_steps_above_average) > MIN_STEPS_OFF_TO_CHANGE_WEIGHT + noise_steps:
+                member.weight_steps_above_average = round(steps)
 
 
-def _count_busy_slots(report: LoadReport) -> float:
+def _count_requests_in_progress(report: LoadReport) -> float:
     """Return the number of requests that a member is working on, plus a fraction of those in its queue."""
     load = report.known_load_rate
     requests = report.current_requests if load is None else load * report.request_capacity
     in_work = min(requests, report.request_capacity)
-    return in_work + WAITING_REQUEST_WEIGHT * (requests - in_work)
+    return in_work + QUEUED_REQUEST_BUSY_FRACTION * (requests - in_work)

@@ -20,12 +20,12 @@ def compute_plan_digest(plan: ChangePlan) -> str:
     return plan.digest or f"actions-{sha256(repr(plan.actions).encode()).hexdigest()[:12]}"
 
 
-def join_digests(plans: Iterable[ChangePlan]) -> str:
+def join_plan_digests_of_hosts(plans: Iterable[ChangePlan]) -> str:
     """Return one digest for the plans of several hosts."""
     return ".".join(map(compute_plan_digest, plans))
 
 
-def split_digest(digest: str) -> list[str]:
+def split_plan_digest_by_host(digest: str) -> list[str]:
     """Split the joined plan digest of several hosts into the digest of each host."""
     return digest.split(".")
 

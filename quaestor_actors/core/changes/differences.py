@@ -14,13 +14,13 @@ from enum import Enum
 from itertools import groupby
 from typing import Any, Final, NamedTuple
 
-from quaestor_actors.core.keys.declaration import ConfigKey, PlanDisplay
+from quaestor_actors.core.keys.declaration import ConfigKey, ValueDisplayStyle
 from quaestor_actors.core.keys.sections import KEY_SECTIONS
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.secrets.configuration_masking import (
     NEW_SECRET_MASK,
     SECRET_MASK,
-    is_base64_key_tail,
+    is_last_line_of_base64_secret,
     mask_secrets_in_change,
 )
 from quaestor_actors.core.spec import (
@@ -47,7 +47,7 @@ None means that the key is not set. `SECRET_MASK` replaces secrets.
 
 _MAX_UNABRIDGED_LENGTH: Final = 30
 """The maximum length of a changed value that a plan shows without abridging it."""
-_MAX_EQUAL_PART_LENGTH: Final = 12
+_MAX_PRINTED_UNCHANGED_LENGTH: Final = 12
 """The maximum length of an unchanged part of a long value that a plan shows without abridging it."""
 _MAX_TEXT_LENGTH: Final = 200
 
@@ -56,7 +56,7 @@ _TEXT_PART_PATTERN: Final = re.compile(r"\s+|/?[^\s/]+|/")
 
 
 @dataclass(frozen=True, slots=True)
-class _Secret:
+class _SecretToMask:
     value: object
 
 
@@ -66,14 +66,14 @@ class _CommandLine(str):
     __slots__ = ()
 
 
-def _wrap_secrets(values: Iterable[tuple[str, object]] | Mapping[str, object]) -> dict[str, _Secret]:
-    return {name: _Secret(value) for name, value in dict(values).items()}
+def _mark_values_as_secret(values: Iterable[tuple[str, object]] | Mapping[str, object]) -> dict[str, _SecretToMask]:
+    return {name: _SecretToMask(value) for name, value in dict(values).items()}
 
 
-def _wrap_env_file_variables(variables: Iterable[tuple[str, str]]) -> dict[str, _Secret]:
-    named = [(name, value) for name, value in variables if not is_base64_key_tail(name, value)]
+def _mark_env_file_variables_as_secret(variables: Iterable[tuple[str, str]]) -> dict[str, _SecretToMask]:
+    named = [(name, value) for name, value in variables if not is_last_line_of_base64_secret(name, value)]
     rests = tuple(sorted({*variables} - {*named}))
-    return _wrap_secrets([*named, *([(SECRET_MASK, rests)] if rests else [])])
+    return _mark_values_as_secret([*named, *([(SECRET_MASK, rests)] if rests else [])])
 
 
 def _format_rlimits(limits: Iterable[tuple[str, int]]) -> dict[str, str | int]:
@@ -94,15 +94,15 @@ def _index_static_agents(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     return _index_agents_by_type(replace(agent, process_count=1) for agent in agents)
 
 
-def _index_stores(stores: Sequence[StoreSpec]) -> dict[str, StoreSpec]:
+def _index_store_specs_by_name(stores: Sequence[StoreSpec]) -> dict[str, StoreSpec]:
     return {f"{KEY_VALUE_STORE}[{at}]" if at else KEY_VALUE_STORE: store for at, store in enumerate(stores)}
 
 
-def _to_int_if_whole(value: float) -> float:
+def _convert_whole_float_to_int(value: float) -> float:
     return int(value) if value == int(value) else value
 
 
-def _wrap_command_line(command: str | Sequence[str]) -> _CommandLine:
+def _mark_command_line_for_masking(command: str | Sequence[str]) -> _CommandLine:
     return _CommandLine(command if isinstance(command, str) else shlex.join(command))
 
 
@@ -114,16 +114,16 @@ def _index_by_name(
 
 _Converter = Callable[[Any], object]
 
-_CONVERTERS_BY_DISPLAY: Final[Mapping[PlanDisplay, _Converter | None]] = {
-    PlanDisplay.PLAIN: None,
-    PlanDisplay.OCTAL: "{:03o}".format,
-    PlanDisplay.COMMAND_LINE: _wrap_command_line,
-    PlanDisplay.SECRET: _Secret,
-    PlanDisplay.SECRET_BY_NAME: _wrap_secrets,
-    PlanDisplay.ENV_FILE: _wrap_env_file_variables,
-    PlanDisplay.RLIMITS: _format_rlimits,
-    PlanDisplay.ENDPOINTS: lambda endpoints: tuple(join_address(*each) for each in endpoints),
-    PlanDisplay.BY_NAME: _index_by_name,
+_VALUE_CONVERTER_BY_DISPLAY_STYLE: Final[Mapping[ValueDisplayStyle, _Converter | None]] = {
+    ValueDisplayStyle.PLAIN: None,
+    ValueDisplayStyle.OCTAL: "{:03o}".format,
+    ValueDisplayStyle.COMMAND_LINE: _mark_command_line_for_masking,
+    ValueDisplayStyle.SECRET: _SecretToMask,
+    ValueDisplayStyle.SECRET_BY_NAME: _mark_values_as_secret,
+    ValueDisplayStyle.ENV_FILE: _mark_env_file_variables_as_secret,
+    ValueDisplayStyle.RLIMITS: _format_rlimits,
+    ValueDisplayStyle.ENDPOINTS: lambda endpoints: tuple(join_address(*each) for each in endpoints),
+    ValueDisplayStyle.BY_NAME: _index_by_name,
 }
 
 
@@ -132,17 +132,17 @@ class _FieldLabel(NamedTuple):
 
     name: str
     """The name under which a plan shows the field, or "" to show its subfields without a prefix."""
-    convert: _Converter | None = None
+    display_value_converter: _Converter | None = None
     """The function that converts the field's value to its form in the file, or None if it is the same."""
 
 
 def _build_field_label(key: ConfigKey[object]) -> _FieldLabel:
     if key.unit != 1:
         return _FieldLabel(key.name, lambda value: value / key.unit)
-    return _FieldLabel(key.name, _CONVERTERS_BY_DISPLAY[key.display])
+    return _FieldLabel(key.name, _VALUE_CONVERTER_BY_DISPLAY_STYLE[key.display])
 
 
-_INLINE_FIELD_LABEL: Final = _FieldLabel("")
+_LABEL_TO_SHOW_ONLY_SUBFIELDS: Final = _FieldLabel("")
 
 FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
     **{
@@ -155,19 +155,19 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
     (ClusterSpec, "balancer"): _FieldLabel("loadBalancerConfig"),
     (ClusterSpec, "agents"): _FieldLabel("", _index_agents_by_type),
     (ClusterSpec, "static_agents"): _FieldLabel("", _index_static_agents),
-    (ClusterSpec, "stores"): _FieldLabel("", _index_stores),
+    (ClusterSpec, "stores"): _FieldLabel("", _index_store_specs_by_name),
     (BalancerSpec, "agents"): _FieldLabel("", _index_static_agents),
     (AgentSpec, "release"): _FieldLabel("release"),
     (AgentSpec, "missing_env_file"): _FieldLabel("missing envFile"),
     (ActorSpec, "release"): _FieldLabel("release"),
     (ActorSpec, "folder"): _FieldLabel("folder"),
     **{
-        (AgentSpec, name): _INLINE_FIELD_LABEL
+        (AgentSpec, name): _LABEL_TO_SHOW_ONLY_SUBFIELDS
         for name in ("tls", "output", "probe", "restart", "stop", "recycling", "job")
     },
-    **{(kind, "intensity"): _INLINE_FIELD_LABEL for kind in (ClusterSpec, RestartSpec, ActorSpec)},
-    (RestartSpec, "backoff"): _INLINE_FIELD_LABEL,
-    (StoreSpec, "tls"): _INLINE_FIELD_LABEL,
+    **{(kind, "intensity"): _LABEL_TO_SHOW_ONLY_SUBFIELDS for kind in (ClusterSpec, RestartSpec, ActorSpec)},
+    (RestartSpec, "backoff"): _LABEL_TO_SHOW_ONLY_SUBFIELDS,
+    (StoreSpec, "tls"): _LABEL_TO_SHOW_ONLY_SUBFIELDS,
     **{(AgentSpec, name): None for name in ("agent_type", "numbers", "tokens")},
     **{(kind, "name"): None for kind in (HostSpec, ReceiverSpec, ActorSpec, ServiceSpec)},
     (Floating, "agent"): None,
@@ -202,8 +202,8 @@ def _diff_field(path: str, field: Field[Any], old: Any, new: Any) -> Iterator[Va
     before, after = (_get_field_default(field) if spec is None else getattr(spec, field.name) for spec in (old, new))
     if before == after:
         return
-    if label.convert is not None:
-        before, after = (None if value is None else label.convert(value) for value in (before, after))
+    if label.display_value_converter is not None:
+        before, after = (None if value is None else label.display_value_converter(value) for value in (before, after))
     yield from _diff_values(".".join(filter(None, (path, label.name))), before, after)
 
 
@@ -217,7 +217,7 @@ def _diff_values(path: str, before: Any, after: Any) -> Iterator[ValueChange]:
     one = before if after is None else after
     if before == after:
         return
-    if isinstance(one, _Secret):
+    if isinstance(one, _SecretToMask):
         yield path, None if before is None else SECRET_MASK, None if after is None else NEW_SECRET_MASK
     elif isinstance(one, _CommandLine):
         yield path, *mask_secrets_in_change(before or "", after or "")
@@ -235,7 +235,7 @@ def _diff_values(path: str, before: Any, after: Any) -> Iterator[ValueChange]:
 def _to_plain_value(value: Any) -> PlainValue:
     """Convert a value to built-in types, which processes of every version can read."""
     if isinstance(value, float):
-        return _to_int_if_whole(value)
+        return _convert_whole_float_to_int(value)
     plain: PlainValue = value.value if isinstance(value, Enum) else value
     return plain
 
@@ -246,7 +246,7 @@ def describe_changes(changes: Iterable[ValueChange]) -> str:
     Of long values it shows only the parts that differ.
     """
     texts = []
-    for mapping, group in groupby(changes, key=_find_secret_parent_key):
+    for mapping, group in groupby(changes, key=_find_config_key_containing_secret):
         if mapping:
             names = ", ".join(
                 f"{key.removeprefix(mapping + '.')} {_describe_secret_change(*values)}" for key, *values in group
@@ -260,7 +260,7 @@ def describe_changes(changes: Iterable[ValueChange]) -> str:
     return "; ".join(texts)
 
 
-def _find_secret_parent_key(change: ValueChange) -> str:
+def _find_config_key_containing_secret(change: ValueChange) -> str:
     """Return the key of the mapping that contains a changed secret, or "" if the value is no secret.
 
     An example is `environmentVariables`.
@@ -307,11 +307,11 @@ def format_ranges(numbers: Iterable[int]) -> str:
 
 def _format_difference(before: str, after: str) -> str:
     if max(len(before), len(after)) > _MAX_UNABRIDGED_LENGTH:
-        before, after = _abridge_equal_parts(before, after)
+        before, after = _shorten_unchanged_text_parts(before, after)
     return f"{before} -> {after}"
 
 
-def _abridge_equal_parts(before: str, after: str) -> tuple[str, str]:
+def _shorten_unchanged_text_parts(before: str, after: str) -> tuple[str, str]:
     """Return two texts with their long common parts replaced by an ellipsis.
 
     If the value of a command line option differs, the option's name is kept in front of it.
@@ -320,11 +320,11 @@ def _abridge_equal_parts(before: str, after: str) -> tuple[str, str]:
     abridged = ["", ""]
     for tag, start, end, new_start, new_end in SequenceMatcher(None, old, new).get_opcodes():
         parts = "".join(old[start:end]), "".join(new[new_start:new_end])
-        if tag == "equal" and len(parts[0]) > _MAX_EQUAL_PART_LENGTH:
+        if tag == "equal" and len(parts[0]) > _MAX_PRINTED_UNCHANGED_LENGTH:
             space = " " if start and old[start].isspace() else ""
             # A space, or nothing, follows a complete word.
             is_begun = "".join((*old[end : end + 1], *new[new_end : new_end + 1])).strip()
-            parts = (space + (_extract_context_before_diff(old[start:end]) if is_begun else "…"),) * 2
+            parts = (space + (_shorten_text_before_difference(old[start:end]) if is_begun else "…"),) * 2
         abridged = [text + part for text, part in zip(abridged, parts, strict=True)]
     before, after = (text.replace("… …", "…") for text in abridged)
     return _truncate_text(before), _truncate_text(after)
@@ -334,7 +334,7 @@ def _truncate_text(text: str) -> str:
     return text if len(text) <= _MAX_TEXT_LENGTH else f"{text[:_MAX_TEXT_LENGTH]}…"
 
 
-def _extract_context_before_diff(equal: Sequence[str]) -> str:
+def _shorten_text_before_difference(equal: Sequence[str]) -> str:
     """Return the end of an unchanged text that is shown as context before a difference.
 
     An example is `… --db postgres:/`.
@@ -342,7 +342,7 @@ def _extract_context_before_diff(equal: Sequence[str]) -> str:
     word = next((at for at in range(len(equal), 0, -1) if equal[at - 1].isspace()), 0)
     option = word - 2 if word > 1 and equal[word - 2].startswith("-") else word
     begun = "".join(equal[word:])
-    if len(begun) > _MAX_EQUAL_PART_LENGTH:
+    if len(begun) > _MAX_PRINTED_UNCHANGED_LENGTH:
         begun = "…"
         if option == word:
             return begun

@@ -9,7 +9,7 @@ from quaestor_actors.core.changes.verdict import Canary, ChangeStep
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
 
-FILES_SAVED_ORIGIN: Final = "the files were saved"
+APPLIED_BY_FILE_WATCHER_TEXT: Final = "the files were saved"
 """The origin that the history records for a configuration that was applied by the file watcher."""
 
 

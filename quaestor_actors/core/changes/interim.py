@@ -12,7 +12,7 @@ from quaestor_actors.core.changes.verdict import ConfigurationChange
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
 
-def build_interim_spec(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
+def build_spec_to_run_during_change(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
     """Return the configuration to run during a change: the old one plus what the new one adds.
 
     Removals and other replacements wait for the commit. A changed agent already has its new settings here; its
@@ -20,15 +20,15 @@ def build_interim_spec(new: ClusterSpec, change: ConfigurationChange | None) -> 
     """
     if change is None or (old := change.previous_spec) is None:
         return new
-    before, after = index_by_type(old.agents), index_by_type(new.agents)
+    before, after = index_agents_by_type_name(old.agents), index_agents_by_type_name(new.agents)
     agents = (_build_interim_agent_spec(before.get(name), after.get(name)) for name in after | before)
     actors = {actor.name: actor for actor in (*new.actors, *old.actors)}
     return replace(
         new,
         agents=tuple(agent for agent in agents if agent is not None),
         actors=tuple(actors.values()),
-        static_agents=tuple(index_by_type((*new.static_agents, *old.static_agents)).values()),
-        balancer=new.balancer if _is_new_balancer_needed(old.balancer, new.balancer) else old.balancer,
+        static_agents=tuple(index_agents_by_type_name((*new.static_agents, *old.static_agents)).values()),
+        balancer=new.balancer if _needs_new_balancer_before_commit(old.balancer, new.balancer) else old.balancer,
         stores=new.stores or old.stores,
         metrics=old.metrics or new.metrics,
         api=old.api or new.api,
@@ -37,12 +37,12 @@ def build_interim_spec(new: ClusterSpec, change: ConfigurationChange | None) -> 
     )
 
 
-def index_by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
+def index_agents_by_type_name(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
     """Return agents by their types, in their order."""
     return {agent.agent_type: agent for agent in agents}
 
 
-def changes_only_at_commit(old: AgentSpec | None, new: AgentSpec) -> bool:
+def is_agent_changed_without_trial(old: AgentSpec | None, new: AgentSpec) -> bool:
     """Return whether an agent gets its new settings only at the commit of a change, without a trial.
 
     This applies to jobs, for example, because their next run may be a month away.
@@ -54,7 +54,7 @@ def changes_only_at_commit(old: AgentSpec | None, new: AgentSpec) -> bool:
 
 
 def _build_interim_agent_spec(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | None:
-    if new is None or changes_only_at_commit(old, new):
+    if new is None or is_agent_changed_without_trial(old, new):
         return old
     if old is None:
         # Its failure fails the change, and must not stop the cluster.
@@ -73,7 +73,7 @@ def _build_interim_agent_spec(old: AgentSpec | None, new: AgentSpec | None) -> A
     )
 
 
-def _is_new_balancer_needed(old: BalancerSpec | None, new: BalancerSpec | None) -> bool:
+def _needs_new_balancer_before_commit(old: BalancerSpec | None, new: BalancerSpec | None) -> bool:
     """Return whether new members may need the new balancer to serve, or to be offered."""
     if old is None or new is None:
         return old is None

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from quaestor_actors.core.changes.interim import index_by_type
-from quaestor_actors.core.changes.order import build_dependency_graph, collect_with_dependencies
+from quaestor_actors.core.changes.interim import index_agents_by_type_name
+from quaestor_actors.core.changes.order import build_dependency_graph, collect_agents_and_dependencies
 from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.changes.verdict import ChangeStepKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
@@ -30,9 +30,11 @@ def find_unfinished_one_off_steps(
         ]
     ):
         return {}
-    agents = index_by_type(each for each in abandoned_spec.agents if not each.is_builtin_balancer)
+    agents = index_agents_by_type_name(each for each in abandoned_spec.agents if not each.is_builtin_balancer)
     graph = build_dependency_graph(agents)
-    return {step: tuple(agents[name] for name in sorted(collect_with_dependencies(graph, [step]))) for step in running}
+    return {
+        step: tuple(agents[name] for name in sorted(collect_agents_and_dependencies(graph, [step]))) for step in running
+    }
 
 
 def select_running_one_off_steps(runs: UnfinishedOneOffSteps, cluster: ClusterAgents) -> UnfinishedOneOffSteps:
@@ -40,20 +42,23 @@ def select_running_one_off_steps(runs: UnfinishedOneOffSteps, cluster: ClusterAg
     return {step: agents for step, agents in runs.items() if cluster.agents[step].report.has_processes is not False}
 
 
-def add_agents_to_spec(spec: ClusterSpec, runs: UnfinishedOneOffSteps) -> ClusterSpec:
+def add_agents_needed_by_running_steps(spec: ClusterSpec, runs: UnfinishedOneOffSteps) -> ClusterSpec:
     """Return a cluster specification extended by the agents that unfinished one-off steps need."""
     if not runs:
         return spec
-    known, needed = index_by_type(spec.agents), index_by_type(_list_required_agents(runs))
+    known, needed = (
+        index_agents_by_type_name(spec.agents),
+        index_agents_by_type_name(_list_agents_needed_by_running_steps(runs)),
+    )
     extra = (replace(each, depends_on=(), essential=False) for name, each in needed.items() if name not in known)
     return replace(spec, agents=(*spec.agents, *extra))
 
 
-def _list_required_agents(runs: UnfinishedOneOffSteps) -> Iterable[AgentSpec]:
+def _list_agents_needed_by_running_steps(runs: UnfinishedOneOffSteps) -> Iterable[AgentSpec]:
     return (agent for agents in runs.values() for agent in agents)
 
 
-def find_blocked_agents(runs: UnfinishedOneOffSteps) -> dict[str, str]:
+def find_agents_blocked_by_running_steps(runs: UnfinishedOneOffSteps) -> dict[str, str]:
     """Return the agents that an unfinished one-off step blocks, each with the reason.
 
     Their members must neither start nor be replaced yet.

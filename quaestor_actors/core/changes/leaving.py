@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from quaestor_actors.core.changes.conflicts import find_renamed_agent_pairs
-from quaestor_actors.core.changes.interim import index_by_type
+from quaestor_actors.core.changes.interim import index_agents_by_type_name
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
@@ -21,7 +21,7 @@ class RemovedAgents:
 
     jobs: tuple[AgentSpec, ...] = ()
     """The removed jobs, without their schedules."""
-    renamed_pairs: frozenset[tuple[str, str]] = frozenset()
+    possibly_renamed_agent_pairs: frozenset[tuple[str, str]] = frozenset()
     """The pairs of an added and a removed agent that may be one renamed agent, and use the same data."""
 
     def add_jobs_to_spec(self, spec: ClusterSpec) -> ClusterSpec:
@@ -40,32 +40,41 @@ def update_removed_agents(
         running: what the cluster runs now.
         wanted: what it runs after the commit.
     """
-    old, kept, new = index_by_type(previous), index_by_type(running.agents), index_by_type(wanted.agents)
+    old, kept, new = (
+        index_agents_by_type_name(previous),
+        index_agents_by_type_name(running.agents),
+        index_agents_by_type_name(wanted.agents),
+    )
     removed = [agent for name, agent in old.items() if name not in new]
     jobs = [
         replace(agent, job=replace(agent.job, schedule=None), depends_on=())
-        for agent in index_by_type((*before.jobs, *removed)).values()
+        for agent in index_agents_by_type_name((*before.jobs, *removed)).values()
         if agent.job is not None and agent.agent_type not in kept
     ]
     pairs = find_renamed_agent_pairs((agent for name, agent in new.items() if name not in old), removed)
     return RemovedAgents(
-        jobs=tuple(jobs), renamed_pairs=before.renamed_pairs | {(a.agent_type, b.agent_type) for a, b in pairs}
+        jobs=tuple(jobs),
+        possibly_renamed_agent_pairs=before.possibly_renamed_agent_pairs
+        | {(a.agent_type, b.agent_type) for a, b in pairs},
     )
 
 
-def forget_finished_jobs(before: RemovedAgents, finished: Container[str]) -> RemovedAgents:
+def forget_finished_removed_jobs(before: RemovedAgents, finished: Container[str]) -> RemovedAgents:
     """Return the removed agents without the jobs whose last run has finished."""
     return replace(before, jobs=tuple(job for job in before.jobs if job.agent_type not in finished))
 
 
-def forget_unsupervised_pairs(before: RemovedAgents, supervised: Container[str]) -> RemovedAgents:
+def forget_completed_agent_renames(before: RemovedAgents, supervised: Container[str]) -> RemovedAgents:
     """Stop tracking the pairs of renamed agents in which one agent no longer has a supervisor."""
     return replace(
-        before, renamed_pairs=frozenset(two for two in before.renamed_pairs if all(name in supervised for name in two))
+        before,
+        possibly_renamed_agent_pairs=frozenset(
+            two for two in before.possibly_renamed_agent_pairs if all(name in supervised for name in two)
+        ),
     )
 
 
-def find_start_blockers(leaving: RemovedAgents, cluster: ClusterAgents) -> Mapping[str, str]:
+def find_blockers_of_renamed_agents(leaving: RemovedAgents, cluster: ClusterAgents) -> Mapping[str, str]:
     """Return the renamed agents that must not start yet, each with the agent that must stop first."""
 
     def has_processes(name: str) -> bool | None:
@@ -73,5 +82,9 @@ def find_start_blockers(leaving: RemovedAgents, cluster: ClusterAgents) -> Mappi
         return cluster.agents[name].report.has_processes if name in cluster.agents else None
 
     # In a fixed order: another answer is another plan for the agent, whose report leads here again.
-    pairs = (each for first, second in sorted(leaving.renamed_pairs) for each in ((first, second), (second, first)))
+    pairs = (
+        each
+        for first, second in sorted(leaving.possibly_renamed_agent_pairs)
+        for each in ((first, second), (second, first))
+    )
     return {name: other for name, other in pairs if not has_processes(name) and has_processes(other) is not False}

@@ -16,7 +16,7 @@ from quaestor_actors.core.changes.verdict import ChangeStep, ChangeStepKind
 from quaestor_actors.core.spec import AgentSpec
 
 
-class TrialRisk(IntEnum):
+class AgentDowntimeRisk(IntEnum):
     """The risk that an agent's trial poses to clients.
 
     Agents with a lower risk come first.
@@ -27,9 +27,9 @@ class TrialRisk(IntEnum):
     GAP = 2
 
 
-def build_ordered_steps(
+def build_ordered_change_steps(
     agents: Mapping[str, AgentSpec],
-    risks: Mapping[str, TrialRisk],
+    risks: Mapping[str, AgentDowntimeRisk],
     replaced: AbstractSet[str],
     conflicts: Sequence[MemberConflict],
 ) -> tuple[ChangeStep, ...]:
@@ -44,16 +44,20 @@ def build_ordered_steps(
         conflicts: the members that stop early.
     """
     graph = build_dependency_graph(agents)
-    urgent = collect_with_dependencies(graph, [name for name, risk in risks.items() if risk is TrialRisk.ONE_OFF])
+    urgent = collect_agents_and_dependencies(
+        graph, [name for name, risk in risks.items() if risk is AgentDowntimeRisk.ONE_OFF]
+    )
     proofs = [
         ChangeStep(
-            kind=ChangeStepKind.RUN if risks[names[0]] is TrialRisk.ONE_OFF else ChangeStepKind.PROVE,
+            kind=ChangeStepKind.RUN if risks[names[0]] is AgentDowntimeRisk.ONE_OFF else ChangeStepKind.PROVE,
             agents=names,
             released=tuple(dict.fromkeys(each.member for each in conflicts if each.agent in names)),
         )
-        for names in _group_agents_by_risk(graph, {name: (name not in urgent, risk) for name, risk in risks.items()})
+        for names in _group_agents_by_dependency_and_risk(
+            graph, {name: (name not in urgent, risk) for name, risk in risks.items()}
+        )
     ]
-    replacements = _group_agents_by_risk(graph, {name: (False, risks[name]) for name in replaced})
+    replacements = _group_agents_by_dependency_and_risk(graph, {name: (False, risks[name]) for name in replaced})
     return (*proofs, *(ChangeStep(kind=ChangeStepKind.REPLACE, agents=names) for names in replacements))
 
 
@@ -62,7 +66,7 @@ def build_dependency_graph(agents: Mapping[str, AgentSpec]) -> dict[str, list[st
     return {name: [other for other, _ in agent.depends_on if other in agents] for name, agent in agents.items()}
 
 
-def collect_with_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
+def collect_agents_and_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
     """Return the named agents together with all their direct and indirect dependencies."""
     found, left = set(names), list(names)
     while left:
@@ -72,8 +76,8 @@ def collect_with_dependencies(graph: Mapping[str, list[str]], names: list[str]) 
     return found
 
 
-def _group_agents_by_risk(
-    graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, TrialRisk]]
+def _group_agents_by_dependency_and_risk(
+    graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, AgentDowntimeRisk]]
 ) -> Iterator[tuple[str, ...]]:
     """Yield groups of agents that can change together, each group after the agents that it depends on.
 
@@ -82,7 +86,7 @@ def _group_agents_by_risk(
     places = {name: place for place, name in enumerate(graph)}
     sorter = TopologicalSorter(graph)
     sorter.prepare()
-    ready: dict[tuple[bool, TrialRisk], list[str]] = {}
+    ready: dict[tuple[bool, AgentDowntimeRisk], list[str]] = {}
     while sorter.is_active():
         while found := sorter.get_ready():
             for name in found:

@@ -38,7 +38,7 @@ CANARY_ACTION_SUBJECT: Final = "canary"
 _MAX_LISTED_MEMBERS: Final = 3
 """The maximum number of members with the same change that a plan lists on separate lines."""
 
-_IMMUTABLE_SETTING_REASON: Final = "its actors were started with that; stop it on this host, and start it again"
+_WHY_SETTING_CANNOT_CHANGE_TEXT: Final = "its actors were started with that; stop it on this host, and start it again"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,9 +81,9 @@ class ChangePlan(WireMessage):
 
 def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     """Return the changes from one specification to another."""
-    if (refusal := _explain_refusal(old, new)) is not None:
+    if (refusal := _explain_why_change_is_refused(old, new)) is not None:
         return ChangePlan(refusal=refusal)
-    new = with_previous_env_order(old, new)
+    new = restore_env_variable_order(old, new)
     actions = []
     settings = diff_specs(old, new, without={"agents", "actors", "balancer", "static_agents", "stores"})
     if settings := (*settings, *_diff_agent_order(old, new)):
@@ -109,18 +109,21 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     return ChangePlan(actions=tuple(actions))
 
 
-def with_previous_env_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
+def restore_env_variable_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
     """Return the new specification with unchanged environment variables and rlimits in their old order.
 
     The order is part of a member's fingerprint, but no reason to replace the member.
     """
     previous = {agent.agent_type: agent for agent in old.agents}
     return replace(
-        new, agents=tuple(_with_env_order_from(previous.get(agent.agent_type, agent), agent) for agent in new.agents)
+        new,
+        agents=tuple(
+            _restore_agent_env_variable_order(previous.get(agent.agent_type, agent), agent) for agent in new.agents
+        ),
     )
 
 
-def _with_env_order_from(old: AgentSpec, new: AgentSpec) -> AgentSpec:
+def _restore_agent_env_variable_order(old: AgentSpec, new: AgentSpec) -> AgentSpec:
     environment = old.environment if dict(old.environment) == dict(new.environment) else new.environment
     return replace(
         new, environment=environment, rlimits=old.rlimits if dict(old.rlimits) == dict(new.rlimits) else new.rlimits
@@ -161,24 +164,29 @@ def list_removed_agents(
     return tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in known.values())
 
 
-def with_all_members_killed(spec: ClusterSpec) -> ClusterSpec:
+def with_members_killed_at_shutdown(spec: ClusterSpec) -> ClusterSpec:
     """Return a copy of the spec in which all members are killed when the cluster shuts down."""
     agents = tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in spec.agents)
     return replace(spec, agents=agents)
 
 
-def _explain_refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
+def _explain_why_change_is_refused(old: ClusterSpec, new: ClusterSpec) -> str | None:
     """Return why a running cluster cannot change to a new specification, or None if it can."""
     if old.name != new.name:
         return f"the cluster is called {old.name!r}, and its name cannot change to {new.name!r} while it runs"
-    if not has_no_new_missing_prerequisite(old, new):
+    if not are_added_prerequisites_available(old, new):
         return "; ".join(new.lacks)
     before, after = _strip_host_capabilities(old), _strip_host_capabilities(new)
     if fixed := [
         name for field, name in _IMMUTABLE_SETTINGS.items() if getattr(before, field) != getattr(after, field)
     ]:
-        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_IMMUTABLE_SETTING_REASON}"
-    if old.hosts and _has_floating_agents(old) and _has_floating_agents(new) and _has_different_etcd(old, new):
+        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_WHY_SETTING_CANNOT_CHANGE_TEXT}"
+    if (
+        old.hosts
+        and _has_floating_agents(old)
+        and _has_floating_agents(new)
+        and _has_no_etcd_endpoint_in_common(old, new)
+    ):
         return (
             "etcd cannot change while members float, as hosts with different etcds would run the same members; "
             "stop the cluster on all hosts, or keep an endpoint of the old etcd"
@@ -229,7 +237,7 @@ def _has_floating_agents(spec: ClusterSpec) -> bool:
     return any(agent.floating is not None for agent in spec.agents)
 
 
-def _has_different_etcd(old: ClusterSpec, new: ClusterSpec) -> bool:
+def _has_no_etcd_endpoint_in_common(old: ClusterSpec, new: ClusterSpec) -> bool:
     before, after = ({endpoint for store in spec.stores[:1] for endpoint in store.endpoints} for spec in (old, new))
     return not before & after
 
@@ -268,7 +276,10 @@ def _plan_existing_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
         _build_action(
             name,
             "replace" if new.job is None else "change",
-            (*started_with, *(ports if _get_port(old, number) != _get_port(new, number) else ())),
+            (
+                *started_with,
+                *(ports if _get_fixed_port_of_member(old, number) != _get_fixed_port_of_member(new, number) else ()),
+            ),
         )
         for name, number in new.members.items()
         if name in before and before[name] != after[name]
@@ -284,7 +295,7 @@ def _plan_existing_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     return actions
 
 
-def _get_port(agent: AgentSpec, number: int) -> int | None:
+def _get_fixed_port_of_member(agent: AgentSpec, number: int) -> int | None:
     return agent.ports[number - 1] if agent.ports else None
 
 
@@ -326,7 +337,7 @@ def _plan_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> list[P
     return [_build_action("balancer", "replace", diff_specs(old, new))]
 
 
-def has_no_new_missing_prerequisite(running: ClusterSpec, changed: ClusterSpec) -> bool:
+def are_added_prerequisites_available(running: ClusterSpec, changed: ClusterSpec) -> bool:
     """Return whether a changed configuration adds no file, program or user that this machine lacks.
 
     A typing error in a changed file must not reach the running cluster. But a disk that is not mounted must not prevent

@@ -15,7 +15,7 @@ from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.agent.rules import explain_why_no_successors
 from quaestor_actors.core.changes import interim, plan, scaling
 from quaestor_actors.core.changes.conflicts import MemberConflict, find_conflicts, has_same_program
-from quaestor_actors.core.changes.order import TrialRisk, build_ordered_steps
+from quaestor_actors.core.changes.order import AgentDowntimeRisk, build_ordered_change_steps
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ConfigurationChange, describe_steps
 from quaestor_actors.core.member_name import MemberName
@@ -76,8 +76,11 @@ def plan_change(
         is_rollback: the new one was good before, so its one-off steps do not run again.
         canary: how many members get it; None: all.
     """
-    new = plan.with_previous_env_order(current, new)
-    is_same, current = new in (current, scaling.undo_scaling(current)), _with_local_floating_members(current, members)
+    new = plan.restore_env_variable_order(current, new)
+    is_same, current = (
+        new in (current, scaling.undo_scaling(current)),
+        _limit_floating_members_to_this_host(current, members),
+    )
     direct = plan.build_plan(current, new)
     if direct.refusal is not None:
         return PlannedChange(plan=direct)
@@ -99,7 +102,7 @@ def plan_change(
     old = (
         current
         if change is None or change.previous_spec is None
-        else _with_local_floating_members(change.previous_spec, members)
+        else _limit_floating_members_to_this_host(change.previous_spec, members)
     )
     undone = () if old is current else direct.actions
     if change is not None and change.canary is None and not change.failure_reason:
@@ -107,10 +110,12 @@ def plan_change(
         moving = {name for step in change.steps for name in step.agents}
         names = (name for agent in current.agents if agent.agent_type in moving for name in agent.members)
         members = {**members, **{name: replace(members.get(name, RunningMember()), is_changed=True) for name in names}}
-    return plan_steps(old, new, members, from_trial=undone, is_rollback=is_rollback, is_canary=canary is not None)
+    return plan_change_from_last_good_spec(
+        old, new, members, from_trial=undone, is_rollback=is_rollback, is_canary=canary is not None
+    )
 
 
-def plan_steps(
+def plan_change_from_last_good_spec(
     old: ClusterSpec,
     new: ClusterSpec,
     members: Mapping[str, RunningMember],
@@ -128,8 +133,8 @@ def plan_steps(
         first = planner.conflicts[0]
         why = f"{first.member} would have to stop, because {first.reason}"
         return PlannedChange(plan=ChangePlan(refusal=f"this change cannot have a canary: {why}; apply it without one"))
-    actions = _add_undo_actions(plan.build_plan(old, new).actions, from_trial, members)
-    found = ChangePlan(actions=planner.annotate_actions(actions), steps=describe_steps(planner.steps))
+    actions = _add_actions_to_undo_unfinished_change(plan.build_plan(old, new).actions, from_trial, members)
+    found = ChangePlan(actions=planner.add_step_and_impact_to_actions(actions), steps=describe_steps(planner.steps))
     return PlannedChange(plan=_add_digest(found, old, new), steps=planner.steps)
 
 
@@ -154,7 +159,7 @@ def plan_rollback(running: ClusterSpec, failed: ClusterSpec, good: ClusterSpec) 
     )
 
 
-def _with_local_floating_members(spec: ClusterSpec, members: Mapping[str, RunningMember]) -> ClusterSpec:
+def _limit_floating_members_to_this_host(spec: ClusterSpec, members: Mapping[str, RunningMember]) -> ClusterSpec:
     """Return a copy of the spec in which floating agents have only the members that run on this host.
 
     The members get dummy fencing tokens, because tokens do not matter for a plan.
@@ -171,7 +176,7 @@ def _with_local_floating_members(spec: ClusterSpec, members: Mapping[str, Runnin
     )
 
 
-def _add_undo_actions(
+def _add_actions_to_undo_unfinished_change(
     actions: tuple[PlanAction, ...], from_trial: Iterable[PlanAction], members: Mapping[str, RunningMember]
 ) -> tuple[PlanAction, ...]:
     """Add the actions that undo what an unfinished change has done already."""
@@ -206,13 +211,17 @@ class _ChangePlanner:
         self, old: ClusterSpec, new: ClusterSpec, members: Mapping[str, RunningMember], *, is_rollback: bool
     ) -> None:
         self._old_spec, self._new_spec, self._members, self._is_rollback = old, new, members, is_rollback
-        self._old_agents = interim.index_by_type(each for each in old.agents if not each.is_builtin_balancer)
-        self._new_agents = interim.index_by_type(each for each in new.agents if not each.is_builtin_balancer)
-        self._one_off_steps = new.one_off_steps
+        self._old_agents = interim.index_agents_by_type_name(
+            each for each in old.agents if not each.is_builtin_balancer
+        )
+        self._new_agents = interim.index_agents_by_type_name(
+            each for each in new.agents if not each.is_builtin_balancer
+        )
+        self._one_off_agent_names = new.one_off_steps
         self._agents_on_trial = {
             name: agent
             for name, agent in self._new_agents.items()
-            if not interim.changes_only_at_commit(self._old_agents.get(name), agent)
+            if not interim.is_agent_changed_without_trial(self._old_agents.get(name), agent)
         }
         self.conflicts = [
             each for each in find_conflicts(self._old_agents, self._new_agents) if each.agent in self._agents_on_trial
@@ -225,19 +234,19 @@ class _ChangePlanner:
         risks = {
             name: risk
             for name, agent in self._agents_on_trial.items()
-            if (risk := self._find_trial_risk(agent)) is not None
+            if (risk := self._assess_agent_downtime_risk(agent)) is not None
         }
         replaced = {
             name
             for name, risk in risks.items()
-            if risk is not TrialRisk.ONE_OFF and self._replaces_processes(self._new_agents[name])
+            if risk is not AgentDowntimeRisk.ONE_OFF and self._replaces_processes(self._new_agents[name])
         }
-        self.steps = build_ordered_steps(self._new_agents, risks, replaced, self.conflicts)
+        self.steps = build_ordered_change_steps(self._new_agents, risks, replaced, self.conflicts)
         self._step_by_agent = {
             name: at for at, step in reversed(list(enumerate(self.steps, 1))) for name in step.agents
         }
         self._one_offs_to_run = {name for step in self.steps if step.kind is ChangeStepKind.RUN for name in step.agents}
-        self._commit_step = len(self.steps) + 1 if self.steps else 0
+        self._commit_step_number = len(self.steps) + 1 if self.steps else 0
 
     # The agents that have something to prove
 
@@ -250,21 +259,21 @@ class _ChangePlanner:
         first, second = (build_launch_spec(replace(each, tokens=(), ports=()), 1) for each in (old, agent))
         return count > 0 and (before != after or first != second)
 
-    def _find_trial_risk(self, agent: AgentSpec) -> TrialRisk | None:
+    def _assess_agent_downtime_risk(self, agent: AgentSpec) -> AgentDowntimeRisk | None:
         name, old = agent.agent_type, self._old_agents.get(agent.agent_type)
         replaces = self._replaces_processes(agent)
         has_new_processes = old is None or replaces or agent.process_count > old.process_count
-        if name in self._one_off_steps:
+        if name in self._one_off_agent_names:
             members = [self._members[each] for each in (old or agent).members if each in self._members]
             has_completed = all(each.has_completed or each.is_stopped for each in members)
             is_kept = has_completed and (not has_new_processes or (self._is_rollback and old is not None))
-            return None if is_kept else TrialRisk.ONE_OFF
+            return None if is_kept else AgentDowntimeRisk.ONE_OFF
         if name in self._agents_with_conflicts or (
-            old is not None and replaces and any(map(self._explain_downtime, old.members))
+            old is not None and replaces and any(map(self._explain_why_member_stops_first, old.members))
         ):
-            return TrialRisk.GAP
+            return AgentDowntimeRisk.GAP
         return (
-            TrialRisk.NONE
+            AgentDowntimeRisk.NONE
             if has_new_processes or (old is not None and self._has_new_health_check(old, agent))
             else None
         )
@@ -283,7 +292,7 @@ class _ChangePlanner:
         )
         return new.probe.kind is not ProbeKind.NONE and before != after
 
-    def _explain_downtime(self, member: str) -> str:
+    def _explain_why_member_stops_first(self, member: str) -> str:
         """Return why a member must stop before its new process starts, or "" if it need not.
 
         It need not if it gets a successor, or is removed.
@@ -306,7 +315,7 @@ class _ChangePlanner:
 
     # The actions
 
-    def annotate_actions(self, actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
+    def add_step_and_impact_to_actions(self, actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
         """Return the actions, each annotated with its step number and impact, sorted by step."""
         actions = tuple(actions)
         starting = {
@@ -319,28 +328,32 @@ class _ChangePlanner:
             for name in self._new_agents
             if actions and name in self._one_offs_to_run - starting
         ]
-        merged = interim.build_interim_spec(self._new_spec, ConfigurationChange(number=0, previous_spec=self._old_spec))
+        merged = interim.build_spec_to_run_during_change(
+            self._new_spec, ConfigurationChange(number=0, previous_spec=self._old_spec)
+        )
         without_agents = (replace(each, agents=()) for each in (self._old_spec, merged))
         at_once = {each.subject for each in plan.build_plan(*without_agents).actions}
-        explained = (self._annotate_action(each, is_at_once=each.subject in at_once) for each in (*actions, *again))
+        explained = (
+            self._add_step_and_impact_to_action(each, is_at_once=each.subject in at_once) for each in (*actions, *again)
+        )
         return tuple(sorted(explained, key=lambda each: each.step))
 
-    def _annotate_action(self, action: PlanAction, *, is_at_once: bool) -> PlanAction:
+    def _add_step_and_impact_to_action(self, action: PlanAction, *, is_at_once: bool) -> PlanAction:
         name = _parse_agent_name(action.subject)
         if name not in self._old_agents and name not in self._new_agents:
             if (action.subject, action.verb) == ("balancer", PlanActionKind.REPLACE):
                 action = replace(action, effect="it restarts, and gives clients no answer meanwhile", has_gap=True)
-            return action if is_at_once else replace(action, step=self._commit_step)
+            return action if is_at_once else replace(action, step=self._commit_step_number)
         if action.verb == PlanActionKind.STOP:
-            return self._annotate_stop(action, name)
+            return self._add_step_and_impact_to_stop(action, name)
         if name not in self._agents_on_trial:
-            return replace(action, step=self._commit_step)
-        if name in self._one_off_steps and action.verb != PlanActionKind.CHANGE:
-            return self._annotate_one_off(action, name)
+            return replace(action, step=self._commit_step_number)
+        if name in self._one_off_agent_names and action.verb != PlanActionKind.CHANGE:
+            return self._add_step_and_impact_to_one_off(action, name)
         action = replace(action, step=self._step_by_agent.get(name, 0))
-        return self._annotate_replacement(action, name) if action.verb == PlanActionKind.REPLACE else action
+        return self._add_impact_to_replacement(action, name) if action.verb == PlanActionKind.REPLACE else action
 
-    def _annotate_stop(self, action: PlanAction, name: str) -> PlanAction:
+    def _add_step_and_impact_to_stop(self, action: PlanAction, name: str) -> PlanAction:
         if (conflict := self._conflicts_by_subject.get(action.subject)) is not None:
             effect = f"{conflict.member} stops before the verdict, because {conflict.reason}"
             return replace(action, step=self._step_by_agent[conflict.agent], effect=effect, has_gap=True)
@@ -362,27 +375,27 @@ class _ChangePlanner:
                 (f"{OVERLAP_IMPACT_TEXT}, as {a.agent_type} starts first" for a in added if has_same_program(old, a)),
                 "",
             )
-        return replace(action, step=self._commit_step, effect=effect)
+        return replace(action, step=self._commit_step_number, effect=effect)
 
-    def _annotate_one_off(self, action: PlanAction, name: str) -> PlanAction:
+    def _add_step_and_impact_to_one_off(self, action: PlanAction, name: str) -> PlanAction:
         if name not in self._one_offs_to_run:
             return replace(
-                action, verb=PlanActionKind.CHANGE.value, step=self._commit_step, effect=_NOT_RUN_IMPACT_TEXT
+                action, verb=PlanActionKind.CHANGE.value, step=self._commit_step_number, effect=_NOT_RUN_IMPACT_TEXT
             )
         limit_s = self._new_agents[name].max_run_s or one_off.DEFAULT_ONE_OFF_TIMEOUT_S
         return replace(
             action, step=self._step_by_agent[name], effect=f"must complete within {limit_s:g} s; {NO_UNDO_IMPACT_TEXT}"
         )
 
-    def _annotate_replacement(self, action: PlanAction, name: str) -> PlanAction:
+    def _add_impact_to_replacement(self, action: PlanAction, name: str) -> PlanAction:
         member, agent = self._members.get(action.subject, RunningMember()), self._new_agents[name]
         if member.is_stopped:
             later = f"{action.detail}; it is stopped, and changes at its next start"
-            return replace(action, verb=PlanActionKind.CHANGE.value, detail=later, step=self._commit_step)
+            return replace(action, verb=PlanActionKind.CHANGE.value, detail=later, step=self._commit_step_number)
         if member.has_completed:
             return action
         if not (
-            why := self._explain_downtime(action.subject)
+            why := self._explain_why_member_stops_first(action.subject)
             if name in self._old_agents
             else explain_why_no_successors(agent)
         ):

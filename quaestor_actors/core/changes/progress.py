@@ -32,9 +32,9 @@ class ChangeProgress:
     """The number of the change's steps that have begun."""
     stage_by_agent: Mapping[str, TrialStage] = field(default_factory=lambda: MappingProxyType({}))
     """How far each agent may go with the change, given the steps that have begun so far."""
-    early_stopped_members: frozenset[str] = frozenset()
+    members_stopped_for_conflict: frozenset[str] = frozenset()
     """The members that were stopped so far because other members need their ports or their data."""
-    awaited_one_off_steps: tuple[str, ...] = ()
+    one_off_steps_of_earlier_change: tuple[str, ...] = ()
     """The one-off steps that still run for an earlier change. This change begins when they have ended."""
     is_finished: bool = False
     verdict: ChangeVerdict | None = None
@@ -47,8 +47,8 @@ class ChangeProgress:
     @property
     def step_description(self) -> str:
         """A readable description of the change's current step, or "" if there is none."""
-        if self.awaited_one_off_steps:
-            return f"waiting for the previous run of {format_member_list(self.awaited_one_off_steps)}"
+        if self.one_off_steps_of_earlier_change:
+            return f"waiting for the previous run of {format_member_list(self.one_off_steps_of_earlier_change)}"
         if not self.started_step_count or self.verdict is not None or self.failure_reason:
             return ""
         titles = describe_steps(self.change.steps)
@@ -61,15 +61,15 @@ class ChangeProgress:
         return self.stage_by_agent.get(agent, TrialStage.WAIT)
 
 
-def sync_progress(
+def start_or_continue_change_progress(
     before: ChangeProgress | None, change: ConfigurationChange | None, *, awaited_one_offs: tuple[str, ...]
 ) -> ChangeProgress | None:
     """Return the progress of the change that the launcher has sent: new, or `before` if it is the same."""
     if change is None:
         return None
     if awaited_one_offs:
-        return ChangeProgress(change=change, awaited_one_off_steps=awaited_one_offs)
-    if before is None or before.change.number != change.number or before.awaited_one_off_steps:
+        return ChangeProgress(change=change, one_off_steps_of_earlier_change=awaited_one_offs)
+    if before is None or before.change.number != change.number or before.one_off_steps_of_earlier_change:
         return _begin_next_step(ChangeProgress(change=change))
     if before.change.canary == change.canary or before.failure_reason:
         return replace(before, change=change)
@@ -82,7 +82,7 @@ def sync_progress(
             change=change,
             started_step_count=max(0, first),
             stage_by_agent=stages,
-            early_stopped_members=before.early_stopped_members,
+            members_stopped_for_conflict=before.members_stopped_for_conflict,
         )
     )
 
@@ -93,16 +93,18 @@ def _begin_next_step(progress: ChangeProgress) -> ChangeProgress:
     if progress.started_step_count == len(progress.change.steps):
         return replace(progress, is_finished=True)
     step = progress.change.steps[progress.started_step_count]
-    stages = MappingProxyType({**progress.stage_by_agent, **dict.fromkeys(step.agents, _get_step_stage(step))})
+    stages = MappingProxyType(
+        {**progress.stage_by_agent, **dict.fromkeys(step.agents, _get_trial_stage_for_step(step))}
+    )
     return replace(
         progress,
         started_step_count=progress.started_step_count + 1,
         stage_by_agent=stages,
-        early_stopped_members=progress.early_stopped_members | {*step.released},
+        members_stopped_for_conflict=progress.members_stopped_for_conflict | {*step.released},
     )
 
 
-def _get_step_stage(step: ChangeStep) -> TrialStage:
+def _get_trial_stage_for_step(step: ChangeStep) -> TrialStage:
     return TrialStage.REPLACE if step.kind is ChangeStepKind.REPLACE else TrialStage.PROVE
 
 
@@ -118,7 +120,7 @@ def advance_progress(
         unplaced_agents: floating agents that are about to get members on this host.
     """
     change = progress.change
-    if progress.failure_reason or progress.awaited_one_off_steps:
+    if progress.failure_reason or progress.one_off_steps_of_earlier_change:
         return progress
     max_members_by_agent = {
         each.agent_type: None if change.canary is None else change.canary.count_canaries_for_agent(each)
@@ -133,25 +135,33 @@ def advance_progress(
     failure = next((each.change_stopped for each in current.values() if each.change_stopped), "")
     while not failure and not progress.is_finished:
         step = change.steps[progress.started_step_count - 1]
-        unfinished = [name for name in step.agents if not _has_finished_stage(current.get(name), _get_step_stage(step))]
+        unfinished = [
+            name
+            for name in step.agents
+            if not _has_agent_finished_trial_stage(current.get(name), _get_trial_stage_for_step(step))
+        ]
         if unfinished:
-            failure = next(_find_blocking_reasons(cluster, (name for name in unfinished if name in current)), "")
+            failure = next(
+                _find_reasons_agents_are_stuck(cluster, (name for name in unfinished if name in current)), ""
+            )
             break
         progress = _begin_next_step(progress)
     if failure:
         return replace(progress, verdict=ChangeVerdict(number=change.number, error=failure))
     awaited = max_members_by_agent if change.previous_spec is None else progress.stage_by_agent
-    if not progress.is_finished or not all(_has_finished_stage(current.get(n), TrialStage.REPLACE) for n in awaited):
+    if not progress.is_finished or not all(
+        _has_agent_finished_trial_stage(current.get(n), TrialStage.REPLACE) for n in awaited
+    ):
         return progress
     verdict = ChangeVerdict(number=change.number, is_canary=change.canary is not None)
     return progress if verdict == progress.verdict else replace(progress, verdict=verdict)
 
 
-def _has_finished_stage(report: AgentReport | None, stage: TrialStage) -> bool:
+def _has_agent_finished_trial_stage(report: AgentReport | None, stage: TrialStage) -> bool:
     return report is not None and report.finished >= stage
 
 
-def _find_blocking_reasons(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:
+def _find_reasons_agents_are_stuck(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:
     """Yield why these agents are stuck, such as a missing prerequisite or a halted dependency."""
     seen: set[str] = set()
     for name in names:
@@ -164,7 +174,7 @@ def _find_blocking_reasons(cluster: ClusterAgents, names: Iterable[str]) -> Iter
                 found = cluster.agents.get(other)
                 if found is None or other in seen or condition in found.report.met_conditions:
                     continue
-                if obstacle := found.report.halted_member_description or found.report.missing_prerequisite:
+                if obstacle := found.report.member_needing_operator or found.report.missing_prerequisite:
                     yield f"{name} waits for {other} ({condition.value}): {obstacle}"
                 seen.add(other)
                 waiting.append(other)

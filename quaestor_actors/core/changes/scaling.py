@@ -41,7 +41,7 @@ def undo_scaling(spec: ClusterSpec) -> ClusterSpec:
     return replace(spec, agents=tuple(agents), scaled=()) if counts else spec
 
 
-def scale_if_possible(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec:
+def scale_agent_if_possible(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec:
     """Return the specification with the agent scaled to `count`, or unchanged if that is not possible."""
     after = scale_agent(spec, agent_type, count)
     return spec if isinstance(after, Unscalable) else after

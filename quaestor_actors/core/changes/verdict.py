@@ -110,7 +110,7 @@ class ConfigurationChange:
     """The reason why the change has failed and is paused, or "" if it has not."""
 
 
-def edit_previous_spec(
+def apply_edit_to_last_good_spec(
     change: ConfigurationChange | None, edit: Callable[[ClusterSpec], ClusterSpec]
 ) -> ConfigurationChange | None:
     """Return a copy of the change in which the function `edit` has been applied to `previous_spec`."""

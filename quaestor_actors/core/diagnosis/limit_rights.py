@@ -35,7 +35,7 @@ class EnclosingSystemdUnit:
         return self.name.endswith(".service")
 
 
-def find_systemd_unit(group: PurePath) -> EnclosingSystemdUnit | None:
+def find_systemd_unit_of_cgroup(group: PurePath) -> EnclosingSystemdUnit | None:
     """Return the innermost systemd unit that contains a cgroup, or None if there is none."""
     for each in (group, *group.parents):
         if each.suffix in {".service", ".scope"}:
@@ -44,7 +44,7 @@ def find_systemd_unit(group: PurePath) -> EnclosingSystemdUnit | None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CgroupRights:
+class LauncherCgroupPermissions:
     """What the machine's control groups allow one launcher to do."""
 
     home: PurePath | None
@@ -78,7 +78,9 @@ class CgroupLimitProblem:
     remedy: str
 
 
-def find_machine_cgroup_problem(rights: CgroupRights, controller: CgroupController) -> CgroupLimitProblem | None:
+def find_machine_cgroup_problem(
+    rights: LauncherCgroupPermissions, controller: CgroupController
+) -> CgroupLimitProblem | None:
     """Return the problem that prevents a cgroup limit on this whole machine, or None if there is none."""
     if controller in rights.v1_controllers:
         return CgroupLimitProblem(
@@ -98,19 +100,21 @@ def find_machine_cgroup_problem(rights: CgroupRights, controller: CgroupControll
     return None
 
 
-def find_cgroup_limit_problem(rights: CgroupRights, controller: CgroupController) -> CgroupLimitProblem | None:
+def find_why_limit_cannot_be_enforced(
+    rights: LauncherCgroupPermissions, controller: CgroupController
+) -> CgroupLimitProblem | None:
     """Return the problem that keeps this launcher from enforcing a cgroup limit, or None if there is none."""
     found = find_machine_cgroup_problem(rights, controller)
     if found is not None or rights.home is None:
         return found
-    judge = _find_problem_with_systemd if rights.has_systemd else _find_problem_without_systemd
+    judge = _find_cgroup_problem_on_systemd_host if rights.has_systemd else _find_cgroup_problem_without_systemd
     return judge(rights, rights.home, controller)
 
 
-def _find_problem_with_systemd(
-    rights: CgroupRights, home: PurePath, controller: CgroupController
+def _find_cgroup_problem_on_systemd_host(
+    rights: LauncherCgroupPermissions, home: PurePath, controller: CgroupController
 ) -> CgroupLimitProblem | None:
-    unit = find_systemd_unit(home)
+    unit = find_systemd_unit_of_cgroup(home)
     if unit is not None and rights.is_main_process:
         systemctl = "systemctl --user" if unit.is_user_unit else "systemctl"
         remedy = (
@@ -142,8 +146,8 @@ def _find_problem_with_systemd(
     return CgroupLimitProblem(cause=f"systemd has not delegated the {controller} controller to {name}", remedy=remedy)
 
 
-def _find_problem_without_systemd(
-    rights: CgroupRights, home: PurePath, controller: CgroupController
+def _find_cgroup_problem_without_systemd(
+    rights: LauncherCgroupPermissions, home: PurePath, controller: CgroupController
 ) -> CgroupLimitProblem | None:
     if rights.is_read_only:
         remedy = "mount it for writing; a container needs a writable cgroup mount in a cgroup namespace of its own"
@@ -178,7 +182,7 @@ def _find_problem_without_systemd(
     return None
 
 
-def _describe_shared_cgroup(rights: CgroupRights, name: str) -> str:
+def _describe_shared_cgroup(rights: LauncherCgroupPermissions, name: str) -> str:
     named = ", ".join(rights.foreign_processes[:_MAX_NAMED_PROCESSES]) + (
         ", ..." if len(rights.foreign_processes) > _MAX_NAMED_PROCESSES else ""
     )
@@ -193,7 +197,7 @@ def _quote_path(path: PurePath) -> str:
     return shlex.quote(str(path))
 
 
-def find_descendants(parents: Mapping[int, int], ancestors: Container[int]) -> set[int]:
+def find_descendant_pids(parents: Mapping[int, int], ancestors: Container[int]) -> set[int]:
     """Return the pids in a cgroup that are among `ancestors` or descend from one of them.
 
     Args:
@@ -230,7 +234,7 @@ def list_configured_limits(spec: ClusterSpec) -> Iterator[tuple[AgentSpec, Cgrou
             )
 
 
-def locate_limit_key(agent: AgentSpec, controller: CgroupController) -> str:
+def locate_limit_in_configuration(agent: AgentSpec, controller: CgroupController) -> str:
     """Return where an agent's CPU or memory limit is set in the configuration.
 
     If the configuration was built in Python and has no file, the text only names the key and the agent.
@@ -251,5 +255,7 @@ def build_limit_warning(
     """
     effect = "would run without this limit if started from this shell" if if_started_here else "run without this limit"
     return UnenforcedLimit(
-        where=locate_limit_key(agent, controller), problem=f"members {effect}: {found.cause}", remedy=found.remedy
+        where=locate_limit_in_configuration(agent, controller),
+        problem=f"members {effect}: {found.cause}",
+        remedy=found.remedy,
     )

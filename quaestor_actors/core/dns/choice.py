@@ -59,7 +59,7 @@ def choose_locations(
 
 def _compute_free_capacity(entry: LiveLocation) -> float:
     """Return how many more requests a location can take at the same time; 1 if that is unknown."""
-    if entry.busy_ranking_candidate is not None:
+    if entry.fallback_candidate_while_busy is not None:
         return 0.0
     if entry.ranking_candidate is None:
         return 1.0

@@ -41,7 +41,7 @@ _ADDRESS_NAME_PATTERN = re.compile(rf"(?:[0-9]+\.)?([0-9a-f-]+)\.{_ADDRESS_LABEL
 """The pattern of a DNS name that encodes an IP address, with or without a port."""
 
 
-class NoRecordsReason(Enum):
+class NoDnsRecordsReason(Enum):
     """Why a name has no records of any type."""
 
     NAME = "name"
@@ -59,7 +59,7 @@ class ResolvedServiceName:
     """Whether the name has address records, and not only SRV records."""
 
 
-ResolvedName = ResolvedServiceName | IPv4Address | IPv6Address | NoRecordsReason
+ResolvedName = ResolvedServiceName | IPv4Address | IPv6Address | NoDnsRecordsReason
 
 
 def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
@@ -75,7 +75,7 @@ def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
         return address
     of_srv = _SRV_NAME_PATTERN.fullmatch(name)
     if of_srv is not None and of_srv[1] == _GRPCLB_LABEL:
-        return NoRecordsReason.NAME
+        return NoDnsRecordsReason.NAME
     wanted = name if of_srv is None else of_srv[2]
     names = {service: _format_service_name(service) for service in services}
     if found := [service for service, known in names.items() if known == wanted]:
@@ -83,7 +83,7 @@ def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
     # Resolvers that ask label by label end their search at a name that does not exist: RFC 8020.
     wanted = name.removeprefix(_TCP_PREFIX)
     has_names_below = any(known == wanted or known.endswith(f".{name}") for known in names.values())
-    return NoRecordsReason.DATA if has_names_below or name == _ADDRESS_LABEL else NoRecordsReason.NAME
+    return NoDnsRecordsReason.DATA if has_names_below or name == _ADDRESS_LABEL else NoDnsRecordsReason.NAME
 
 
 def format_dns_name_for_ip(address: IPv4Address | IPv6Address) -> str:

@@ -39,7 +39,7 @@ def manages_etcd(spec: ClusterSpec) -> bool:
 def find_managed_etcd(spec: ClusterSpec) -> AgentSpec | None:
     """Return the agent of the etcd that this host starts with generated arguments, or None."""
     agent = find_etcd_agent(spec)
-    return agent if agent is not None and spec.stores and _is_managed_here(agent) else None
+    return agent if agent is not None and spec.stores and _is_managed_etcd_on_this_host(agent) else None
 
 
 def is_multi_host_etcd(agent: AgentSpec) -> bool:
@@ -47,10 +47,10 @@ def is_multi_host_etcd(agent: AgentSpec) -> bool:
 
     Managed means that this host starts it with generated arguments.
     """
-    return _is_managed_here(agent) and "," in read_etcd_flags(agent)["initial-cluster"]
+    return _is_managed_etcd_on_this_host(agent) and "," in read_etcd_flags(agent)["initial-cluster"]
 
 
-def _is_managed_here(agent: AgentSpec) -> bool:
+def _is_managed_etcd_on_this_host(agent: AgentSpec) -> bool:
     return (
         agent.agent_type == KEY_VALUE_STORE
         and agent.process_count > 0

@@ -62,7 +62,7 @@ class LastEtcdStart:
 
     configured_path: str | None
     """The path of the etcd program that the user had configured, or None if it was found by a search."""
-    allowed_minor_version: Version
+    version_allowed_without_consent: Version
     """The minor etcd version that may open the data directory again without the user's consent."""
     program: EtcdProgram
 
@@ -77,16 +77,16 @@ class EtcdDataDirectory:
 
     If the data are about to come from other hosts, it is the version of their cluster.
     """
-    is_from_other_hosts: bool = False
+    will_get_data_from_other_hosts: bool = False
     """Whether the directory is still empty, and will be filled with the etcd data of other hosts."""
-    approved_minor_versions: frozenset[Version] = frozenset()
+    user_approved_upgrade_versions: frozenset[Version] = frozenset()
     """The minor etcd versions to which the user has approved an upgrade."""
     last_start: LastEtcdStart | None = None
 
     @property
-    def description(self) -> str:
+    def description_for_messages(self) -> str:
         """A description of the data, for messages."""
-        return "the data of the other hosts" if self.is_from_other_hosts else f"the data of {self.directory}"
+        return "the data of the other hosts" if self.will_get_data_from_other_hosts else f"the data of {self.directory}"
 
 
 def choose_installed_etcd(programs: Sequence[EtcdProgram], data: EtcdDataDirectory, *, remedy: str) -> EtcdProgram:
@@ -102,11 +102,15 @@ def choose_installed_etcd(programs: Sequence[EtcdProgram], data: EtcdDataDirecto
     """
     ranked = sorted(programs, key=_build_etcd_preference_key)
     if not ranked:
-        wanted = f", and {data.description} needs {format_version(data.minor_version)}" if data.minor_version else ""
+        wanted = (
+            f", and {data.description_for_messages} needs {format_version(data.minor_version)}"
+            if data.minor_version
+            else ""
+        )
         raise NoSuitableEtcdError(f"this machine has no etcd{wanted}", remedy)
     if not data.minor_version:
         return ranked[0]
-    if allowed := [each for each in ranked if _may_open_data(each, data, configured_path=None)]:
+    if allowed := [each for each in ranked if _may_program_open_data_directory(each, data, configured_path=None)]:
         return max(allowed, key=lambda each: each.minor_version)
     raise _build_version_mismatch_error(ranked, data)
 
@@ -119,7 +123,7 @@ def check_configured_etcd(program: EtcdProgram, data: EtcdDataDirectory) -> None
     Raises:
         NoSuitableEtcdError: it may not.
     """
-    if not data.minor_version or _may_open_data(program, data, configured_path=program.path):
+    if not data.minor_version or _may_program_open_data_directory(program, data, configured_path=program.path):
         return
     last = data.last_start
     if last is None or last.configured_path != program.path:
@@ -137,10 +141,10 @@ def build_start_record(program: EtcdProgram, data: EtcdDataDirectory, *, configu
     A version that runs only because of the user's consent file is not recorded as allowed. So if that version does not
     start, the user can go back by removing the consent file.
     """
-    is_by_consent = program.minor_version in data.approved_minor_versions and bool(data.minor_version)
+    is_by_consent = program.minor_version in data.user_approved_upgrade_versions and bool(data.minor_version)
     return LastEtcdStart(
         configured_path=configured_path,
-        allowed_minor_version=data.minor_version if is_by_consent else program.minor_version,
+        version_allowed_without_consent=data.minor_version if is_by_consent else program.minor_version,
         program=program,
     )
 
@@ -153,15 +157,17 @@ def _build_etcd_preference_key(program: EtcdProgram) -> tuple[bool, bool]:
     return program.version < MIN_ETCD_VERSION, program.is_packaged
 
 
-def _may_open_data(program: EtcdProgram, data: EtcdDataDirectory, *, configured_path: str | None) -> bool:
+def _may_program_open_data_directory(
+    program: EtcdProgram, data: EtcdDataDirectory, *, configured_path: str | None
+) -> bool:
     if program.minor_version == increment_minor_version(data.minor_version):
         # The data of a cluster has the version of its oldest member, so it may be behind the program that wrote it.
         last = data.last_start
-        has_run = last is not None and (last.configured_path, last.allowed_minor_version) == (
+        has_run = last is not None and (last.configured_path, last.version_allowed_without_consent) == (
             configured_path,
             program.minor_version,
         )
-        return has_run or program.minor_version in data.approved_minor_versions
+        return has_run or program.minor_version in data.user_approved_upgrade_versions
     return program.minor_version == data.minor_version
 
 
@@ -178,7 +184,7 @@ def _build_version_mismatch_error(programs: Sequence[EtcdProgram], data: EtcdDat
     else:
         remedy = f"install etcd {needed}, which answers `etcd --version`"
     found = ", ".join(f"{each.path} is {format_version(each.version) or 'of an unknown version'}" for each in programs)
-    return NoSuitableEtcdError(f"{data.description} is of etcd {needed}, and {found}", remedy)
+    return NoSuitableEtcdError(f"{data.description_for_messages} is of etcd {needed}, and {found}", remedy)
 
 
 def increment_minor_version(minor: Version) -> Version:

@@ -12,11 +12,11 @@ from enum import StrEnum
 
 from quaestor_actors.core.etcd.majority import compute_majority
 
-DataDigest = tuple[int, int]
+HashAndCompactedRevision = tuple[int, int]
 """The hash of one etcd server's data, and the revision up to which its history is compacted."""
 
 
-class DataVerdict(StrEnum):
+class DataComparisonVerdict(StrEnum):
     """The action that a host takes after comparing its etcd data with those of the other hosts."""
 
     CONTINUE = "go on"
@@ -27,7 +27,9 @@ class DataVerdict(StrEnum):
     """The host waits, because the comparison of the etcd data is not conclusive yet."""
 
 
-def check_data_consistency(own: DataDigest | None, others: Sequence[DataDigest | None]) -> DataVerdict:
+def check_data_consistency(
+    own: HashAndCompactedRevision | None, others: Sequence[HashAndCompactedRevision | None]
+) -> DataComparisonVerdict:
     """Compare a host's etcd data with the other hosts', and return whether to keep, discard or wait.
 
     Args:
@@ -35,12 +37,12 @@ def check_data_consistency(own: DataDigest | None, others: Sequence[DataDigest |
         others: those of all other servers.
     """
     if own is None:
-        return DataVerdict.WAIT
+        return DataComparisonVerdict.WAIT
     # A server that has not compacted as far as this one has another hash.
     known = Counter([own[0], *(each[0] for each in others if each is not None and each[1] == own[1])])
     ((right, count),) = known.most_common(1)
     if count < compute_majority(1 + len(others)):
-        return DataVerdict.WAIT
+        return DataComparisonVerdict.WAIT
     if own[0] != right:
-        return DataVerdict.DISCARD_DATA
-    return DataVerdict.CONTINUE if len(known) == 1 else DataVerdict.WAIT
+        return DataComparisonVerdict.DISCARD_DATA
+    return DataComparisonVerdict.CONTINUE if len(known) == 1 else DataComparisonVerdict.WAIT

@@ -79,7 +79,7 @@ class EtcdMember:
 
     client_listener: EtcdListener
     peer_listener: EtcdListener
-    hosts: tuple[str, ...]
+    all_member_hosts: tuple[str, ...]
     """The hosts of all members, this one included, by the names that peers use."""
     data_directory: str
     token: str
@@ -89,7 +89,10 @@ class EtcdMember:
 def build_etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
     """Return the arguments that start an etcd as this member."""
     clients, peers = member.client_listener, member.peer_listener
-    cluster = (f"{_format_member_name(host, clients.port)}={peers.build_url_for_host(host)}" for host in member.hosts)
+    cluster = (
+        f"{_format_member_name(host, clients.port)}={peers.build_url_for_host(host)}"
+        for host in member.all_member_hosts
+    )
     values = (
         _format_member_name(peers.advertised_host, clients.port),
         member.data_directory,

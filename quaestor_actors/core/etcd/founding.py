@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypedDict, cast
 from quaestor_actors.core.etcd.majority import compute_majority, describe_missing_majority, format_address_list
 
 
-class EtcdHost(NamedTuple):
+class EtcdMemberHost(NamedTuple):
     """One of the hosts that run an etcd together."""
 
     address: str
@@ -29,7 +29,7 @@ class EtcdHost(NamedTuple):
     """The URL at which the host's etcd listens for its peers."""
 
 
-class DataStatus(StrEnum):
+class EtcdDataStatus(StrEnum):
     """The kind of etcd data that a host has on its disk."""
 
     EMPTY = "empty"
@@ -42,10 +42,10 @@ class DataStatus(StrEnum):
 class EtcdDiskState:
     """The state of the etcd data on a host's disk."""
 
-    status: DataStatus
-    bootstrap_ticket: str = ""
+    status: EtcdDataStatus
+    random_bootstrap_id: str = ""
     """The random id that identifies this host until its etcd has data, or "" if it has data."""
-    founder_tickets: Mapping[str, str] = field(default_factory=dict)
+    bootstrap_id_by_founding_host: Mapping[str, str] = field(default_factory=dict)
     """The random bootstrap id of each host with which this one founds or has founded its etcd cluster.
 
     It is empty if this host has joined an existing cluster.
@@ -55,19 +55,19 @@ class EtcdDiskState:
     """The id of the etcd cluster that the data belong to, or "" if it is unknown."""
     is_data_rejected: bool = False
     """Whether the host's etcd has refused to start, because its data differ from those of the others."""
-    is_sole_survivor: bool = False
+    is_declared_last_host_with_data: bool = False
     """Whether an operator has declared that the other hosts have lost their etcd data for good."""
     directory: str = ""
     """The data directory, for messages. It is known only for this host."""
 
     @property
-    def has_data_or_ticket(self) -> bool:
+    def has_data_or_bootstrap_id(self) -> bool:
         """Whether the host has etcd data, or else has already drawn its random bootstrap id."""
-        return self.status is not DataStatus.EMPTY or bool(self.bootstrap_ticket)
+        return self.status is not EtcdDataStatus.EMPTY or bool(self.random_bootstrap_id)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostReport:
+class EtcdHostReport:
     """What a host reports to the others about its etcd."""
 
     disk: EtcdDiskState
@@ -78,12 +78,12 @@ class HostReport:
 
     The list is the one that a majority of these members has.
     """
-    admitted_tickets: frozenset[str] = frozenset()
+    bootstrap_ids_of_admitted_hosts: frozenset[str] = frozenset()
     """The random bootstrap ids of the hosts that the reporting host has added to its etcd cluster.
 
     They are reported because that etcd may have no majority until these hosts have started.
     """
-    is_requester_a_member: bool = False
+    is_requesting_host_an_etcd_member: bool = False
     """Whether the host that asked for this report is a member of the reporting host's etcd cluster.
 
     That does not depend on which hosts the configuration names.
@@ -101,10 +101,10 @@ class MissingReportReason(StrEnum):
 if TYPE_CHECKING:
 
     class HostReportJson(TypedDict):
-        """The JSON form in which a `HostReport` is sent to another host."""
+        """The JSON form in which a `EtcdHostReport` is sent to another host."""
 
         standing: str
-        """The kind of etcd data that the host has, as the value of a `DataStatus`."""
+        """The kind of etcd data that the host has, as the value of a `EtcdDataStatus`."""
         ticket: str
         founders: dict[str, str]
         member: str
@@ -114,37 +114,37 @@ if TYPE_CHECKING:
         invited: list[str]
 
 
-def serialize_host_report(report: HostReport) -> dict[str, object]:
+def serialize_host_report(report: EtcdHostReport) -> dict[str, object]:
     """Return a report as a JSON object."""
     disk = report.disk
     document: HostReportJson = {
         "standing": disk.status,
-        "ticket": disk.bootstrap_ticket,
-        "founders": dict(disk.founder_tickets),
+        "ticket": disk.random_bootstrap_id,
+        "founders": dict(disk.bootstrap_id_by_founding_host),
         "member": disk.member_id,
         "cluster": disk.cluster_id,
         "hosts": sorted(report.hosts),
         "members": None if report.members is None else sorted(report.members),
-        "invited": sorted(report.admitted_tickets),
+        "invited": sorted(report.bootstrap_ids_of_admitted_hosts),
     }
     return dict(document)
 
 
-def parse_host_report(received: Mapping[str, object]) -> HostReport:
+def parse_host_report(received: Mapping[str, object]) -> EtcdHostReport:
     """Return the report that a JSON object describes."""
     document = cast("HostReportJson", received)
     members = document["members"]
-    return HostReport(
+    return EtcdHostReport(
         disk=EtcdDiskState(
-            status=DataStatus(document["standing"]),
-            bootstrap_ticket=document["ticket"],
-            founder_tickets=document["founders"],
+            status=EtcdDataStatus(document["standing"]),
+            random_bootstrap_id=document["ticket"],
+            bootstrap_id_by_founding_host=document["founders"],
             member_id=document["member"],
             cluster_id=document["cluster"],
         ),
         hosts=frozenset(document["hosts"]),
         members=None if members is None else frozenset(members),
-        admitted_tickets=frozenset(document["invited"]),
+        bootstrap_ids_of_admitted_hosts=frozenset(document["invited"]),
     )
 
 
@@ -176,13 +176,13 @@ class StartupDecision:
     action: StartupAction
     wait_reason: str = ""
     """Why the host waits, if it does."""
-    founder_tickets: Mapping[str, str] = field(default_factory=dict)
+    bootstrap_id_by_founding_host: Mapping[str, str] = field(default_factory=dict)
     """The random bootstrap id of each host that founds the etcd cluster, if this host is one of them."""
     hosts_to_ask: tuple[str, ...] = ()
     """The hosts to ask for admission to the etcd cluster, in order until one answers."""
 
 
-def build_founding_token(founders: Mapping[str, str]) -> str:
+def build_initial_cluster_token(founders: Mapping[str, str]) -> str:
     """Return the token from which etcd derives a new cluster's ids, made of its founders' random ids."""
     return " ".join(f"{address}={ticket}" for address, ticket in sorted(founders.items()))
 
@@ -193,7 +193,7 @@ def compute_member_id(url: str, token: str) -> str:
 
 
 def decide_startup(
-    address: str, own: EtcdDiskState, hosts: frozenset[str], reports: Mapping[str, HostReport | MissingReportReason]
+    address: str, own: EtcdDiskState, hosts: frozenset[str], reports: Mapping[str, EtcdHostReport | MissingReportReason]
 ) -> StartupDecision:
     """Decide how this host starts its etcd, from its own disk and the reports of the other hosts.
 
@@ -207,19 +207,19 @@ def decide_startup(
     answers = {
         each: report
         for each, report in reports.items()
-        if isinstance(report, HostReport) and report.disk.has_data_or_ticket
+        if isinstance(report, EtcdHostReport) and report.disk.has_data_or_bootstrap_id
     }
     silent = {each: report for each, report in reports.items() if each not in answers}
-    if own.status is DataStatus.EMPTY:
-        return _decide_without_data(address, own.bootstrap_ticket, hosts, answers, silent)
+    if own.status is EtcdDataStatus.EMPTY:
+        return _decide_startup_with_empty_disk(address, own.random_bootstrap_id, hosts, answers, silent)
     serving = {each: report for each, report in answers.items() if report.members is not None}
     if not serving:
-        if own.is_sole_survivor and own.status is DataStatus.MEMBER:
+        if own.is_declared_last_host_with_data and own.status is EtcdDataStatus.MEMBER:
             return StartupDecision(action=StartupAction.CONTINUE_ALONE)
         is_over = (
-            own.status is DataStatus.FOUNDING
+            own.status is EtcdDataStatus.FOUNDING
             and not silent
-            and not _may_founding_succeed(own.founder_tickets, hosts, answers)
+            and not _can_new_cluster_still_get_leader(own.bootstrap_id_by_founding_host, hosts, answers)
         )
         return StartupDecision(action=StartupAction.MOVE_ASIDE if is_over else StartupAction.CONTINUE)
     same = [report.members for report in serving.values() if report.disk.cluster_id == own.cluster_id]
@@ -227,38 +227,38 @@ def decide_startup(
     is_copy = any(report.disk.member_id == own.member_id for report in serving.values())
     if same and not own.is_data_rejected and not is_copy and all(own.member_id in (members or ()) for members in same):
         return StartupDecision(action=StartupAction.CONTINUE)
-    if same or own.is_data_rejected or own.status is DataStatus.FOUNDING or not own.member_id:
+    if same or own.is_data_rejected or own.status is EtcdDataStatus.FOUNDING or not own.member_id:
         return StartupDecision(action=StartupAction.MOVE_ASIDE)
     return _build_wait_decision(
         f"this host has other data than {format_address_list(serving)}: if nobody needs it, remove {own.directory}"
     )
 
 
-def _decide_without_data(
+def _decide_startup_with_empty_disk(
     address: str,
     ticket: str,
     hosts: frozenset[str],
-    answers: Mapping[str, HostReport],
-    silent: Mapping[str, HostReport | MissingReportReason],
+    answers: Mapping[str, EtcdHostReport],
+    silent: Mapping[str, EtcdHostReport | MissingReportReason],
 ) -> StartupDecision:
     for report in answers.values():
-        founders = report.disk.founder_tickets
+        founders = report.disk.bootstrap_id_by_founding_host
         if has_etcd_data(report) and founders.get(address) == ticket and founders.keys() == hosts:
             # The others have begun without this host, which is the last one to start.
-            return StartupDecision(action=StartupAction.FOUND, founder_tickets=founders)
-    if invites := tuple(each for each, report in answers.items() if ticket in report.admitted_tickets):
+            return StartupDecision(action=StartupAction.FOUND, bootstrap_id_by_founding_host=founders)
+    if invites := tuple(each for each, report in answers.items() if ticket in report.bootstrap_ids_of_admitted_hosts):
         return StartupDecision(action=StartupAction.ASK_TO_JOIN, hosts_to_ask=invites)
     serving = {each: report for each, report in answers.items() if report.members is not None}
     with_others = {
         each: report.hosts
         for each, report in (serving or answers).items()
-        if report.hosts != hosts and not (serving and report.is_requester_a_member)
+        if report.hosts != hosts and not (serving and report.is_requesting_host_an_etcd_member)
     }
-    with_data = [each for each, report in answers.items() if report.disk.status is DataStatus.MEMBER]
-    founding = [each for each, report in answers.items() if report.disk.status is DataStatus.FOUNDING]
+    with_data = [each for each, report in answers.items() if report.disk.status is EtcdDataStatus.MEMBER]
+    founding = [each for each, report in answers.items() if report.disk.status is EtcdDataStatus.FOUNDING]
     if with_data and not serving:
         return _build_wait_decision(
-            f"{format_address_list(with_data)} {_choose_has_or_have(with_data)} the data, "
+            f"{format_address_list(with_data)} {_conjugate_have_for_hosts(with_data)} the data, "
             "but no majority of the hosts that keep it"
         )
     if with_others:
@@ -276,23 +276,24 @@ def _decide_without_data(
         )
     if founding:
         return _build_wait_decision(
-            f"{format_address_list(founding)} {_choose_has_or_have(founding)} begun without this host, "
+            f"{format_address_list(founding)} {_conjugate_have_for_hosts(founding)} begun without this host, "
             "and will begin anew"
         )
-    tickets = {address: ticket} | {each: report.disk.bootstrap_ticket for each, report in answers.items()}
-    have_agreed = all(report.disk.founder_tickets == tickets for report in answers.values())
+    tickets = {address: ticket} | {each: report.disk.random_bootstrap_id for each, report in answers.items()}
+    have_agreed = all(report.disk.bootstrap_id_by_founding_host == tickets for report in answers.values())
     return StartupDecision(
-        action=StartupAction.FOUND if have_agreed else StartupAction.RECORD_FOUNDERS, founder_tickets=tickets
+        action=StartupAction.FOUND if have_agreed else StartupAction.RECORD_FOUNDERS,
+        bootstrap_id_by_founding_host=tickets,
     )
 
 
-def has_etcd_data(report: HostReport | MissingReportReason) -> bool:
+def has_etcd_data(report: EtcdHostReport | MissingReportReason) -> bool:
     """Return whether another host has answered, and reports that its disk has etcd data."""
-    return isinstance(report, HostReport) and report.disk.status is not DataStatus.EMPTY
+    return isinstance(report, EtcdHostReport) and report.disk.status is not EtcdDataStatus.EMPTY
 
 
 def explain_no_majority(
-    reports: Mapping[str, HostReport | MissingReportReason], *, configured_hosts: Collection[str], alone_file: str
+    reports: Mapping[str, EtcdHostReport | MissingReportReason], *, configured_hosts: Collection[str], alone_file: str
 ) -> str:
     """Return why this host's etcd has no majority, or "" if the other hosts' reports show no reason.
 
@@ -302,7 +303,9 @@ def explain_no_majority(
         alone_file: the file with which an operator has this host continue alone.
     """
     hosts = 1 + len(reports)
-    empty = [each for each, report in reports.items() if isinstance(report, HostReport) and not has_etcd_data(report)]
+    empty = [
+        each for each, report in reports.items() if isinstance(report, EtcdHostReport) and not has_etcd_data(report)
+    ]
     foreign = [each for each, report in reports.items() if report is MissingReportReason.FOREIGN]
     lost = [each for each, report in reports.items() if report is MissingReportReason.LOST]
     if hosts - len(empty) - len(foreign) - len(lost) >= compute_majority(hosts):
@@ -310,7 +313,7 @@ def explain_no_majority(
     if foreign:
         return _explain_cookie_mismatch(foreign)
     facts = [describe_missing_majority(hosts, lost, unusable=len(empty))] if lost else []
-    facts += [f"{format_address_list(empty)} {_choose_has_or_have(empty)} no data"] if empty else []
+    facts += [f"{format_address_list(empty)} {_conjugate_have_for_hosts(empty)} no data"] if empty else []
     if hosts - len(empty) - sum(each not in configured_hosts for each in lost) < compute_majority(hosts):
         facts.append(f"if that is for good, continue on one host only, with its data: touch {alone_file}")
     return ("" if lost else "no majority: ") + "; ".join(facts)
@@ -318,24 +321,28 @@ def explain_no_majority(
 
 def _explain_cookie_mismatch(addresses: Sequence[str]) -> str:
     return (
-        f"{format_address_list(addresses)} {_choose_has_or_have(addresses)} another cookie: all hosts need the same one"
+        f"{format_address_list(addresses)} {_conjugate_have_for_hosts(addresses)} another cookie: "
+        "all hosts need the same one"
     )
 
 
-def _may_founding_succeed(
-    founders: Mapping[str, str], hosts: frozenset[str], answers: Mapping[str, HostReport]
+def _can_new_cluster_still_get_leader(
+    founders: Mapping[str, str], hosts: frozenset[str], answers: Mapping[str, EtcdHostReport]
 ) -> bool:
     """Return whether an etcd cluster that this host has begun to found may still get a leader.
 
     Call this only if `answers` has the reports of all other hosts.
     """
-    if any(report.disk.status is DataStatus.MEMBER for report in answers.values()):
+    if any(report.disk.status is EtcdDataStatus.MEMBER for report in answers.values()):
         return True
     supporters = [
         each
         for each, report in answers.items()
         if report.hosts == hosts
-        and (report.disk.founder_tickets == founders or report.disk.bootstrap_ticket == founders.get(each))
+        and (
+            report.disk.bootstrap_id_by_founding_host == founders
+            or report.disk.random_bootstrap_id == founders.get(each)
+        )
     ]
     return founders.keys() == hosts and 2 * (1 + len(supporters)) > len(founders)
 
@@ -344,5 +351,5 @@ def _build_wait_decision(why: str) -> StartupDecision:
     return StartupDecision(action=StartupAction.WAIT, wait_reason=why)
 
 
-def _choose_has_or_have(addresses: Sequence[str]) -> str:
+def _conjugate_have_for_hosts(addresses: Sequence[str]) -> str:
     return "has" if len(addresses) == 1 else "have"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-CRASHES_MEANING_DAMAGE: Final = 3
+CRASH_COUNT_TO_ASSUME_DAMAGED_DATA: Final = 3
 """The number of etcd crashes in a row after which its data count as damaged.
 
 Some damage shows only as crashes, but so does a bug.
@@ -38,16 +38,16 @@ class LastEtcdRun(NamedTuple):
 
     has_crashed: bool
     reports_damage: bool
-    differing_members: frozenset[str]
+    members_with_different_data: frozenset[str]
     """The ids of the etcd members whose data differ from this member's."""
 
     def has_damaged_data(self, crashes: int) -> bool:
         """Return whether etcd cannot open its files, given the number of runs in a row that have crashed."""
-        return self.reports_damage or crashes >= CRASHES_MEANING_DAMAGE
+        return self.reports_damage or crashes >= CRASH_COUNT_TO_ASSUME_DAMAGED_DATA
 
     def differs_from_majority(self, members: int) -> bool:
         """Return whether this etcd member's data are wrong, because they differ from most members' data."""
-        return 2 * len(self.differing_members) > members
+        return 2 * len(self.members_with_different_data) > members
 
 
 def parse_last_run(output: str) -> LastEtcdRun:
@@ -55,5 +55,7 @@ def parse_last_run(output: str) -> LastEtcdRun:
     return LastEtcdRun(
         has_crashed=bool(_CRASH_PATTERN.search(output)),
         reports_damage=bool(_DAMAGE_PATTERN.search(output)),
-        differing_members=frozenset(_HASH_MISMATCH_PATTERN.findall(output) if _INCONSISTENCY_MESSAGE in output else ()),
+        members_with_different_data=frozenset(
+            _HASH_MISMATCH_PATTERN.findall(output) if _INCONSISTENCY_MESSAGE in output else ()
+        ),
     )

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from quaestor_actors.core.etcd.founding import EtcdHost, HostReport, MissingReportReason
+from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, MissingReportReason
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,9 +22,9 @@ class ListedEtcdMember:
     """The member's URLs for clients, which are empty if the member has never served."""
 
     @property
-    def host(self) -> EtcdHost:
+    def host(self) -> EtcdMemberHost:
         """The host on which the member runs."""
-        return EtcdHost(self.name, self.peer_urls[0])
+        return EtcdMemberHost(self.name, self.peer_urls[0])
 
     def has_peer_url(self, *urls: str) -> bool:
         """Return whether the member has one of these peer URLs, with TLS or without."""
@@ -43,13 +43,13 @@ class CannotJoinError(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AdmissionStep:
+class NextStepToAdmitHost:
     """The next etcd membership change needed to admit a host without data.
 
     If no field is set, the host may start.
     """
 
-    member_to_remove: str = ""
+    member_id_to_remove_first: str = ""
     """The id of the etcd member to remove first, or "" if there is none."""
     should_add_member: bool = False
     """Whether to add the host as a new member."""
@@ -62,7 +62,7 @@ def plan_admission(
     *,
     is_expected: bool,
     serving_ids: Collection[str] = (),
-) -> AdmissionStep:
+) -> NextStepToAdmitHost:
     """Return which etcd member to remove or add next, so that a host without data can join the cluster.
 
     Args:
@@ -80,16 +80,20 @@ def plan_admission(
     own = next((member for member in members if member.has_peer_url(newcomer)), None)
     if own is not None:
         # A member that was added for another ticket may have confirmed writes before its host lost them.
-        return AdmissionStep() if is_expected and not own.client_urls else AdmissionStep(member_to_remove=own.member_id)
+        return (
+            NextStepToAdmitHost()
+            if is_expected and not own.client_urls
+            else NextStepToAdmitHost(member_id_to_remove_first=own.member_id)
+        )
     replaced = [
         each.member_id for each in members if not each.has_peer_url(*hosts) and each.member_id not in serving_ids
     ]
     if replaced and len(members) >= len(hosts):
-        return AdmissionStep(member_to_remove=replaced[0])
-    return AdmissionStep(should_add_member=True)
+        return NextStepToAdmitHost(member_id_to_remove_first=replaced[0])
+    return NextStepToAdmitHost(should_add_member=True)
 
 
-def find_unconfigured_member(
+def find_member_of_unconfigured_host(
     members: Iterable[ListedEtcdMember], urls: Collection[str], kept_member_ids: Collection[str]
 ) -> ListedEtcdMember | None:
     """Return an etcd member that belongs to no configured host and need not be kept, or None."""
@@ -99,7 +103,7 @@ def find_unconfigured_member(
 
 
 def should_remove_member(
-    member: ListedEtcdMember, hosts: frozenset[str], reports: Mapping[str, HostReport | MissingReportReason]
+    member: ListedEtcdMember, hosts: frozenset[str], reports: Mapping[str, EtcdHostReport | MissingReportReason]
 ) -> bool:
     """Return whether to remove an etcd member whose host is no longer in the configuration.
 
@@ -108,7 +112,7 @@ def should_remove_member(
         hosts: the addresses of all hosts.
         reports: those of all other hosts, and of the member's.
     """
-    answers = {each: report for each, report in reports.items() if isinstance(report, HostReport)}
+    answers = {each: report for each, report in reports.items() if isinstance(report, EtcdHostReport)}
     others = reports.keys() - {member.name}
     # One host with a wrong list must not remove hosts that others still name.
     return all(report.hosts == hosts for report in answers.values()) and all(
@@ -116,14 +120,14 @@ def should_remove_member(
     )
 
 
-def needs_plaintext_peer_port(own: ListedEtcdMember, members: Collection[ListedEtcdMember], url: str) -> bool:
+def should_keep_peer_port_without_tls(own: ListedEtcdMember, members: Collection[ListedEtcdMember], url: str) -> bool:
     """Return whether an etcd member must listen without TLS, since its peers still use its `http:` URL."""
     return (
         len(members) > 1 and own.has_peer_url(url) and url.startswith("https:") and own.peer_urls[0].startswith("http:")
     )
 
 
-def is_next_to_enable_tls(
+def is_next_to_enable_peer_tls(
     own: ListedEtcdMember, members: Iterable[ListedEtcdMember], serving_ids: Collection[str]
 ) -> bool:
     """Return whether it is this etcd member's turn to switch its peer port to TLS.

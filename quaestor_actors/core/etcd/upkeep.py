@@ -50,13 +50,13 @@ DEFRAGMENT_INTERVAL_S: Final = 600.0
 
 The request is periodic because the leader knows only the size of its own file.
 """
-DEFRAGMENT_ATTEMPTS_IF_FULL: Final = 2
+MAX_DEFRAGMENTATIONS_OF_FULL_DB: Final = 2
 """The number of immediate attempts to defragment a full database, as long as nothing is written to it.
 
 One is not enough, because the compaction may still be running during the first.
 """
 _USABLE_QUOTA_FRACTION: Final = 0.95
-_URGENT_DEFRAGMENT_FRACTION: Final = 0.6
+_QUOTA_FRACTION_TO_DEFRAGMENT_AT_ONCE: Final = 0.6
 """The fraction of the quota above which etcd's file may be defragmented even during writes."""
 
 
@@ -81,16 +81,16 @@ class EtcdStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UpkeepRules:
+class EtcdMaintenanceSettings:
     """The settings that control when an etcd is compacted and defragmented."""
 
     quota_bytes: int = DEFAULT_QUOTA_BYTES
-    has_user_retention: bool = False
+    has_user_set_history_retention: bool = False
     """Whether the user has configured how much history etcd keeps.
 
     If so, quaestor compacts the history only when etcd would otherwise fill up.
     """
-    is_saved_by_daemon: bool = False
+    is_db_saved_by_peers_daemon: bool = False
     """Whether the peers daemon, and not etcd itself, triggers etcd's database saves and compactions.
 
     That avoids a bug by which some etcd versions lose writes: see `list_workaround_arguments`.
@@ -99,11 +99,15 @@ class UpkeepRules:
     @property
     def max_history_bytes(self) -> int:
         """The maximum size of etcd's history in bytes before it is compacted."""
-        return self.quota_bytes // 2 if self.has_user_retention else min(MAX_HISTORY_BYTES, self.quota_bytes // 8)
+        return (
+            self.quota_bytes // 2
+            if self.has_user_set_history_retention
+            else min(MAX_HISTORY_BYTES, self.quota_bytes // 8)
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UpkeepState:
+class EtcdMaintenanceState:
     """The state that etcd's leader keeps between two maintenance checks."""
 
     last_status: EtcdStatus
@@ -114,16 +118,16 @@ class UpkeepState:
 
     It is None right after a compaction, until the next check measures it again.
     """
-    written_bytes: int = 0
-    written_since_index: int = 0
-    """The index of etcd's log at which the counting of `written_bytes` began."""
+    bytes_since_log_flush_check: int = 0
+    log_index_at_last_flush_check: int = 0
+    """The index of etcd's log at which the counting of `bytes_since_log_flush_check` began."""
     next_defragment_at: float = 0.0
     """The time at which all etcd members next check whether to defragment their files."""
     defragmentations_while_full: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UpkeepActions:
+class EtcdMaintenanceActions:
     """The maintenance that the leader of etcd performs now."""
 
     compaction_revisions: tuple[int, ...] = ()
@@ -147,8 +151,8 @@ def list_auto_compaction_arguments(user_flags: Collection[str]) -> tuple[str, ..
 
 
 def decide_upkeep(
-    state: UpkeepState, status: EtcdStatus, now: float, rules: UpkeepRules
-) -> tuple[UpkeepState, UpkeepActions]:
+    state: EtcdMaintenanceState, status: EtcdStatus, now: float, rules: EtcdMaintenanceSettings
+) -> tuple[EtcdMaintenanceState, EtcdMaintenanceActions]:
     """Decide which maintenance etcd's leader performs now, and return it with the next state."""
     is_quiet = status.revision == state.last_status.revision
     values_bytes = status.used_bytes if state.values_bytes is None else min(state.values_bytes, status.used_bytes)
@@ -156,13 +160,13 @@ def decide_upkeep(
     is_large = status.revision > state.compacted_revision and (growth > rules.max_history_bytes or status.is_full)
     compactions = _plan_compactions(state, status.revision, rules, is_whole=is_large)
 
-    written = state.written_bytes + (growth if is_large else 0)
+    written = state.bytes_since_log_flush_check + (growth if is_large else 0)
     is_judged = written >= LOG_FLUSH_THRESHOLD_BYTES
-    should_flush_log = is_judged and status.log_index - state.written_since_index < 2 * IN_MEMORY_LOG_ENTRIES
+    should_flush_log = is_judged and status.log_index - state.log_index_at_last_flush_check < 2 * IN_MEMORY_LOG_ENTRIES
 
     attempts_while_full = state.defragmentations_while_full if status.is_full and is_quiet else 0
     if status.is_full:
-        is_due = attempts_while_full < DEFRAGMENT_ATTEMPTS_IF_FULL or now >= state.next_defragment_at
+        is_due = attempts_while_full < MAX_DEFRAGMENTATIONS_OF_FULL_DB or now >= state.next_defragment_at
     else:
         is_due = (is_quiet and now >= state.next_defragment_at) or needs_defragmentation(
             status, rules, is_quiet=is_quiet
@@ -172,21 +176,21 @@ def decide_upkeep(
     is_busy = (
         is_large
         or state.values_bytes is None
-        or status.used_bytes - state.last_status.used_bytes > _compute_busy_growth_threshold(rules)
+        or status.used_bytes - state.last_status.used_bytes > _compute_growth_for_faster_checks(rules)
     )
     after = replace(
         state,
         last_status=status,
         compacted_revision=max((state.compacted_revision, *compactions)),
         values_bytes=None if is_large else values_bytes,
-        written_bytes=0 if is_judged else written,
-        written_since_index=status.log_index + should_flush_log * IN_MEMORY_LOG_ENTRIES
+        bytes_since_log_flush_check=0 if is_judged else written,
+        log_index_at_last_flush_check=status.log_index + should_flush_log * IN_MEMORY_LOG_ENTRIES
         if is_judged
-        else state.written_since_index,
+        else state.log_index_at_last_flush_check,
         next_defragment_at=now + DEFRAGMENT_INTERVAL_S if should_defragment else state.next_defragment_at,
         defragmentations_while_full=attempts_while_full + should_defragment,
     )
-    return after, UpkeepActions(
+    return after, EtcdMaintenanceActions(
         compaction_revisions=compactions,
         should_flush_log=should_flush_log,
         should_defragment=should_defragment,
@@ -195,7 +199,7 @@ def decide_upkeep(
     )
 
 
-def _compute_busy_growth_threshold(rules: UpkeepRules) -> int:
+def _compute_growth_for_faster_checks(rules: EtcdMaintenanceSettings) -> int:
     """Return the database growth between two checks above which etcd is checked more often.
 
     Less growth does not fill the history soon.
@@ -203,13 +207,15 @@ def _compute_busy_growth_threshold(rules: UpkeepRules) -> int:
     return rules.max_history_bytes // 32
 
 
-def _plan_compactions(state: UpkeepState, revision: int, rules: UpkeepRules, *, is_whole: bool) -> tuple[int, ...]:
+def _plan_compactions(
+    state: EtcdMaintenanceState, revision: int, rules: EtcdMaintenanceSettings, *, is_whole: bool
+) -> tuple[int, ...]:
     """Return the revisions at which to compact etcd's history now.
 
     With `rules.is_saved_by_daemon`, there is a compaction whenever anything was written, because that makes etcd save
     its database file.
     """
-    if not rules.is_saved_by_daemon:
+    if not rules.is_db_saved_by_peers_daemon:
         return (revision,) if is_whole else ()
     if not is_whole and revision <= max(state.last_status.revision, state.compacted_revision):
         return ()
@@ -217,7 +223,7 @@ def _plan_compactions(state: UpkeepState, revision: int, rules: UpkeepRules, *, 
     return (*range(state.compacted_revision + COMPACTION_BATCH_REVISIONS, oldest, COMPACTION_BATCH_REVISIONS), oldest)
 
 
-def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: bool) -> bool:
+def needs_defragmentation(status: EtcdStatus, rules: EtcdMaintenanceSettings, *, is_quiet: bool) -> bool:
     """Return whether an etcd server should defragment its database file now.
 
     The server answers no requests while it does. Before etcd 3.5.6, a server that is killed meanwhile may also apply
@@ -225,14 +231,14 @@ def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: b
     """
     free = status.size_bytes - status.used_bytes
     # `used_bytes` includes the pages of the last compaction until the next change, and a full etcd has none.
-    if status.size_bytes > _URGENT_DEFRAGMENT_FRACTION * rules.quota_bytes and (
+    if status.size_bytes > _QUOTA_FRACTION_TO_DEFRAGMENT_AT_ONCE * rules.quota_bytes and (
         status.is_full or free > rules.quota_bytes / 4
     ):
         return True
     return is_quiet and free > max(status.used_bytes, 2 * MAX_HISTORY_BYTES)
 
 
-def can_skip_defragmenting_member(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
+def can_stop_awaiting_defragmentation(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
     """Return whether the next etcd member may defragment, although the previous one has not reported its end.
 
     If the previous member still runs, it may still be defragmenting, so the answer is no. If it is lost, the pause of a
@@ -242,7 +248,7 @@ def can_skip_defragmenting_member(status: EtcdStatus, *, is_quiet: bool, is_runn
     return not is_running and (status.is_full or not is_quiet)
 
 
-def has_free_space(status: EtcdStatus, rules: UpkeepRules) -> bool:
+def has_free_space(status: EtcdStatus, rules: EtcdMaintenanceSettings) -> bool:
     """Return whether an etcd server's file is far enough below its quota to accept writes for a while.
 
     etcd compares the quota with the size of the file.

@@ -21,24 +21,24 @@ from hashlib import sha256
 
 from quaestor_actors.core.spec import Floating, Slot
 
-_HOST_PREFIX, _AGENT_PREFIX = "hosts/", "agents/"
+_HOST_KEY_PREFIX, _AGENT_KEY_PREFIX = "hosts/", "agents/"
 
-_MAX_EARLIER_DECLARATIONS = 10
+_MAX_REMEMBERED_CONFIGS_PER_HOST = 10
 """The number of a host's earlier configurations that are remembered, to recognise a rollback."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostDeclaration:
+class DeclaredHostConfig:
     """The hosts and floating agents that one host's configuration lists."""
 
     hosts: frozenset[str]
     floating_agents: frozenset[Floating]
 
     @property
-    def count_by_item(self) -> dict[str, int]:
+    def count_by_host_or_agent(self) -> dict[str, int]:
         """The declared hosts and floating agents as one mapping: 1 per host, the member count per agent."""
-        return {_HOST_PREFIX + host: 1 for host in self.hosts} | {
-            _AGENT_PREFIX + each.agent: each.count for each in self.floating_agents
+        return {_HOST_KEY_PREFIX + host: 1 for host in self.hosts} | {
+            _AGENT_KEY_PREFIX + each.agent: each.count for each in self.floating_agents
         }
 
     @property
@@ -48,16 +48,16 @@ class HostDeclaration:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostRecord:
+class HostConfigRecord:
     """The stored record of the hosts and floating agents that one host has declared.
 
     It stays while the host is offline.
     """
 
-    declaration: HostDeclaration
-    removed_members: frozenset[Slot] = frozenset()
+    declared_config: DeclaredHostConfig
+    members_removed_by_last_change: frozenset[Slot] = frozenset()
     """The members that the host's last change has removed from its configuration."""
-    earlier_digests: tuple[str, ...] = ()
+    earlier_config_digests: tuple[str, ...] = ()
     """The digests of the host's earlier declarations that led to the current one, the oldest first."""
 
 
@@ -65,18 +65,18 @@ class HostRecord:
 class Agreement:
     """The hosts and floating members of a cluster. Treat mappings as read-only."""
 
-    count_by_item: Mapping[str, int] = field(default_factory=dict)
+    count_by_host_or_agent: Mapping[str, int] = field(default_factory=dict)
     """The agreed count of each host (always 1) and of each floating agent (its number of members).
 
     The keys are `hosts/NAME` and `agents/NAME`. Counts of 0 are left out.
     """
-    changed_items: frozenset[str] = frozenset()
+    hosts_and_agents_set_by_change: frozenset[str] = frozenset()
     """The hosts and agents whose agreed count was set by a change of some host's configuration.
 
     The other counts come from the first configuration that a host declared. A host or agent stays in this set after its
     removal.
     """
-    record_by_host: Mapping[str, HostRecord] = field(default_factory=dict)
+    record_by_host: Mapping[str, HostConfigRecord] = field(default_factory=dict)
     """The record of what each host's configuration has declared, by host.
 
     A host of version 0.2 has none.
@@ -86,21 +86,25 @@ class Agreement:
     def hosts(self) -> frozenset[str]:
         """The names of the hosts that belong to the cluster according to the agreement."""
         return frozenset(
-            item.removeprefix(_HOST_PREFIX) for item in self.count_by_item if item.startswith(_HOST_PREFIX)
+            item.removeprefix(_HOST_KEY_PREFIX)
+            for item in self.count_by_host_or_agent
+            if item.startswith(_HOST_KEY_PREFIX)
         )
 
     @property
-    def declarations(self) -> dict[str, HostDeclaration]:
+    def declared_config_by_host(self) -> dict[str, DeclaredHostConfig]:
         """The hosts and floating agents that each agreed host's configuration declares, by host."""
-        return {host: self.record_by_host[host].declaration for host in sorted(self.hosts & self.record_by_host.keys())}
+        return {
+            host: self.record_by_host[host].declared_config for host in sorted(self.hosts & self.record_by_host.keys())
+        }
 
     def has_member(self, slot: Slot) -> bool:
         """Return whether a floating member belongs to the cluster according to the agreement."""
-        return slot.number <= self.count_by_item.get(_AGENT_PREFIX + slot.agent, 0)
+        return slot.number <= self.count_by_host_or_agent.get(_AGENT_KEY_PREFIX + slot.agent, 0)
 
     def is_changed(self, agent: str) -> bool:
         """Return whether a floating agent's agreed member count was set by a configuration change."""
-        return _AGENT_PREFIX + agent in self.changed_items
+        return _AGENT_KEY_PREFIX + agent in self.hosts_and_agents_set_by_change
 
     def is_member_removed(self, slot: Slot) -> bool:
         """Return whether a floating member is known to have been removed from the cluster.
@@ -111,8 +115,8 @@ class Agreement:
         return is_known and not self.has_member(slot)
 
 
-def apply_declaration(
-    agreement: Agreement, host: str, own: HostDeclaration, online_hosts: AbstractSet[str]
+def merge_host_config_into_agreement(
+    agreement: Agreement, host: str, own: DeclaredHostConfig, online_hosts: AbstractSet[str]
 ) -> Agreement:
     """Return the agreement, updated with the hosts and floating agents that one host has configured.
 
@@ -125,93 +129,111 @@ def apply_declaration(
         online_hosts: the hosts that are online.
     """
     before = agreement.record_by_host.get(host)
-    if _HOST_PREFIX + host not in agreement.count_by_item:
+    if _HOST_KEY_PREFIX + host not in agreement.count_by_host_or_agent:
         # It cannot list itself, unless it belongs to a set of hosts that takes the place of all listed ones.
         is_new = (
-            _HOST_PREFIX + host not in agreement.changed_items
+            _HOST_KEY_PREFIX + host not in agreement.hosts_and_agents_set_by_change
             if before is None
-            else before.declaration.hosts != own.hosts
+            else before.declared_config.hosts != own.hosts
         )
         if not is_new or online_hosts & agreement.hosts:
             return agreement
         agreement, before = Agreement(), None
-    if before is not None and before.declaration == own:
+    if before is not None and before.declared_config == own:
         return agreement
     after = (
-        _apply_first_declaration(agreement, host, own)
+        _merge_first_host_config(agreement, host, own)
         if before is None
-        else _apply_changed_declaration(agreement, host, own, online_hosts)
+        else _merge_changed_host_config(agreement, host, own, online_hosts)
     )
     # Hosts come first, as only listed ones have a say about agents. The host that declares is the last one to go.
-    items = {*after.count_by_item, *(item for each in after.declarations.values() for item in each.count_by_item)}
-    for item in sorted(items, key=lambda item: (item.startswith(_AGENT_PREFIX), item == _HOST_PREFIX + host, item)):
-        after = _reconcile_item_count(after, item)
+    items = {
+        *after.count_by_host_or_agent,
+        *(item for each in after.declared_config_by_host.values() for item in each.count_by_host_or_agent),
+    }
+    for item in sorted(
+        items, key=lambda item: (item.startswith(_AGENT_KEY_PREFIX), item == _HOST_KEY_PREFIX + host, item)
+    ):
+        after = _replace_count_that_no_host_has(after, item)
     return after
 
 
-def _apply_first_declaration(agreement: Agreement, host: str, own: HostDeclaration) -> Agreement:
+def _merge_first_host_config(agreement: Agreement, host: str, own: DeclaredHostConfig) -> Agreement:
     raised = {
         item: count
-        for item, count in own.count_by_item.items()
-        if item not in agreement.changed_items and count > agreement.count_by_item.get(item, 0)
+        for item, count in own.count_by_host_or_agent.items()
+        if item not in agreement.hosts_and_agents_set_by_change
+        and count > agreement.count_by_host_or_agent.get(item, 0)
     }
-    records = {**agreement.record_by_host, host: HostRecord(declaration=own)}
-    return replace(agreement, count_by_item={**agreement.count_by_item, **raised}, record_by_host=records)
+    records = {**agreement.record_by_host, host: HostConfigRecord(declared_config=own)}
+    return replace(
+        agreement, count_by_host_or_agent={**agreement.count_by_host_or_agent, **raised}, record_by_host=records
+    )
 
 
-def _apply_changed_declaration(
-    agreement: Agreement, host: str, own: HostDeclaration, online_hosts: AbstractSet[str]
+def _merge_changed_host_config(
+    agreement: Agreement, host: str, own: DeclaredHostConfig, online_hosts: AbstractSet[str]
 ) -> Agreement:
-    before, digest = agreement.record_by_host[host], _compute_declaration_digest(own)
-    is_old = any(digest in each.earlier_digests for each in agreement.record_by_host.values())
-    old, new = before.declaration.count_by_item, own.count_by_item
-    others = {name: each.count_by_item for name, each in agreement.declarations.items() if name != host}
+    before, digest = agreement.record_by_host[host], _compute_host_config_digest(own)
+    is_old = any(digest in each.earlier_config_digests for each in agreement.record_by_host.values())
+    old, new = before.declared_config.count_by_host_or_agent, own.count_by_host_or_agent
+    others = {
+        name: each.count_by_host_or_agent for name, each in agreement.declared_config_by_host.items() if name != host
+    }
     for item in sorted(old.keys() | new.keys()):
-        was, wanted, agreed = old.get(item, 0), new.get(item, 0), agreement.count_by_item.get(item, 0)
+        was, wanted, agreed = old.get(item, 0), new.get(item, 0), agreement.count_by_host_or_agent.get(item, 0)
         if was == wanted or (wanted <= agreed and was != agreed):
             continue
-        held = {name: counts.get(item, 0) for name, counts in others.items() if is_old and item != _HOST_PREFIX + name}
+        held = {
+            name: counts.get(item, 0) for name, counts in others.items() if is_old and item != _HOST_KEY_PREFIX + name
+        }
         # A host that is away protects what it has, but keeps nothing from starting.
         if agreed not in (held[name] for name in held.keys() & online_hosts):
             kept = max((count for count in held.values() if count <= agreed), default=0)
-            agreement = _set_item_count(agreement, item, max(wanted, kept), is_change=True)
-    earlier_digests = (*before.earlier_digests, _compute_declaration_digest(before.declaration))
+            agreement = _set_count_of_host_or_agent(agreement, item, max(wanted, kept), is_change=True)
+    earlier_digests = (*before.earlier_config_digests, _compute_host_config_digest(before.declared_config))
     earlier_digests = (
         earlier_digests[: earlier_digests.index(digest)]
         if digest in earlier_digests
-        else earlier_digests[-_MAX_EARLIER_DECLARATIONS:]
+        else earlier_digests[-_MAX_REMEMBERED_CONFIGS_PER_HOST:]
     )
-    record = HostRecord(
-        declaration=own,
-        removed_members=before.declaration.floating_members - own.floating_members,
-        earlier_digests=earlier_digests,
+    record = HostConfigRecord(
+        declared_config=own,
+        members_removed_by_last_change=before.declared_config.floating_members - own.floating_members,
+        earlier_config_digests=earlier_digests,
     )
     return replace(agreement, record_by_host={**agreement.record_by_host, host: record})
 
 
-def _reconcile_item_count(agreement: Agreement, item: str) -> Agreement:
+def _replace_count_that_no_host_has(agreement: Agreement, item: str) -> Agreement:
     """Replace an agreed count that no host's configuration has by the highest configured one.
 
     That a host lists itself counts only if a configuration change has added it to the agreement.
     """
-    is_changed = item in agreement.changed_items
-    voters = (each for name, each in agreement.declarations.items() if is_changed or item != _HOST_PREFIX + name)
-    counts = {each.count_by_item.get(item, 0) for each in voters}
-    if not counts or agreement.count_by_item.get(item, 0) in counts:
+    is_changed = item in agreement.hosts_and_agents_set_by_change
+    voters = (
+        each
+        for name, each in agreement.declared_config_by_host.items()
+        if is_changed or item != _HOST_KEY_PREFIX + name
+    )
+    counts = {each.count_by_host_or_agent.get(item, 0) for each in voters}
+    if not counts or agreement.count_by_host_or_agent.get(item, 0) in counts:
         return agreement
-    return _set_item_count(agreement, item, max(counts), is_change=item.startswith(_AGENT_PREFIX))
+    return _set_count_of_host_or_agent(agreement, item, max(counts), is_change=item.startswith(_AGENT_KEY_PREFIX))
 
 
-def _set_item_count(agreement: Agreement, item: str, count: int, *, is_change: bool) -> Agreement:
-    counts = {each: value for each, value in {**agreement.count_by_item, item: count}.items() if value}
+def _set_count_of_host_or_agent(agreement: Agreement, item: str, count: int, *, is_change: bool) -> Agreement:
+    counts = {each: value for each, value in {**agreement.count_by_host_or_agent, item: count}.items() if value}
     return replace(
         agreement,
-        count_by_item=counts,
-        changed_items=agreement.changed_items | {item} if is_change else agreement.changed_items,
+        count_by_host_or_agent=counts,
+        hosts_and_agents_set_by_change=agreement.hosts_and_agents_set_by_change | {item}
+        if is_change
+        else agreement.hosts_and_agents_set_by_change,
     )
 
 
-def _compute_declaration_digest(declared: HostDeclaration) -> str:
+def _compute_host_config_digest(declared: DeclaredHostConfig) -> str:
     agents = sorted((each.agent, each.count, each.spread, each.prefer) for each in declared.floating_agents)
     return sha256(repr((sorted(declared.hosts), agents)).encode()).hexdigest()[:12]
 
@@ -224,14 +246,16 @@ def list_floating_agents(agreement: Agreement, own: Iterable[Floating], placed_s
     another host.
     """
     counts = {
-        item.removeprefix(_AGENT_PREFIX): count
-        for item, count in agreement.count_by_item.items()
-        if item.startswith(_AGENT_PREFIX)
+        item.removeprefix(_AGENT_KEY_PREFIX): count
+        for item, count in agreement.count_by_host_or_agent.items()
+        if item.startswith(_AGENT_KEY_PREFIX)
     }
     for slot in sorted(placed_slots):
         if not agreement.has_member(slot) and not agreement.is_member_removed(slot):
             counts[slot.agent] = slot.number
-    declared = (each for declaration in agreement.declarations.values() for each in declaration.floating_agents)
+    declared = (
+        each for declaration in agreement.declared_config_by_host.values() for each in declaration.floating_agents
+    )
     known = {each.agent: each for each in own}
     for each in (*sorted(declared, key=lambda each: each.agent), *(Floating(agent=name, count=0) for name in counts)):
         known.setdefault(each.agent, each)

@@ -6,7 +6,7 @@ import json
 from functools import lru_cache
 from typing import TYPE_CHECKING, TypedDict
 
-from quaestor_actors.core.hosts.agreement import Agreement, HostDeclaration, HostRecord
+from quaestor_actors.core.hosts.agreement import Agreement, DeclaredHostConfig, HostConfigRecord
 from quaestor_actors.core.spec import Floating, Slot
 
 if TYPE_CHECKING:
@@ -33,22 +33,22 @@ if TYPE_CHECKING:
 def format_agreement(agreement: Agreement) -> str:
     """Return an agreement as text."""
     document: _AgreementJson = {
-        "counts": dict(agreement.count_by_item),
-        "changed": sorted(agreement.changed_items),
-        "records": {host: _serialize_record(record) for host, record in agreement.record_by_host.items()},
+        "counts": dict(agreement.count_by_host_or_agent),
+        "changed": sorted(agreement.hosts_and_agents_set_by_change),
+        "records": {host: _serialize_host_config_record(record) for host, record in agreement.record_by_host.items()},
     }
     return json.dumps(document, separators=(",", ":"), sort_keys=True)
 
 
-def _serialize_record(record: HostRecord) -> _HostRecordJson:
+def _serialize_host_config_record(record: HostConfigRecord) -> _HostRecordJson:
     return {
-        "hosts": sorted(record.declaration.hosts),
+        "hosts": sorted(record.declared_config.hosts),
         "floating": [
             {"agent": each.agent, "count": each.count, "spread": each.spread, "prefer": each.prefer}
-            for each in sorted(record.declaration.floating_agents, key=lambda each: each.agent)
+            for each in sorted(record.declared_config.floating_agents, key=lambda each: each.agent)
         ],
-        "dropped": [(slot.agent, slot.number) for slot in sorted(record.removed_members)],
-        "earlier": record.earlier_digests,
+        "dropped": [(slot.agent, slot.number) for slot in sorted(record.members_removed_by_last_change)],
+        "earlier": record.earlier_config_digests,
     }
 
 
@@ -62,15 +62,15 @@ def parse_agreement(text: str) -> Agreement:
     try:
         document: _AgreementJson = json.loads(text)
         return Agreement(
-            count_by_item={item: int(count) for item, count in document["counts"].items()},
-            changed_items=frozenset(map(str, document["changed"])),
-            record_by_host={host: _parse_record(record) for host, record in document["records"].items()},
+            count_by_host_or_agent={item: int(count) for item, count in document["counts"].items()},
+            hosts_and_agents_set_by_change=frozenset(map(str, document["changed"])),
+            record_by_host={host: _parse_host_config_record(record) for host, record in document["records"].items()},
         )
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError):
         return Agreement()
 
 
-def _parse_record(record: _HostRecordJson) -> HostRecord:
+def _parse_host_config_record(record: _HostRecordJson) -> HostConfigRecord:
     floating = frozenset(
         Floating(
             agent=str(each["agent"]),
@@ -80,8 +80,8 @@ def _parse_record(record: _HostRecordJson) -> HostRecord:
         )
         for each in record["floating"]
     )
-    return HostRecord(
-        declaration=HostDeclaration(hosts=frozenset(map(str, record["hosts"])), floating_agents=floating),
-        removed_members=frozenset(Slot(str(agent), int(number)) for agent, number in record["dropped"]),
-        earlier_digests=tuple(map(str, record["earlier"])),
+    return HostConfigRecord(
+        declared_config=DeclaredHostConfig(hosts=frozenset(map(str, record["hosts"])), floating_agents=floating),
+        members_removed_by_last_change=frozenset(Slot(str(agent), int(number)) for agent, number in record["dropped"]),
+        earlier_config_digests=tuple(map(str, record["earlier"])),
     )

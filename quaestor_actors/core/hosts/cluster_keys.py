@@ -46,7 +46,7 @@ def build_host_key(cluster: str, host: str) -> str:
     return f"{build_cluster_prefix(cluster)}hosts/{escape_key_part(host)}"
 
 
-def build_placement_key(cluster: str, slot: Slot) -> str:
+def build_member_placement_key(cluster: str, slot: Slot) -> str:
     """Return the etcd key that names the host on which a floating member is placed."""
     return f"{build_cluster_prefix(cluster)}slots/{_format_member_key_suffix(slot)}"
 
@@ -66,14 +66,14 @@ def build_one_off_step_key(cluster: str, slot: Slot) -> str:
     return f"{build_cluster_prefix(cluster)}steps/{_format_member_key_suffix(slot)}"
 
 
-def build_token_offset_key(cluster: str) -> str:
+def build_fencing_token_offset_key(cluster: str) -> str:
     """Return the key of the number that is added to all fencing tokens: `core.revision_offset`."""
     return f"{build_cluster_prefix(cluster)}offset"
 
 
 def to_fencing_token(entries: Mapping[str, KeyValue], cluster: str, revision: int) -> int:
     """Return the fencing token of a claim that was created at a revision."""
-    return revision + parse_revision_offset(entries.get(build_token_offset_key(cluster)))
+    return revision + parse_revision_offset(entries.get(build_fencing_token_offset_key(cluster)))
 
 
 def build_unchanged_condition(entries: Mapping[str, KeyValue], key: str) -> Condition:
@@ -91,7 +91,7 @@ def parse_host_key(cluster: str, key: str) -> str | None:
 def parse_placement_key(cluster: str, key: str) -> Slot | None:
     """Return the floating member that a placement key refers to, or None for other keys."""
     slot = parse_member_from_key(key)
-    return slot if slot is not None and key == build_placement_key(cluster, slot) else None
+    return slot if slot is not None and key == build_member_placement_key(cluster, slot) else None
 
 
 def parse_claim_key(cluster: str, key: str) -> Slot | None:

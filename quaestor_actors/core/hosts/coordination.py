@@ -13,7 +13,7 @@ vanish at once. One-off steps have claims too, but no places: see `core.hosts.st
 members are those of `core.hosts.agreement`; a host that it does not list withdraws, as one that leaves.
 
 A host that cannot keep its lease alive kills its floating members before the lease can end for others. It counts by
-its own clock, from before its last request to the store, less `CoordinationRules.margin_s`.
+its own clock, from before its last request to the store, less `HostCoordinationSettings.margin_s`.
 
 Leases and fencing: https://etcd.io/docs/v3.5/learning/why/#using-etcd-for-distributed-coordination
 """
@@ -36,15 +36,19 @@ from quaestor_actors.core.follower import (
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.grants import (
     FloatingMemberGrant,
+    HostLease,
     HostLeaving,
-    JobRecord,
-    LeaseTerm,
-    OneOffStepNeeds,
+    HostOneOffSteps,
+    OneOffRunAnswer,
     RunningMembersChanged,
-    StepAnswer,
+    StoredFloatingJobHistory,
 )
 from quaestor_actors.core.hosts.roles import PlacementPlanner
-from quaestor_actors.core.hosts.step_claims import ConditionalWrite, OneOffStepClaims, SeenStepRequests
+from quaestor_actors.core.hosts.step_claims import (
+    EtcdOperationsAndConditions,
+    OneOffStepClaimPlanner,
+    RequestAndLastRunNumberByStep,
+)
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import (
     MAX_OPERATIONS,
@@ -67,7 +71,7 @@ etcd limits the number of conditions in a transaction, and each record needs thr
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CoordinationRules:
+class HostCoordinationSettings:
     """The settings with which a host takes part in coordination, with times in seconds."""
 
     cluster: str
@@ -87,7 +91,7 @@ class CoordinationRules:
     @property
     def margin_s(self) -> float:
         """How long before the end of its lease a host kills its floating members."""
-        return follower.compute_lease_margin_s(self.ttl_s)
+        return follower.compute_lease_safety_margin_s(self.ttl_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,16 +108,16 @@ class CoordinationState:
     pending_write_number: int | None = None
     """The number of the etcd write that is in flight, or None if there is none."""
     last_write_number: int = 0
-    next_write_at: float = 0.0
+    next_etcd_write_allowed_at: float = 0.0
     """The earliest time at which the next etcd write may be sent after a failed one."""
 
-    awaited_revision: int = 0
+    revision_of_own_last_write: int = 0
     """The etcd revision of this host's last write since it listed the keys.
 
     Until the watch has delivered that revision, the host writes nothing else.
     """
 
-    token_by_granted_member: Mapping[Slot, int] = field(default_factory=dict)
+    fencing_token_by_granted_member: Mapping[Slot, int] = field(default_factory=dict)
     """The fencing token of each floating member that may run on this host.
 
     The token grows with each move.
@@ -123,7 +127,7 @@ class CoordinationState:
 
     It is greater than any number that an earlier coordinator process on this host has used.
     """
-    has_sent_grant: bool = False
+    has_sent_grant_to_agents: bool = False
     """Whether the agents were told at least once which floating members may run here, even if none may."""
     running_members: frozenset[Slot] | None = None
     """The floating members that have or are about to get a process on this host, or None if unknown."""
@@ -132,18 +136,18 @@ class CoordinationState:
 
     `running_members` results from it.
     """
-    job_records: Mapping[Slot, JobRecord] = field(default_factory=dict)
+    job_records_to_store: Mapping[Slot, StoredFloatingJobHistory] = field(default_factory=dict)
     """The records of this host's floating jobs, as they should be written to etcd."""
-    steps: OneOffStepNeeds = field(default_factory=OneOffStepNeeds)
-    seen_step_requests: SeenStepRequests = field(default_factory=dict)
+    steps: HostOneOffSteps = field(default_factory=HostOneOffSteps)
+    seen_one_off_step_requests: RequestAndLastRunNumberByStep = field(default_factory=dict)
     is_leaving: bool = False
     """Whether the host is about to stop, so that it claims no more members and does not coordinate."""
 
     @property
-    def lease_term(self) -> LeaseTerm | None:
+    def lease_with_expiry(self) -> HostLease | None:
         """The host's etcd lease and the time at which it ends, or None if it has no lease."""
         lease = self.follower.lease
-        return None if lease is None else LeaseTerm(lease=lease.number, ends_at=lease.expires_at)
+        return None if lease is None else HostLease(lease=lease.number, expires_at=lease.expires_at)
 
     @property
     def is_synced_with_etcd(self) -> bool:
@@ -170,14 +174,14 @@ class KillFloatingMembers:
     reason: str
 
 
-Effect = follower.KeyWatcherRequest | RevokeLease | ChangeStore | FloatingMemberGrant | KillFloatingMembers
+CoordinationEffect = follower.KeyWatcherRequest | RevokeLease | ChangeStore | FloatingMemberGrant | KillFloatingMembers
 
 
-Transition = tuple[CoordinationState, list[Effect]]
+Transition = tuple[CoordinationState, list[CoordinationEffect]]
 
 
 def create_coordination_state(
-    *, now: float, term: LeaseTerm | None = None, granted_tokens: dict[Slot, int] | None = None
+    *, now: float, term: HostLease | None = None, granted_tokens: dict[Slot, int] | None = None
 ) -> CoordinationState:
     """Return the initial coordination state of a host.
 
@@ -188,70 +192,72 @@ def create_coordination_state(
     """
     return CoordinationState(
         follower=KeyWatcherState(
-            lease=None if term is None else GrantedLease(number=term.lease, expires_at=term.ends_at)
+            lease=None if term is None else GrantedLease(number=term.lease, expires_at=term.expires_at)
         ),
-        token_by_granted_member=dict(granted_tokens or {}),
+        fencing_token_by_granted_member=dict(granted_tokens or {}),
         # Greater than any number of a predecessor, which has made fewer than a thousand grants a second.
         grant_number=int(now * 1000),
-        next_write_at=now,
+        next_etcd_write_allowed_at=now,
     )
 
 
-def decide(state: CoordinationState, event: Event, now: float, rules: CoordinationRules) -> Transition:
+def decide(state: CoordinationState, event: Event, now: float, rules: HostCoordinationSettings) -> Transition:
     """Apply an event to the coordination state, and return the next state and the effects to perform."""
     state = _handle_event(state, event, now, rules)
-    if state.is_synced_with_etcd and (state.steps.requests or state.seen_step_requests):
+    if state.is_synced_with_etcd and (state.steps.pending_run_requests or state.seen_one_off_step_requests):
         state = replace(
             state,
-            seen_step_requests=_build_one_off_step_claims(state, rules).record_new_run_requests(
-                state.steps, state.seen_step_requests
+            seen_one_off_step_requests=_build_one_off_step_claim_planner(state, rules).record_new_run_requests(
+                state.steps, state.seen_one_off_step_requests
             ),
         )
     state, effects = _update_granted_members(state, now, rules)
     state, requests = _plan_lease_and_watch_requests(state, now, rules)
     state, changes = _plan_next_etcd_write(state, now, rules)
-    if state.store_error is not None and state.pending_write_number is None and now >= state.next_write_at:
-        state = replace(state, follower=follower.clear_resolved_outage(state.follower))
+    if state.store_error is not None and state.pending_write_number is None and now >= state.next_etcd_write_allowed_at:
+        state = replace(state, follower=follower.clear_etcd_outage_if_recovered(state.follower))
     return state, [*effects, *requests, *changes]
 
 
-def find_next_deadline(state: CoordinationState, now: float, rules: CoordinationRules) -> float | None:
+def find_next_deadline(state: CoordinationState, now: float, rules: HostCoordinationSettings) -> float | None:
     """Return the time at which the next `ClockAdvanced` event is due, or None if no timer is needed.
 
     Call this after a decision at `now`.
     """
-    times = follower.list_deadlines(state.follower, _select_lease_rules(state, rules))
+    times = follower.list_deadlines(state.follower, _get_settings_if_lease_needed(state, rules))
     if state.pending_write_number is None:
-        times.append(state.next_write_at)
-    if state.lease_term is not None:
-        times.append(state.lease_term.ends_at - rules.margin_s)
+        times.append(state.next_etcd_write_allowed_at)
+    if state.lease_with_expiry is not None:
+        times.append(state.lease_with_expiry.expires_at - rules.margin_s)
     return min((at for at in times if at > now), default=None)
 
 
-def may_run_claimed_members(state: CoordinationState, now: float, rules: CoordinationRules) -> bool:
+def has_lease_to_run_floating_members(state: CoordinationState, now: float, rules: HostCoordinationSettings) -> bool:
     """Return whether this host may still run the members that it has claimed."""
     return state.follower.has_valid_lease(now, rules)
 
 
-def find_coordinator(state: CoordinationState, rules: CoordinationRules) -> str | None:
+def find_coordinator(state: CoordinationState, rules: HostCoordinationSettings) -> str | None:
     """Return the name of the coordinator host, or None if there is none or it is unknown."""
     found = state.entries.get(cluster_keys.build_coordinator_key(rules.cluster))
     return None if found is None else found.value
 
 
-def _find_own_claims(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, int]:
+def _find_own_claims(state: CoordinationState, rules: HostCoordinationSettings) -> dict[Slot, int]:
     """Return the members that this host has claimed under its lease, each with its fencing token."""
-    if state.lease_term is None:
+    if state.lease_with_expiry is None:
         return {}
     claims = {}
     for key, entry in state.entries.items():
         slot = cluster_keys.parse_claim_key(rules.cluster, key)
-        if slot is not None and entry.lease == state.lease_term.lease:
+        if slot is not None and entry.lease == state.lease_with_expiry.lease:
             claims[slot] = cluster_keys.to_fencing_token(state.entries, rules.cluster, entry.create_revision)
     return claims
 
 
-def read_stored_job_records(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, JobRecord] | None:
+def read_stored_job_records(
+    state: CoordinationState, rules: HostCoordinationSettings
+) -> dict[Slot, StoredFloatingJobHistory] | None:
     """Return the stored history of each floating job that this host has claimed, or None if out of sync.
 
     The histories are complete: etcd's watch delivers changes in order, so a host that sees its own claim has also seen
@@ -263,25 +269,32 @@ def read_stored_job_records(state: CoordinationState, rules: CoordinationRules) 
         slot: (token, state.entries.get(cluster_keys.build_job_record_key(rules.cluster, slot)))
         for slot, token in _find_own_claims(state, rules).items()
     }
-    return {slot: JobRecord(token=token, text=entry.value if entry else "") for slot, (token, entry) in found.items()}
-
-
-def answer_one_off_step_requests(state: CoordinationState, rules: CoordinationRules) -> dict[Slot, StepAnswer] | None:
-    """Return etcd's result for each floating one-off step that this host needs, or None if not known now."""
-    if not state.is_synced_with_etcd:
-        return None
-    keys = _build_one_off_step_claims(state, rules)
     return {
-        slot: keys.answer_request(slot, request, state.seen_step_requests)
-        for slot, request in state.steps.requests.items()
+        slot: StoredFloatingJobHistory(token=token, text=entry.value if entry else "")
+        for slot, (token, entry) in found.items()
     }
 
 
-def _build_one_off_step_claims(state: CoordinationState, rules: CoordinationRules) -> OneOffStepClaims:
-    return OneOffStepClaims(entries=state.entries, cluster=rules.cluster, host=rules.host)
+def answer_one_off_step_requests(
+    state: CoordinationState, rules: HostCoordinationSettings
+) -> dict[Slot, OneOffRunAnswer] | None:
+    """Return etcd's result for each floating one-off step that this host needs, or None if not known now."""
+    if not state.is_synced_with_etcd:
+        return None
+    keys = _build_one_off_step_claim_planner(state, rules)
+    return {
+        slot: keys.answer_request(slot, request, state.seen_one_off_step_requests)
+        for slot, request in state.steps.pending_run_requests.items()
+    }
 
 
-def build_placement_planner(state: CoordinationState, rules: CoordinationRules) -> PlacementPlanner:
+def _build_one_off_step_claim_planner(
+    state: CoordinationState, rules: HostCoordinationSettings
+) -> OneOffStepClaimPlanner:
+    return OneOffStepClaimPlanner(entries=state.entries, cluster=rules.cluster, host=rules.host)
+
+
+def build_placement_planner(state: CoordinationState, rules: HostCoordinationSettings) -> PlacementPlanner:
     """Return the planner of this host's presence and placement writes, based on the current etcd keys."""
     return PlacementPlanner(
         entries=state.entries,
@@ -292,34 +305,36 @@ def build_placement_planner(state: CoordinationState, rules: CoordinationRules) 
     )
 
 
-def _may_coordinate_and_claim(state: CoordinationState, rules: CoordinationRules) -> bool:
+def _is_host_taking_part_in_cluster(state: CoordinationState, rules: HostCoordinationSettings) -> bool:
     """Return whether this host may coordinate and claim members."""
-    return not state.is_leaving and not build_placement_planner(state, rules).is_host_not_in_agreement(rules.host)
+    return not state.is_leaving and not build_placement_planner(state, rules).is_host_excluded_from_cluster(rules.host)
 
 
-def _is_placed_here(state: CoordinationState, slot: Slot, rules: CoordinationRules) -> bool:
+def _is_member_placed_on_this_host(state: CoordinationState, slot: Slot, rules: HostCoordinationSettings) -> bool:
     """Return whether the coordinator has placed a member on this host."""
-    found = state.entries.get(cluster_keys.build_placement_key(rules.cluster, slot))
-    return found is not None and found.value == rules.host and slot not in state.steps.configured_steps
+    found = state.entries.get(cluster_keys.build_member_placement_key(rules.cluster, slot))
+    return found is not None and found.value == rules.host and slot not in state.steps.configured_step_members
 
 
-def _should_run_here(state: CoordinationState, slot: Slot, token: int, rules: CoordinationRules) -> bool:
+def _should_run_here(state: CoordinationState, slot: Slot, token: int, rules: HostCoordinationSettings) -> bool:
     """Return whether a claimed member should run on this host.
 
     It should if it is placed here, or is a one-off step whose run is not over.
     """
-    if not _may_coordinate_and_claim(state, rules):
+    if not _is_host_taking_part_in_cluster(state, rules):
         return False
-    if _build_one_off_step_claims(state, rules).find_running_step_digest(slot, token) is None:
-        return _is_placed_here(state, slot, rules)
-    result = state.steps.results.get(slot)
+    if _build_one_off_step_claim_planner(state, rules).find_running_step_digest(slot, token) is None:
+        return _is_member_placed_on_this_host(state, slot, rules)
+    result = state.steps.results_to_store.get(slot)
     return result is None or result.token != token
 
 
 # Handling of events
 
 
-def _handle_event(state: CoordinationState, event: Event, now: float, rules: CoordinationRules) -> CoordinationState:
+def _handle_event(
+    state: CoordinationState, event: Event, now: float, rules: HostCoordinationSettings
+) -> CoordinationState:
     match event:
         case TransactionFinished() | TransactionFailed():
             return _handle_write_result(state, event, now) if event.number == state.pending_write_number else state
@@ -328,7 +343,7 @@ def _handle_event(state: CoordinationState, event: Event, now: float, rules: Coo
                 state,
                 running_members=event.running_members,
                 applied_grant_number=event.applied_grant,
-                job_records=event.job_records,
+                job_records_to_store=event.job_records,
                 steps=event.steps,
             )
         case HostLeaving():
@@ -338,13 +353,13 @@ def _handle_event(state: CoordinationState, event: Event, now: float, rules: Coo
 
 
 def _handle_lease_or_watch_event(
-    state: CoordinationState, event: follower.KeyWatcherEvent, now: float, rules: CoordinationRules
+    state: CoordinationState, event: follower.KeyWatcherEvent, now: float, rules: HostCoordinationSettings
 ) -> CoordinationState:
     following, update = follower.handle_key_watcher_event(state.follower, event, now, rules)
     state = replace(state, follower=following)
     match update:
         case Listing():
-            return replace(state, entries={entry.key: entry for entry in update.entries}, awaited_revision=0)
+            return replace(state, entries={entry.key: entry for entry in update.entries}, revision_of_own_last_write=0)
         case WatchBatch():
             entries = dict(state.entries)
             for change in update.events:
@@ -354,7 +369,7 @@ def _handle_lease_or_watch_event(
                     entries[change.key] = change
             return replace(state, entries=entries)
         case LeaseLoss.POSSIBLE:
-            return _forget_own_claims(state, rules)
+            return _forget_this_hosts_member_claims(state, rules)
         case _:
             return state
 
@@ -365,107 +380,116 @@ def _handle_write_result(
     state = replace(state, pending_write_number=None)
     match event:
         case TransactionFinished(has_succeeded=True):
-            return replace(state, awaited_revision=event.revision)
+            return replace(state, revision_of_own_last_write=event.revision)
         case TransactionFinished():
             # The store has changed, and the watch has yet to deliver that.
-            return replace(state, next_write_at=now + MIN_ETCD_RETRY_DELAY_S)
+            return replace(state, next_etcd_write_allowed_at=now + MIN_ETCD_RETRY_DELAY_S)
         case TransactionFailed():
             # The store may have made the change: list everything before the next decision.
-            following = follower.with_outage(state.follower, event.reason, now)
+            following = follower.record_etcd_outage(state.follower, event.reason, now)
             following = follower.schedule_relisting(following, event.reason, now + MIN_ETCD_RETRY_DELAY_S)
             delay_s = RETRY_DELAY_AFTER_REFUSAL_S if event.is_refused else MAX_ETCD_RETRY_DELAY_S
-            return replace(state, follower=following, next_write_at=now + delay_s)
+            return replace(state, follower=following, next_etcd_write_allowed_at=now + delay_s)
         case _:
             assert_never(event)
 
 
-def _forget_own_claims(state: CoordinationState, rules: CoordinationRules) -> CoordinationState:
+def _forget_this_hosts_member_claims(state: CoordinationState, rules: HostCoordinationSettings) -> CoordinationState:
     """Return the state without this host's claims on members, until they are read from etcd again."""
     own = {cluster_keys.build_claim_key(rules.cluster, slot) for slot in _find_own_claims(state, rules)}
     entries = {key: entry for key, entry in state.entries.items() if key not in own}
     # If members are still granted, this makes the next decision send an empty grant.
-    has_granted = state.has_sent_grant and not state.token_by_granted_member
-    return replace(state, entries=entries, token_by_granted_member={}, has_sent_grant=has_granted)
+    has_granted = state.has_sent_grant_to_agents and not state.fencing_token_by_granted_member
+    return replace(state, entries=entries, fencing_token_by_granted_member={}, has_sent_grant_to_agents=has_granted)
 
 
 # What this host may run
 
 
-def _update_granted_members(state: CoordinationState, now: float, rules: CoordinationRules) -> Transition:
+def _update_granted_members(state: CoordinationState, now: float, rules: HostCoordinationSettings) -> Transition:
     """Allow the floating members that this host may run now, and kill those whose claims it has lost.
 
     A claim is lost if it is gone without having been released.
     """
-    if not may_run_claimed_members(state, now, rules):
-        slots_to_kill = frozenset(state.token_by_granted_member) | (state.running_members or frozenset())
-        reason = "the host's lease is lost" if state.lease_term is None else "the host's lease could not be kept alive"
-        return _emit_grant_and_kills(state, {}, slots_to_kill, reason)
+    if not has_lease_to_run_floating_members(state, now, rules):
+        slots_to_kill = frozenset(state.fencing_token_by_granted_member) | (state.running_members or frozenset())
+        reason = (
+            "the host's lease is lost"
+            if state.lease_with_expiry is None
+            else "the host's lease could not be kept alive"
+        )
+        return _build_grant_and_kill_effects(state, {}, slots_to_kill, reason)
     claims, running = _find_own_claims(state, rules), state.running_members or frozenset()
     if not state.is_synced_with_etcd:
         # Claims last as long as the lease, whatever has changed in the store meanwhile.
-        unknown = running - claims.keys() - state.token_by_granted_member.keys()
-        return _emit_grant_and_kills(
+        unknown = running - claims.keys() - state.fencing_token_by_granted_member.keys()
+        return _build_grant_and_kill_effects(
             state,
-            {} if state.is_leaving else dict(state.token_by_granted_member),
+            {} if state.is_leaving else dict(state.fencing_token_by_granted_member),
             unknown,
             "the host knows no claim on it",
         )
-    lost = (running | frozenset(state.token_by_granted_member)) - claims.keys()
+    lost = (running | frozenset(state.fencing_token_by_granted_member)) - claims.keys()
     may_run = {slot: token for slot, token in claims.items() if _should_run_here(state, slot, token, rules)}
-    keys = _build_one_off_step_claims(state, rules)
+    keys = _build_one_off_step_claim_planner(state, rules)
     digests = {
         token: digest for slot, token in may_run.items() if (digest := keys.find_running_step_digest(slot, token))
     }
-    return _emit_grant_and_kills(state, may_run, lost, "the host's claim is lost", digests)
+    return _build_grant_and_kill_effects(state, may_run, lost, "the host's claim is lost", digests)
 
 
-def _emit_grant_and_kills(
+def _build_grant_and_kill_effects(
     state: CoordinationState,
     slots: dict[Slot, int],
     slots_to_kill: frozenset[Slot],
     reason: str,
     digests: Mapping[int, str] | None = None,
 ) -> Transition:
-    kills: list[Effect] = (
+    kills: list[CoordinationEffect] = (
         [KillFloatingMembers(slots=slots_to_kill, reason=f"{reason}, so another host may run it")]
         if slots_to_kill
         else []
     )
-    if slots == state.token_by_granted_member and state.has_sent_grant:
+    if slots == state.fencing_token_by_granted_member and state.has_sent_grant_to_agents:
         return state, kills
     number = state.grant_number + 1
     # The grant goes first, so that no agent restarts a member that is killed.
-    grant = FloatingMemberGrant(number=number, token_by_member=slots, step_digest_by_token=digests or {})
-    return replace(state, token_by_granted_member=slots, grant_number=number, has_sent_grant=True), [grant, *kills]
+    grant = FloatingMemberGrant(number=number, token_by_member=slots, one_off_digest_by_fencing_token=digests or {})
+    return replace(state, fencing_token_by_granted_member=slots, grant_number=number, has_sent_grant_to_agents=True), [
+        grant,
+        *kills,
+    ]
 
 
 # Requests: the lease, the list and the watch
 
 
-def _plan_lease_and_watch_requests(state: CoordinationState, now: float, rules: CoordinationRules) -> Transition:
-    revocations: list[Effect] = []
+def _plan_lease_and_watch_requests(state: CoordinationState, now: float, rules: HostCoordinationSettings) -> Transition:
+    revocations: list[CoordinationEffect] = []
     if (
         state.is_leaving
-        and state.lease_term is not None
+        and state.lease_with_expiry is not None
         and state.follower.pending_lease_request is None
-        and _has_released_all_members(state, rules)
+        and _has_released_all_floating_members(state, rules)
     ):
-        revocations.append(RevokeLease(lease=state.lease_term.lease))
+        revocations.append(RevokeLease(lease=state.lease_with_expiry.lease))
         state = replace(state, follower=replace(state.follower, lease=None))
     # During a change, a list could be from before it or from after it.
     may_list = state.pending_write_number is None
-    following, requests = follower.take_due_requests(
-        state.follower, now, _select_lease_rules(state, rules), may_list=may_list
+    following, requests = follower.collect_due_etcd_requests(
+        state.follower, now, _get_settings_if_lease_needed(state, rules), may_list=may_list
     )
     return replace(state, follower=following), [*revocations, *requests]
 
 
-def _select_lease_rules(state: CoordinationState, rules: CoordinationRules) -> CoordinationRules | None:
+def _get_settings_if_lease_needed(
+    state: CoordinationState, rules: HostCoordinationSettings
+) -> HostCoordinationSettings | None:
     """Return the settings for keeping the lease, or None if the host is leaving and needs no new lease."""
-    return None if state.is_leaving and state.lease_term is None else rules
+    return None if state.is_leaving and state.lease_with_expiry is None else rules
 
 
-def _has_released_all_members(state: CoordinationState, rules: CoordinationRules) -> bool:
+def _has_released_all_floating_members(state: CoordinationState, rules: HostCoordinationSettings) -> bool:
     """Return whether all agents have confirmed that nothing floating runs here, and all claims are released."""
     has_stopped = state.running_members == frozenset() and state.applied_grant_number >= state.grant_number
     return (
@@ -480,30 +504,33 @@ def _has_released_all_members(state: CoordinationState, rules: CoordinationRules
 
 
 def _plan_next_etcd_write(
-    state: CoordinationState, now: float, rules: CoordinationRules
+    state: CoordinationState, now: float, rules: HostCoordinationSettings
 ) -> tuple[CoordinationState, list[ChangeStore]]:
     """Return the new state and the next write to etcd, if one is due and possible.
 
     There is one change at a time. It is made only if the facts that it was decided on still hold.
     """
-    is_busy = state.pending_write_number is not None or now < state.next_write_at
-    if state.lease_term is None or is_busy or not state.is_synced_with_etcd:
+    is_busy = state.pending_write_number is not None or now < state.next_etcd_write_allowed_at
+    if state.lease_with_expiry is None or is_busy or not state.is_synced_with_etcd:
         return state, []
-    if now >= state.lease_term.ends_at - rules.margin_s or state.follower.revision < state.awaited_revision:
+    if (
+        now >= state.lease_with_expiry.expires_at - rules.margin_s
+        or state.follower.revision < state.revision_of_own_last_write
+    ):
         return state, []
     roles, lease, has_role = (
         build_placement_planner(state, rules),
-        state.lease_term.lease,
-        _may_coordinate_and_claim(state, rules),
+        state.lease_with_expiry.lease,
+        _is_host_taking_part_in_cluster(state, rules),
     )
     change = (
-        (None if state.is_leaving else roles.plan_host_registration(lease))
-        or (None if has_role else roles.plan_host_deregistration(lease))
+        (None if state.is_leaving else roles.plan_write_announcing_this_host(lease))
+        or (None if has_role else roles.plan_write_withdrawing_this_host(lease))
         or _plan_job_record_writes(state, rules)
-        or _build_one_off_step_claims(state, rules).plan_result_write(state.steps)
+        or _build_one_off_step_claim_planner(state, rules).plan_storing_run_result(state.steps)
         or _plan_claim_release(state, rules)
         or (
-            (roles.plan_coordinator_writes(lease) or _plan_member_claim(state, state.lease_term, rules))
+            (roles.plan_coordinator_writes(lease) or _plan_member_claim(state, state.lease_with_expiry, rules))
             if has_role
             else None
         )
@@ -516,54 +543,64 @@ def _plan_next_etcd_write(
     return replace(state, pending_write_number=number, last_write_number=number), [request]
 
 
-def _plan_member_claim(state: CoordinationState, term: LeaseTerm, rules: CoordinationRules) -> ConditionalWrite | None:
+def _plan_member_claim(
+    state: CoordinationState, term: HostLease, rules: HostCoordinationSettings
+) -> EtcdOperationsAndConditions | None:
     for key in sorted(state.entries):
         slot = cluster_keys.parse_placement_key(rules.cluster, key)
-        if slot is None or not _is_placed_here(state, slot, rules):
+        if slot is None or not _is_member_placed_on_this_host(state, slot, rules):
             continue
         claim = cluster_keys.build_claim_key(rules.cluster, slot)
         if claim not in state.entries:
             # The coordinator may have moved the member meanwhile.
             return [Put(key=claim, value=rules.host, lease=term.lease)], [
-                _build_unchanged_condition(state, key),
-                _build_unchanged_condition(state, claim),
+                _build_key_unchanged_condition(state, key),
+                _build_key_unchanged_condition(state, claim),
             ]
     roles = build_placement_planner(state, rules)
-    requests = {slot: each for slot, each in state.steps.requests.items() if not roles.is_step_a_member_elsewhere(slot)}
-    return _build_one_off_step_claims(state, rules).plan_claim(
-        replace(state.steps, requests=requests), state.seen_step_requests, term.lease
+    requests = {
+        slot: each
+        for slot, each in state.steps.pending_run_requests.items()
+        if not roles.is_ordinary_member_on_other_host(slot)
+    }
+    return _build_one_off_step_claim_planner(state, rules).plan_claim(
+        replace(state.steps, pending_run_requests=requests), state.seen_one_off_step_requests, term.lease
     )
 
 
-def _plan_job_record_writes(state: CoordinationState, rules: CoordinationRules) -> ConditionalWrite | None:
+def _plan_job_record_writes(
+    state: CoordinationState, rules: HostCoordinationSettings
+) -> EtcdOperationsAndConditions | None:
     """Return the etcd write that updates the records of this host's floating jobs, or None.
 
     Each record is written on the condition that the claim with its fencing token still holds.
     """
-    stored = (read_stored_job_records(state, rules) if state.job_records else None) or {}
+    stored = (read_stored_job_records(state, rules) if state.job_records_to_store else None) or {}
     operations: list[Operation] = []
     conditions: list[Condition] = []
-    for slot, record in sorted(state.job_records.items()):
+    for slot, record in sorted(state.job_records_to_store.items()):
         known = stored.get(slot)
         is_behind = known is not None and known.token == record.token and known != record
         # The record of a removed job is deleted, and must not come back.
-        slot_key = cluster_keys.build_placement_key(rules.cluster, slot)
+        slot_key = cluster_keys.build_member_placement_key(rules.cluster, slot)
         if is_behind and slot_key in state.entries and len(operations) < _MAX_JOB_RECORDS_PER_WRITE:
             key, claim = (
                 cluster_keys.build_job_record_key(rules.cluster, slot),
                 cluster_keys.build_claim_key(rules.cluster, slot),
             )
             operations.append(Put(key=key, value=record.text))
-            conditions += [_build_unchanged_condition(state, each) for each in (claim, slot_key, key)]
+            conditions += [_build_key_unchanged_condition(state, each) for each in (claim, slot_key, key)]
     return (operations, conditions) if operations else None
 
 
-def _plan_claim_release(state: CoordinationState, rules: CoordinationRules) -> ConditionalWrite | None:
+def _plan_claim_release(
+    state: CoordinationState, rules: HostCoordinationSettings
+) -> EtcdOperationsAndConditions | None:
     """Return the etcd write that releases the claims on members that have moved away and stopped here."""
     if state.running_members is None or state.applied_grant_number < state.grant_number:
         return None
     claims = _find_own_claims(state, rules)
-    stopped = claims.keys() - state.token_by_granted_member.keys() - state.running_members
+    stopped = claims.keys() - state.fencing_token_by_granted_member.keys() - state.running_members
     releasable = sorted(slot for slot in stopped if not _should_run_here(state, slot, claims[slot], rules))
     if not releasable:
         return None
@@ -572,14 +609,15 @@ def _plan_claim_release(state: CoordinationState, rules: CoordinationRules) -> C
     released = [cluster_keys.build_claim_key(rules.cluster, slot) for slot in releasable]
     # If the coordinator has moved a member back here, it starts again under the claim that is still there.
     places = [
-        _build_unchanged_condition(state, cluster_keys.build_placement_key(rules.cluster, slot)) for slot in releasable
+        _build_key_unchanged_condition(state, cluster_keys.build_member_placement_key(rules.cluster, slot))
+        for slot in releasable
     ]
     # This change may take effect late, when the host has claimed a step anew under the same lease.
     return [Delete(key=key) for key in released], [
-        *(_build_unchanged_condition(state, key) for key in released),
+        *(_build_key_unchanged_condition(state, key) for key in released),
         *places,
     ]
 
 
-def _build_unchanged_condition(state: CoordinationState, key: str) -> Condition:
+def _build_key_unchanged_condition(state: CoordinationState, key: str) -> Condition:
     return cluster_keys.build_unchanged_condition(state.entries, key)

@@ -15,7 +15,7 @@ _MAX_LISTED_NAMES = 8
 """The maximum number of actor names that a message lists."""
 
 
-class ActorProblem(StrEnum):
+class ActorUnavailableReason(StrEnum):
     """The reason why an actor cannot receive messages."""
 
     UNKNOWN = "unknown"
@@ -32,7 +32,7 @@ class ActorProblem(StrEnum):
 class ActorAvailability(WireMessage):
     """Whether an actor can receive messages, and if not, why."""
 
-    trouble: ActorProblem | None = None
+    trouble: ActorUnavailableReason | None = None
     """The reason why the actor cannot receive messages, or None if it can."""
     reason: str = ""
     """A readable explanation of the problem."""
@@ -50,23 +50,23 @@ def check_actor_availability(name: str, child: ChildActor | None, known_names: I
         names = sorted(known_names)
         few = ", ".join(names[:_MAX_LISTED_NAMES]) + (", ..." if len(names) > _MAX_LISTED_NAMES else "")
         return ActorAvailability(
-            trouble=ActorProblem.UNKNOWN, reason=f"there is no actor {name}; there are: {few or 'none'}"
+            trouble=ActorUnavailableReason.UNKNOWN, reason=f"there is no actor {name}; there are: {few or 'none'}"
         )
     match child.state:
         case ActorState.RUNNING:
             return ActorAvailability()
         case ActorState.STOPPING if child.is_being_replaced:
-            problem = ActorProblem.AWAY
+            problem = ActorUnavailableReason.AWAY
         case ActorState.FAILED | ActorState.DONE | ActorState.STOPPED | ActorState.STOPPING:
-            problem = ActorProblem.ENDED
+            problem = ActorUnavailableReason.ENDED
         case _:
-            problem = ActorProblem.AWAY
+            problem = ActorUnavailableReason.AWAY
     is_failed = child.state is ActorState.FAILED
     state = "was given up" if is_failed else f"is {child.state.value.replace('_', ' ')}"
-    return ActorAvailability(trouble=problem, reason=f"it {state}: {child.reason}")
+    return ActorAvailability(trouble=problem, reason=f"it {state}: {child.state_reason}")
 
 
-def check_actor_on_host(host: KnownHost, answer: ActorAvailability | None) -> ActorAvailability:
+def check_actor_availability_on_other_host(host: KnownHost, answer: ActorAvailability | None) -> ActorAvailability:
     """Return whether an actor on another host can receive messages, from that host's answer or silence.
 
     Args:
@@ -75,11 +75,11 @@ def check_actor_on_host(host: KnownHost, answer: ActorAvailability | None) -> Ac
     """
     if answer is not None:
         return answer
-    problem = ActorProblem.LOST if host.state is HostConnectionState.LOST else ActorProblem.AWAY
+    problem = ActorUnavailableReason.LOST if host.state is HostConnectionState.LOST else ActorUnavailableReason.AWAY
     return ActorAvailability(trouble=problem, reason=f"{host.name} is {_describe_unresponsive_host(host)}")
 
 
-def find_actor_on_any_host(
+def find_host_with_available_actor(
     name: str, hosts: Iterable[KnownHost], answers: Mapping[str, ActorAvailability]
 ) -> tuple[str, ActorAvailability]:
     """Return the first host on which an actor can receive messages, and the actor's availability.
@@ -93,17 +93,21 @@ def find_actor_on_any_host(
     """
     hosts = tuple(hosts)
     answered = [(host.name, answers[host.name]) for host in hosts if host.name in answers]
-    for problem in (None, ActorProblem.AWAY, ActorProblem.ENDED):
+    for problem in (None, ActorUnavailableReason.AWAY, ActorUnavailableReason.ENDED):
         for host_name, availability in answered:
             if availability.trouble is problem:
                 return ("" if problem else host_name), availability
     silent = [host for host in hosts if host.name not in answers]
     if not silent:
-        return "", ActorAvailability(trouble=ActorProblem.UNKNOWN, reason=f"there is no actor {name} on any host")
+        return "", ActorAvailability(
+            trouble=ActorUnavailableReason.UNKNOWN, reason=f"there is no actor {name} on any host"
+        )
     silence = "; ".join(f"{host.name} is {_describe_unresponsive_host(host)}" for host in silent)
     reason = f"no host that answers has an actor {name}; {silence}"
     are_lost = all(host.state is HostConnectionState.LOST for host in silent)
-    return "", ActorAvailability(trouble=ActorProblem.LOST if are_lost else ActorProblem.AWAY, reason=reason)
+    return "", ActorAvailability(
+        trouble=ActorUnavailableReason.LOST if are_lost else ActorUnavailableReason.AWAY, reason=reason
+    )
 
 
 def _describe_unresponsive_host(host: KnownHost) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.agent.state import MembersReconfigured
+from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
 
@@ -20,25 +20,29 @@ def list_placeable_agents(spec: ClusterSpec) -> tuple[Floating, ...]:
     return tuple(agent.floating for agent in spec.agents if agent.floating is not None and not agent.step_digest)
 
 
-def with_granted_members(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
+def limit_spec_to_granted_members(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
     """Return the specification with the floating members that may run here, and their fencing tokens."""
-    return replace(spec, agents=tuple(_with_granted_agent_members(agent, slots) for agent in spec.agents))
+    return replace(spec, agents=tuple(_limit_agent_to_granted_members(agent, slots) for agent in spec.agents))
 
 
-def _with_granted_agent_members(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
+def _limit_agent_to_granted_members(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
     if agent.floating is None or agent.step_digest:
         return agent
     mine = sorted(slot for slot in slots if slot.agent == agent.agent_type and slot.number <= agent.process_count)
     return replace(agent, numbers=tuple(slot.number for slot in mine), tokens=tuple(slots[slot] for slot in mine))
 
 
-def build_reconfigured_event(agent: AgentSpec) -> MembersReconfigured:
+def build_spec_changed_event(agent: AgentSpec) -> AgentSpecChanged:
     """Return the event that tells an agent to apply new settings at once, without a trial."""
     ports = {name: agent.ports[number - 1] for name, number in agent.members.items()} if agent.ports else {}
-    event = MembersReconfigured(configured_fingerprints=compute_launch_fingerprints(agent), ports=ports)
+    event = AgentSpecChanged(configured_fingerprints=compute_launch_fingerprints(agent), ports=ports)
     if agent.floating is None or agent.step_digest:
         return event
-    return replace(event, added_reason="placed on this host", removed_reason="no longer placed on this host")
+    return replace(
+        event,
+        reason_for_added_members="placed on this host",
+        reason_for_removed_members="no longer placed on this host",
+    )
 
 
 def parse_floating_member_names(members: Iterable[str], agents: AbstractSet[str]) -> frozenset[Slot]:
@@ -47,7 +51,7 @@ def parse_floating_member_names(members: Iterable[str], agents: AbstractSet[str]
     return frozenset(Slot(name.agent, name.number) for name in named if name.agent in agents)
 
 
-def find_last_applied_grant(grant: int, agents: Iterable[str], applied_grants: Mapping[str, int]) -> int:
+def find_grant_applied_by_all_agents(grant: int, agents: Iterable[str], applied_grants: Mapping[str, int]) -> int:
     """Return the number of the last `Grant` of floating members that all agents have applied.
 
     Args:

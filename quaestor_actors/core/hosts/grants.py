@@ -14,11 +14,11 @@ from quaestor_actors.core.spec import Slot
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseTerm:
+class HostLease:
     """A host's etcd lease, and the time until which it allows the host to run floating members."""
 
     lease: int
-    ends_at: float
+    expires_at: float
     """The time at which the lease ends, by this host's clock since boot.
 
     To be safe, the lease's lifetime is counted from the moment before the request to etcd was sent.
@@ -37,7 +37,7 @@ class FloatingMemberGrant:
     number: int
     token_by_member: Mapping[Slot, int]
     """The fencing token of each member that may run here."""
-    step_digest_by_token: Mapping[int, str] = field(default_factory=dict)
+    one_off_digest_by_fencing_token: Mapping[int, str] = field(default_factory=dict)
     """The digest of the settings with which each claimed one-off step runs, by its claim's fencing token.
 
     It is empty while this host's copy of the etcd keys is out of date.
@@ -45,7 +45,7 @@ class FloatingMemberGrant:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class JobRecord:
+class StoredFloatingJobHistory:
     """The stored history of a floating job, with the fencing token of the host that reads or writes it."""
 
     token: int
@@ -54,13 +54,13 @@ class JobRecord:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class JobRecordsStored:
+class JobHistoriesReadFromEtcd:
     """The message with etcd's records of the floating jobs that this host has claimed."""
 
-    records: Mapping[Slot, JobRecord]
+    records: Mapping[Slot, StoredFloatingJobHistory]
 
 
-class StepRunOutcome(StrEnum):
+class OneOffRunOutcome(StrEnum):
     """How a run of a floating one-off step has turned out."""
 
     RUNNING = "running"
@@ -71,14 +71,14 @@ class StepRunOutcome(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepRunRequest:
+class OneOffRunRequest:
     """A host's request for a successful run of a floating one-off step, on whichever host."""
 
     number: int
     """The number of the request, which is the incarnation of the step's waiting member."""
     digest: str
     """The digest of the specification to run: see `AgentSpec.step_digest`."""
-    previous_digest: str = ""
+    previous_spec_digest: str = ""
     """The digest of the step's settings before the current change, or "" if there is none.
 
     If it is set, only a successful run that came after the runs with these old settings satisfies the request.
@@ -88,57 +88,57 @@ class StepRunRequest:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepRunResult:
+class OneOffRunResult:
     """The result of a one-off step's run on this host, with the run's fencing token."""
 
     token: int
-    outcome: StepRunOutcome
+    outcome: OneOffRunOutcome
     error: str = ""
     """Why the run has failed, with its output."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OneOffStepNeeds:
+class HostOneOffSteps:
     """This host's floating one-off steps, with their pending requests and their results."""
 
-    configured_steps: frozenset[Slot] = frozenset()
+    configured_step_members: frozenset[Slot] = frozenset()
     """All floating one-off steps in this host's configuration.
 
     Unlike other floating members, they do not start here just because the coordinator has placed them here.
     """
-    requests: Mapping[Slot, StepRunRequest] = field(default_factory=dict)
-    results: Mapping[Slot, StepRunResult] = field(default_factory=dict)
+    pending_run_requests: Mapping[Slot, OneOffRunRequest] = field(default_factory=dict)
+    results_to_store: Mapping[Slot, OneOffRunResult] = field(default_factory=dict)
     """The last result of each one-off step on this host, which should be written to etcd."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepAnswer:
+class OneOffRunAnswer:
     """The answer to a request for a one-off step's run, derived from the step's record in etcd."""
 
-    request_number: int
-    outcome: StepRunOutcome
+    run_request_number: int
+    outcome: OneOffRunOutcome
     """The outcome of the run, which is `running` while there is no result yet."""
     host: str
     """The host on which the step runs or has run, or "" if there is none."""
-    error: str = ""
+    run_error: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepClaimStatus:
+class OneOffRunPermission:
     """The message that tells a one-off step's supervisor whether to run it here, or how another run ended."""
 
     token: int | None = None
     """The fencing token with which the step may run on this host, or None if it must not run."""
-    digest: str = ""
+    claimed_spec_digest: str = ""
     """The digest of the specification for which the step was claimed, or "" if it is not known."""
-    answer: StepAnswer | None = None
+    run_request_answer: OneOffRunAnswer | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepAnswersReceived:
+class OneOffRunAnswersReceived:
     """The message with the answers to all of this host's requests for one-off step runs."""
 
-    answers: Mapping[Slot, StepAnswer]
+    answers: Mapping[Slot, OneOffRunAnswer]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -148,9 +148,9 @@ class RunningMembersChanged:
     running_members: frozenset[Slot]
     applied_grant: int
     """The number of the last `FloatingMemberGrant` of floating members that all agents of this host have applied."""
-    job_records: Mapping[Slot, JobRecord] = field(default_factory=dict)
+    job_records: Mapping[Slot, StoredFloatingJobHistory] = field(default_factory=dict)
     """The records of this host's floating jobs, as they should be written to etcd."""
-    steps: OneOffStepNeeds = field(default_factory=OneOffStepNeeds)
+    steps: HostOneOffSteps = field(default_factory=HostOneOffSteps)
 
 
 @dataclass(frozen=True, slots=True)

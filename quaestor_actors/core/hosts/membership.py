@@ -132,7 +132,7 @@ def record_host_online(
             capabilities.get(wire_message.PROTOCOL_VERSIONS_CAPABILITY)
         ),
     )
-    return _with_host(membership, after), None if was_there else after
+    return _replace_known_host(membership, after), None if was_there else after
 
 
 def record_host_loss(
@@ -157,7 +157,7 @@ def record_host_loss(
             if capabilities[CONNECTION_REFUSED_CAPABILITY]
             else _REASON_BY_ABSENT_STATE[before.state],
         )
-        return _with_host(membership, after), None if after == before else after
+        return _replace_known_host(membership, after), None if after == before else after
     if before is None or before.state is not HostConnectionState.JOINED:
         return membership, None
     reason = (
@@ -166,7 +166,7 @@ def record_host_loss(
         else _REASON_BY_ABSENT_STATE[HostConnectionState.LOST]
     )
     after = replace(before, state=HostConnectionState.LOST, since=now, reason=reason, root_address=None)
-    return _with_host(membership, after), after
+    return _replace_known_host(membership, after), after
 
 
 def _describe_name_mismatch(host: KnownHost, capabilities: Capabilities) -> str:
@@ -174,5 +174,5 @@ def _describe_name_mismatch(host: KnownHost, capabilities: Capabilities) -> str:
     return "" if name == host.name else f"it calls itself {name}: the configurations of the hosts differ"
 
 
-def _with_host(membership: HostMembership, host: KnownHost) -> HostMembership:
+def _replace_known_host(membership: HostMembership, host: KnownHost) -> HostMembership:
     return replace(membership, hosts=MappingProxyType({**membership.hosts, host.name: host}))

@@ -10,10 +10,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from quaestor_actors.core.hosts import cluster_keys
-from quaestor_actors.core.hosts.agreement import Agreement, HostDeclaration, apply_declaration, list_floating_agents
+from quaestor_actors.core.hosts.agreement import (
+    Agreement,
+    DeclaredHostConfig,
+    list_floating_agents,
+    merge_host_config_into_agreement,
+)
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
 from quaestor_actors.core.hosts.placement import place_members
-from quaestor_actors.core.hosts.step_claims import ConditionalWrite
+from quaestor_actors.core.hosts.step_claims import EtcdOperationsAndConditions
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasLease, KeyValue, Operation, Put
 
@@ -43,7 +48,7 @@ class PlacementPlanner:
         found = (cluster_keys.parse_host_key(self.cluster, key) for key in self.entries)
         return frozenset(host for host in found if host is not None)
 
-    def is_host_not_in_agreement(self, host: str) -> bool:
+    def is_host_excluded_from_cluster(self, host: str) -> bool:
         """Return whether the cluster has an agreement that does not include a host."""
         listed = self.agreement.hosts
         return bool(listed) and host not in listed
@@ -55,10 +60,10 @@ class PlacementPlanner:
         return (
             []
             if record is None
-            else sorted(each for each in record.declaration.floating_members if agreement.is_member_removed(each))
+            else sorted(each for each in record.declared_config.floating_members if agreement.is_member_removed(each))
         )
 
-    def is_step_a_member_elsewhere(self, step: Slot) -> bool:
+    def is_ordinary_member_on_other_host(self, step: Slot) -> bool:
         """Return whether another host runs one of this host's one-off steps as an ordinary floating member.
 
         That can happen while the configurations of the two hosts differ.
@@ -68,11 +73,11 @@ class PlacementPlanner:
             agreement.record_by_host.get(self.host),
             agreement.record_by_host.get(claim.value) if claim else None,
         )
-        if own is None or holder is None or step in own.removed_members:
+        if own is None or holder is None or step in own.members_removed_by_last_change:
             return False
-        return agreement.has_member(step) and step in holder.declaration.floating_members
+        return agreement.has_member(step) and step in holder.declared_config.floating_members
 
-    def plan_host_registration(self, lease: int) -> ConditionalWrite | None:
+    def plan_write_announcing_this_host(self, lease: int) -> EtcdOperationsAndConditions | None:
         """Return the etcd write that publishes this host's configuration and presence, or None.
 
         The presence is published only if the agreement lists the host.
@@ -86,19 +91,21 @@ class PlacementPlanner:
             return None
         before, own = (
             self.agreement,
-            HostDeclaration(hosts=frozenset(self.hosts), floating_agents=frozenset(self.floating_agents)),
+            DeclaredHostConfig(hosts=frozenset(self.hosts), floating_agents=frozenset(self.floating_agents)),
         )
-        after = apply_declaration(before, self.host, own, self.online_hosts)
+        after = merge_host_config_into_agreement(before, self.host, own, self.online_hosts)
         operations: list[Operation] = []
         if key not in self.entries and self.host in after.hosts:
             operations.append(Put(key=key, value=self.host, lease=lease))
         if after is not before:
             operations.append(Put(key=shared, value=format_agreement(after)))
         return (
-            (operations, self._build_unchanged_conditions(*(each.key for each in operations))) if operations else None
+            (operations, self._build_keys_unchanged_conditions(*(each.key for each in operations)))
+            if operations
+            else None
         )
 
-    def plan_host_deregistration(self, lease: int) -> ConditionalWrite | None:
+    def plan_write_withdrawing_this_host(self, lease: int) -> EtcdOperationsAndConditions | None:
         """Return the etcd write that deletes this host's presence and coordinator keys, or None.
 
         Other hosts then take over its members and the coordination.
@@ -109,18 +116,18 @@ class PlacementPlanner:
             return None
         return [Delete(key=key) for key in mine], [HasLease(key=key, lease=lease) for key in mine]
 
-    def plan_coordinator_writes(self, lease: int) -> ConditionalWrite | None:
+    def plan_coordinator_writes(self, lease: int) -> EtcdOperationsAndConditions | None:
         """Return the etcd write that makes this host the coordinator, or, if it already is, that places members.
 
         It does not take over from a coordinator that still belongs to the cluster according to the agreement.
         """
         key = cluster_keys.build_coordinator_key(self.cluster)
-        if self.host not in self.online_hosts or self.host not in self.agreement.declarations:
+        if self.host not in self.online_hosts or self.host not in self.agreement.declared_config_by_host:
             return None
         found = self.entries.get(key)
         # A host of version 0.2 does not withdraw by itself. All its changes depend on this key's lease.
-        if found is None or self.is_host_not_in_agreement(found.value):
-            return [Put(key=key, value=self.host, lease=lease)], self._build_unchanged_conditions(key)
+        if found is None or self.is_host_excluded_from_cluster(found.value):
+            return [Put(key=key, value=self.host, lease=lease)], self._build_keys_unchanged_conditions(key)
         if found.lease != lease:
             return None
         # There are two conditions more than operations.
@@ -128,42 +135,46 @@ class PlacementPlanner:
         if not operations:
             return None
         # An earlier change of ours that timed out may still take effect after this one was decided on.
-        unchanged = self._build_unchanged_conditions(
+        unchanged = self._build_keys_unchanged_conditions(
             cluster_keys.build_agreement_key(self.cluster), *(each.key for each in operations)
         )
         return operations, [HasLease(key=key, lease=lease), *unchanged]
 
     def _plan_placements(self) -> list[Operation]:
-        agreement, places = self.agreement, self._read_placements()
+        agreement, places = self.agreement, self._read_host_by_floating_member()
         hosts = self.online_hosts & agreement.hosts
         agents = list_floating_agents(agreement, self.floating_agents, places)
-        declared = {host: each.floating_members for host, each in agreement.declarations.items() if host in hosts}
+        declared = {
+            host: each.floating_members for host, each in agreement.declared_config_by_host.items() if host in hosts
+        }
         having = {
             slot: {host for host, slots in declared.items() if slot in slots} or hosts - declared.keys()
             for agent in agents
             for slot in agent.slots
         }
-        kept = {slot: None if self._is_removed_on_host(slot, host) else host for slot, host in places.items()}
+        kept = {
+            slot: None if self._has_host_config_removed_member(slot, host) else host for slot, host in places.items()
+        }
         order = dict.fromkeys((*self.hosts, *sorted(hosts)))
         return [
-            Put(key=cluster_keys.build_placement_key(self.cluster, slot), value=host)
+            Put(key=cluster_keys.build_member_placement_key(self.cluster, slot), value=host)
             for slot, host in sorted(place_members(agents, hosts, order, kept, having).items())
             if places.get(slot) != host
         ]
 
-    def _is_removed_on_host(self, slot: Slot, host: str) -> bool:
+    def _has_host_config_removed_member(self, slot: Slot, host: str) -> bool:
         record = self.agreement.record_by_host.get(host)
         # A host on which the member has become a one-off step takes the place on purpose.
         is_step = cluster_keys.build_one_off_step_key(self.cluster, slot) in self.entries
-        return record is not None and slot in record.removed_members and not is_step
+        return record is not None and slot in record.members_removed_by_last_change and not is_step
 
     def _plan_removed_member_cleanup(self) -> list[Operation]:
         """Return the etcd deletions of the placements and job records of removed floating members.
 
         A job's record is deleted as soon as no listed host has the job.
         """
-        agreement, places = self.agreement, self._read_placements()
-        declared = {slot for each in agreement.declarations.values() for slot in each.floating_members}
+        agreement, places = self.agreement, self._read_host_by_floating_member()
+        declared = {slot for each in agreement.declared_config_by_host.values() for slot in each.floating_members}
         jobs = {
             slot for key in self.entries if (slot := cluster_keys.parse_job_record_key(self.cluster, key))
         } - declared
@@ -176,19 +187,19 @@ class PlacementPlanner:
                 if agreement.is_member_removed(slot)
             ),
             *(
-                cluster_keys.build_placement_key(self.cluster, slot)
+                cluster_keys.build_member_placement_key(self.cluster, slot)
                 for slot in places
                 if agreement.is_member_removed(slot)
             ),
         ]
         return [Delete(key=key) for key in keys]
 
-    def _read_placements(self) -> dict[Slot, str]:
+    def _read_host_by_floating_member(self) -> dict[Slot, str]:
         return {
             slot: each.value
             for key, each in self.entries.items()
             if (slot := cluster_keys.parse_placement_key(self.cluster, key))
         }
 
-    def _build_unchanged_conditions(self, *keys: str) -> list[Condition]:
+    def _build_keys_unchanged_conditions(self, *keys: str) -> list[Condition]:
         return [cluster_keys.build_unchanged_condition(self.entries, key) for key in keys]

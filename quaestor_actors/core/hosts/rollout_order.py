@@ -9,7 +9,7 @@ from quaestor_actors.core.hosts.selector import ALL_SELECTORS, match_name_ignori
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostRolloutPlan:
+class ConfigRolloutHostOrder:
     """The hosts to which a configuration is rolled out, and the requested hosts that cannot get it."""
 
     ordered_hosts: tuple[str, ...] = ()
@@ -21,7 +21,7 @@ class HostRolloutPlan:
     unknown_hosts: tuple[str, ...] = ()
 
 
-def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool], *, own: str) -> HostRolloutPlan:
+def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool], *, own: str) -> ConfigRolloutHostOrder:
     """Return the hosts that get a configuration: those that an operator names, in that order, or all.
 
     With `all`, the operator's own host comes first, and the others follow as the configuration lists them. A broken
@@ -36,18 +36,18 @@ def plan_host_rollout(requested_hosts: Iterable[str], hosts: Mapping[str, bool],
     names = list(dict.fromkeys(match_name_ignoring_case(name, hosts) for name in requested_hosts))
     if any(name not in hosts and name.lower() in ALL_SELECTORS for name in names):
         everyone = sorted(hosts, key=lambda name: name != own)
-        return HostRolloutPlan(
+        return ConfigRolloutHostOrder(
             ordered_hosts=tuple(name for name in everyone if hosts[name]),
             skipped_hosts=tuple(name for name in everyone if not hosts[name]),
         )
-    return HostRolloutPlan(
+    return ConfigRolloutHostOrder(
         ordered_hosts=tuple(name for name in names if hosts.get(name)),
         unreachable_hosts=tuple(name for name in names if hosts.get(name) is False),
         unknown_hosts=tuple(name for name in names if name not in hosts),
     )
 
 
-def find_next_host(order: Iterable[str], errors: Mapping[str, str]) -> str | None:
+def find_next_host_to_get_config(order: Iterable[str], errors: Mapping[str, str]) -> str | None:
     """Return the next host to get the configuration, or None if all have it or one has failed.
 
     Args:

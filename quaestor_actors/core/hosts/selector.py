@@ -39,7 +39,7 @@ def match_name_ignoring_case(name: str, known: Iterable[str]) -> str:
     return alike[0] if len(alike) == 1 else name
 
 
-def expand_selectors(selectors: Iterable[str], agents: Iterable[str]) -> list[str]:
+def expand_wildcard_selectors(selectors: Iterable[str], agents: Iterable[str]) -> list[str]:
     """Return selectors with `all` and `*` expanded to every agent, and the case of agent names corrected."""
     known = list(agents)
     found: dict[str, None] = {}
@@ -61,7 +61,7 @@ def select_members(selectors: Iterable[str], members: Iterable[str]) -> MemberSe
     chosen: dict[str, None] = {}
     unknown_selectors = []
     for selector in selectors:
-        names = expand_selectors([selector], agents)
+        names = expand_wildcard_selectors([selector], agents)
         wanted = {*names, *(name.removesuffix("/*") for name in names)}
         found = [name for name in known if name in names or MemberName.parse(name).agent in wanted]
         chosen.update(dict.fromkeys(found))
@@ -71,7 +71,7 @@ def select_members(selectors: Iterable[str], members: Iterable[str]) -> MemberSe
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostMembers:
+class MembersKnownOnHost:
     """The members of a host."""
 
     members: tuple[str, ...] | None
@@ -80,7 +80,7 @@ class HostMembers:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MultiHostSelection:
+class MultiHostMemberSelection:
     """The members that selectors name on several hosts."""
 
     members_by_host: dict[str, tuple[str, ...]]
@@ -114,12 +114,14 @@ def build_member_sort_key(member: str) -> tuple[str, int]:
     return name.agent, name.number if name.number_text else 0
 
 
-def qualify_with_host(name: str, host: str) -> str:
+def append_host_to_member_name(name: str, host: str) -> str:
     """Return a member's name with its host appended, as in `Worker/2@a3`, or unchanged without a host."""
     return f"{name}@{host}" if host else name
 
 
-def select_members_on_hosts(selectors: Iterable[str], hosts: Mapping[str, HostMembers]) -> MultiHostSelection:
+def select_members_on_hosts(
+    selectors: Iterable[str], hosts: Mapping[str, MembersKnownOnHost]
+) -> MultiHostMemberSelection:
     """Return the members of each host that the selectors name."""
     chosen: dict[str, dict[str, None]] = {}
     unknown_selectors, unreachable_selectors, skipped_hosts = [], [], dict[str, None]()
@@ -138,7 +140,7 @@ def select_members_on_hosts(selectors: Iterable[str], hosts: Mapping[str, HostMe
             unreachable_selectors.append((text, away[0]))
         else:
             unknown_selectors.append(text)
-    return MultiHostSelection(
+    return MultiHostMemberSelection(
         members_by_host={host: tuple(chosen[host]) for host in hosts if host in chosen},
         unknown_selectors=tuple(unknown_selectors),
         unreachable_selectors=tuple(unreachable_selectors),

@@ -10,7 +10,7 @@ import json
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, TypedDict
 
-from quaestor_actors.core.hosts.grants import StepAnswer, StepRunOutcome, StepRunRequest, StepRunResult
+from quaestor_actors.core.hosts.grants import OneOffRunAnswer, OneOffRunOutcome, OneOffRunRequest, OneOffRunResult
 
 RECORD_FORMAT_VERSION: Final = 1
 MAX_KEPT_SUCCESSES: Final = 100
@@ -23,14 +23,14 @@ MAX_ERROR_LENGTH: Final = 500
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StepRun:
+class RecordedOneOffRun:
     """One run of a floating one-off step."""
 
     number: int
     """The number of the run, counted across all hosts."""
     digest: str
     host: str
-    outcome: StepRunOutcome = StepRunOutcome.RUNNING
+    outcome: OneOffRunOutcome = OneOffRunOutcome.RUNNING
     """The outcome of the run.
 
     If its host was lost during the run, it stays `running` until the next run begins.
@@ -38,37 +38,37 @@ class StepRun:
     error: str = ""
 
 
-StepRuns = tuple[StepRun, ...]
+RecordedOneOffRuns = tuple[RecordedOneOffRun, ...]
 """The runs of a step, the oldest first. Only the last one can be running."""
 
 
-def begin_run(runs: StepRuns, digest: str, host: str) -> StepRuns:
+def begin_run(runs: RecordedOneOffRuns, digest: str, host: str) -> RecordedOneOffRuns:
     """Return a step's runs with a new run appended, and old runs that are no longer needed dropped."""
-    latest = {run.digest: run for run in runs if run.outcome is StepRunOutcome.SUCCEEDED}
+    latest = {run.digest: run for run in runs if run.outcome is OneOffRunOutcome.SUCCEEDED}
     successes = sorted(latest.values(), key=_get_run_number)[-MAX_KEPT_SUCCESSES:]
-    failures = [run for run in runs if run.outcome is StepRunOutcome.FAILED][-MAX_KEPT_FAILURES:]
-    new = StepRun(number=runs[-1].number + 1 if runs else 1, digest=digest, host=host)
+    failures = [run for run in runs if run.outcome is OneOffRunOutcome.FAILED][-MAX_KEPT_FAILURES:]
+    new = RecordedOneOffRun(number=runs[-1].number + 1 if runs else 1, digest=digest, host=host)
     return (*sorted((*successes, *failures), key=_get_run_number), new)
 
 
-def end_run(runs: StepRuns, result: StepRunResult) -> StepRuns:
+def end_run(runs: RecordedOneOffRuns, result: OneOffRunResult) -> RecordedOneOffRuns:
     """Return a one-off step's runs, with the last one marked as ended with this result."""
     return (*runs[:-1], replace(runs[-1], outcome=result.outcome, error=result.error[:MAX_ERROR_LENGTH]))
 
 
-def find_unfinished_run(runs: StepRuns) -> StepRun | None:
+def find_run_in_progress(runs: RecordedOneOffRuns) -> RecordedOneOffRun | None:
     """Return the run that has begun, and has no result."""
-    return runs[-1] if runs and runs[-1].outcome is StepRunOutcome.RUNNING else None
+    return runs[-1] if runs and runs[-1].outcome is OneOffRunOutcome.RUNNING else None
 
 
-def find_last_ended_run_number(runs: StepRuns) -> int:
+def find_number_of_last_finished_run(runs: RecordedOneOffRuns) -> int:
     """Return the number of the last run that has a result, or 0 if there is none."""
-    return max((run.number for run in runs if run.outcome is not StepRunOutcome.RUNNING), default=0)
+    return max((run.number for run in runs if run.outcome is not OneOffRunOutcome.RUNNING), default=0)
 
 
-def find_result_for_request(
-    runs: StepRuns, request: StepRunRequest, *, last_ended_run: int, host: str
-) -> StepAnswer | None:
+def find_stored_result_for_run_request(
+    runs: RecordedOneOffRuns, request: OneOffRunRequest, *, last_ended_run: int, host: str
+) -> OneOffRunAnswer | None:
     """Return the recorded result that answers a host's request, or None if the step has yet to run.
 
     Args:
@@ -78,17 +78,19 @@ def find_result_for_request(
             changes.
         host: the host that asks. It knows its own failures.
     """
-    successes = {run.digest: run for run in runs if run.outcome is StepRunOutcome.SUCCEEDED}
+    successes = {run.digest: run for run in runs if run.outcome is OneOffRunOutcome.SUCCEEDED}
     # A step that is changed back must run again: the run between may have undone its work.
-    previous = successes.get(request.previous_digest) if request.previous_digest != request.digest else None
+    previous = successes.get(request.previous_spec_digest) if request.previous_spec_digest != request.digest else None
     since = last_ended_run if request.is_rerun_forced else 0 if previous is None else previous.number
     found = successes.get(request.digest)
     if found is None or found.number <= since:
-        failures = (run for run in runs if run.outcome is StepRunOutcome.FAILED and run.number > last_ended_run)
+        failures = (run for run in runs if run.outcome is OneOffRunOutcome.FAILED and run.number > last_ended_run)
         found = next((run for run in failures if run.digest == request.digest and run.host != host), None)
     if found is None:
         return None
-    return StepAnswer(request_number=request.number, outcome=found.outcome, host=found.host, error=found.error)
+    return OneOffRunAnswer(
+        run_request_number=request.number, outcome=found.outcome, host=found.host, run_error=found.error
+    )
 
 
 if TYPE_CHECKING:
@@ -105,7 +107,7 @@ if TYPE_CHECKING:
         error: str
 
 
-def format_runs(runs: StepRuns) -> str:
+def format_one_off_run_record(runs: RecordedOneOffRuns) -> str:
     """Return the runs of a one-off step as JSON."""
     document: _StepRecordJson = {
         "version": RECORD_FORMAT_VERSION,
@@ -117,7 +119,7 @@ def format_runs(runs: StepRuns) -> str:
     return json.dumps(document, separators=(",", ":"))
 
 
-def parse_runs(text: str) -> StepRuns:
+def parse_one_off_run_record(text: str) -> RecordedOneOffRuns:
     """Parse the runs of a one-off step from JSON, ignoring the fields of later versions.
 
     Raises:
@@ -128,11 +130,11 @@ def parse_runs(text: str) -> StepRuns:
         if document["version"] != RECORD_FORMAT_VERSION:
             raise ValueError(f"it has version {document['version']}")
         return tuple(
-            StepRun(
+            RecordedOneOffRun(
                 number=int(run["number"]),
                 digest=str(run["digest"]),
                 host=str(run["host"]),
-                outcome=StepRunOutcome(run["outcome"]),
+                outcome=OneOffRunOutcome(run["outcome"]),
                 error=str(run["error"]),
             )
             for run in document["runs"]
@@ -141,5 +143,5 @@ def parse_runs(text: str) -> StepRuns:
         raise ValueError(f"it is no record of a step ({error!r})") from error
 
 
-def _get_run_number(run: StepRun) -> int:
+def _get_run_number(run: RecordedOneOffRun) -> int:
     return run.number

@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from typing import Final
 
-HandledPeriods = tuple[tuple[float, float], ...]
+HandledSchedulePeriods = tuple[tuple[float, float], ...]
 """The start and end of each period in which a job's scheduled times were handled.
 
 Times are seconds since the epoch. The period that was extended last comes last.
 """
 
 CLOCK_LEAP_THRESHOLD_S: Final = 24 * 3600.0
-_MAX_HANDLED_PERIODS: Final = 8
+_MAX_REMEMBERED_SCHEDULE_PERIODS: Final = 8
 
 
-def find_end_of_handled_period(periods: HandledPeriods, now: float) -> float | None:
+def find_time_schedule_is_handled_until(periods: HandledSchedulePeriods, now: float) -> float | None:
     """Return the time up to which a job's scheduled times have been handled, or None if it is unknown.
 
     If the clock was set back, that time is in the future.
@@ -27,7 +27,9 @@ def find_end_of_handled_period(periods: HandledPeriods, now: float) -> float | N
     return max((end for start, end in periods if start <= now), default=None)
 
 
-def extend_handled_periods(periods: HandledPeriods, now: float, *, first_open: float | None = None) -> HandledPeriods:
+def mark_schedule_handled_until_now(
+    periods: HandledSchedulePeriods, now: float, *, first_open: float | None = None
+) -> HandledSchedulePeriods:
     """Return the periods, extended so that no run that was scheduled until `now` is due any more.
 
     Args:
@@ -35,12 +37,12 @@ def extend_handled_periods(periods: HandledPeriods, now: float, *, first_open: f
         now: seconds since the epoch.
         first_open: the first time of the job that was open; None: there was none.
     """
-    until = find_end_of_handled_period(periods, now)
+    until = find_time_schedule_is_handled_until(periods, now)
     if until is None:
-        return (*periods, (now, now))[-_MAX_HANDLED_PERIODS:]
+        return (*periods, (now, now))[-_MAX_REMEMBERED_SCHEDULE_PERIODS:]
     if until >= now:
         return periods
     if first_open is not None and now - first_open > CLOCK_LEAP_THRESHOLD_S:
-        return (*periods, (now - CLOCK_LEAP_THRESHOLD_S, now))[-_MAX_HANDLED_PERIODS:]
+        return (*periods, (now - CLOCK_LEAP_THRESHOLD_S, now))[-_MAX_REMEMBERED_SCHEDULE_PERIODS:]
     start = min(start for start, end in periods if end == until)
     return (*(each for each in periods if each != (start, until)), (start, now))

@@ -47,8 +47,8 @@ def describe_idle_job(record: JobHistory, next_run: str) -> str:
         coming = f"next run at {next_run}" if next_run else "runs with `quaestor run-now`"
     # A failure matters until a run succeeds, whatever was skipped or stopped since.
     last = (
-        record.last_conclusive_run
-        if record.last_conclusive_run is not None and record.last_conclusive_run.has_failed
+        record.last_succeeded_or_failed_run
+        if record.last_succeeded_or_failed_run is not None and record.last_succeeded_or_failed_run.has_failed
         else None
     )
     if last is not None:

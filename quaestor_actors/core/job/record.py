@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final, TypedDict, TypeVar, cast
 
-from quaestor_actors.core.job.coverage import HandledPeriods
+from quaestor_actors.core.job.coverage import HandledSchedulePeriods
 from quaestor_actors.core.wire_message import WireMessage
 
 RECORD_FORMAT_VERSION: Final = 1
@@ -89,13 +89,13 @@ class JobHistory:
 
     schedule: str = ""
     """The cron expression and the time zone to which the handled periods apply."""
-    handled_periods: HandledPeriods = ()
+    handled_schedule_periods: HandledSchedulePeriods = ()
     runs: tuple[JobRun, ...] = ()
     """The last runs, the oldest first."""
     due: DueRun | None = None
     paused: str = ""
     """The readable reason why the job is paused, or "" if it is not."""
-    last_conclusive_run: JobRun | None = None
+    last_succeeded_or_failed_run: JobRun | None = None
     """The last run that has succeeded or failed, or was missed."""
     last_success_at: float | None = None
     """When the last successful run ended."""
@@ -123,7 +123,11 @@ def merge_restored_history(saved: JobHistory, current: JobHistory) -> JobHistory
     if current_run is not None:
         runs.append(replace(current_run, number=max(current_run.number, runs[-1].number + 1 if runs else 1)))
     return replace(
-        saved, schedule=current.schedule, handled_periods=current.handled_periods, due=current.due, runs=tuple(runs)
+        saved,
+        schedule=current.schedule,
+        handled_schedule_periods=current.handled_schedule_periods,
+        due=current.due,
+        runs=tuple(runs),
     )
 
 
@@ -132,7 +136,7 @@ if TYPE_CHECKING:
     class _JobJson(TypedDict):
         version: int
         schedule: str
-        covered: HandledPeriods
+        covered: HandledSchedulePeriods
         runs: list[_JobRunJson]
         due: _DueRunJson | None
         paused: str
@@ -156,7 +160,7 @@ if TYPE_CHECKING:
         reason: str
         is_patient: bool
 
-    _PartJson = TypeVar("_PartJson", _JobRunJson, _DueRunJson)
+    _RunJsonT = TypeVar("_RunJsonT", _JobRunJson, _DueRunJson)
 
 
 def format_job_record(record: JobHistory) -> str:
@@ -165,11 +169,13 @@ def format_job_record(record: JobHistory) -> str:
     document: _JobJson = {
         "version": RECORD_FORMAT_VERSION,
         "schedule": record.schedule,
-        "covered": record.handled_periods,
+        "covered": record.handled_schedule_periods,
         "runs": [_serialize_run(run) for run in record.runs],
         "due": None if due is None else {"at": due.at, "reason": due.reason, "is_patient": due.is_patient},
         "paused": record.paused,
-        "verdict": None if record.last_conclusive_run is None else _serialize_run(record.last_conclusive_run),
+        "verdict": None
+        if record.last_succeeded_or_failed_run is None
+        else _serialize_run(record.last_succeeded_or_failed_run),
         "succeeded_at": record.last_success_at,
         "totals": record.totals,
     }
@@ -203,11 +209,11 @@ def parse_job_record(text: str) -> JobHistory:
         due, verdict, succeeded_at = document["due"], document["verdict"], document["succeeded_at"]
         return JobHistory(
             schedule=str(document["schedule"]),
-            handled_periods=tuple((float(start), float(end)) for start, end in document["covered"]),
+            handled_schedule_periods=tuple((float(start), float(end)) for start, end in document["covered"]),
             runs=tuple(JobRun(**_select_known_fields(JobRun, run)) for run in document["runs"]),
             due=None if due is None else DueRun(**_select_known_fields(DueRun, due)),
             paused=str(document["paused"]),
-            last_conclusive_run=None if verdict is None else JobRun(**_select_known_fields(JobRun, verdict)),
+            last_succeeded_or_failed_run=None if verdict is None else JobRun(**_select_known_fields(JobRun, verdict)),
             last_success_at=None if succeeded_at is None else float(succeeded_at),
             totals={str(outcome): int(count) for outcome, count in document["totals"].items()},
         )
@@ -215,6 +221,6 @@ def parse_job_record(text: str) -> JobHistory:
         raise ValueError(f"it is no record of a job ({error!r})") from error
 
 
-def _select_known_fields(kind: type[JobRun | DueRun], document: _PartJson) -> _PartJson:
+def _select_known_fields(kind: type[JobRun | DueRun], document: _RunJsonT) -> _RunJsonT:
     known: Mapping[str, object] = document
-    return cast("_PartJson", {each.name: known[each.name] for each in fields(kind) if each.name in known})
+    return cast("_RunJsonT", {each.name: known[each.name] for each in fields(kind) if each.name in known})

@@ -16,13 +16,13 @@ from typing import Final, assert_never
 
 from quaestor_actors.core.agent import group as groups
 from quaestor_actors.core.agent.state import (
+    AgentRestartRequested,
     AgentState,
     Event,
     JobRunDue,
-    MemberFactReported,
-    ReplaceAll,
+    MemberEventReported,
     RestartMember,
-    RestartRolling,
+    RollingRestartRequested,
 )
 from quaestor_actors.core.job import coverage
 from quaestor_actors.core.job.record import MAX_KEPT_RUNS, DueRun, JobHistory, JobRun, JobRunOutcome
@@ -72,7 +72,7 @@ class JobDecisionInputs:
     monotonic: float
     wall_time: float
     """The wall clock time, in seconds since the epoch; this clock may be set."""
-    random_draw: float
+    random_number: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,7 +108,7 @@ class JobTransition:
     job: JobState
     agent_state: AgentState
     effects: tuple[Effect, ...]
-    updated_runs: tuple[JobRun, ...]
+    started_or_ended_runs: tuple[JobRun, ...]
     """The runs that have begun or ended in this decision."""
     next_check_at: float | None
     """The monotonic time at which the job must be checked again, or None if no timer is needed."""
@@ -121,7 +121,7 @@ def decide_job(
 
     Without events, only time has passed.
     """
-    decision = _JobDecision(job, group, now, rules)
+    decision = _JobTransitionBuilder(job, group, now, rules)
     decision.handle_events(events)
     if (
         rules.member_id in decision.agent_state.configured_fingerprints
@@ -134,16 +134,16 @@ def decide_job(
         job=decision.job,
         agent_state=decision.agent_state,
         effects=tuple(decision.effects),
-        updated_runs=tuple(decision.updated_runs),
+        started_or_ended_runs=tuple(decision.started_or_ended_runs),
         next_check_at=_find_next_deadline(decision.job, now, rules),
     )
 
 
 def is_operator_command(event: Event) -> bool:
     """Return whether an event is a command for the job, which only `decide_job` may handle."""
-    if isinstance(event, MemberFactReported):
+    if isinstance(event, MemberEventReported):
         return isinstance(event.fact, StartRequested | StopRequested | DrainRequested)
-    return isinstance(event, JobRunDue | RestartMember | RestartRolling)
+    return isinstance(event, JobRunDue | RestartMember | RollingRestartRequested)
 
 
 def _find_next_deadline(job: JobState, now: JobDecisionInputs, rules: JobRules) -> float | None:
@@ -166,14 +166,14 @@ def format_schedule_time(at: float, zone: tzinfo) -> str:
     return local.strftime("%Y-%m-%d %H:%M:%S %Z" if local.second else "%Y-%m-%d %H:%M %Z")
 
 
-class _JobDecision:
+class _JobTransitionBuilder:
     """The mutable state while one decision about a job is made."""
 
     def __init__(self, job: JobState, group: AgentState, now: JobDecisionInputs, rules: JobRules) -> None:
         self.job = job
         self.agent_state = group
         self.effects: list[Effect] = []
-        self.updated_runs: list[JobRun] = []
+        self.started_or_ended_runs: list[JobRun] = []
         self._inputs = now
         self._rules = rules
 
@@ -193,16 +193,16 @@ class _JobDecision:
     def _has_live_process(self) -> bool:
         return self._member is not None and self._member.state in LIVE_STATES
 
-    def _forward_events_to_agent(self, *events: Event) -> None:
+    def _apply_events_to_agent_state(self, *events: Event) -> None:
         now = self._inputs
         self.agent_state, effects = groups.apply_agent_events(
-            self.agent_state, events, now.monotonic, self._rules.member_rules, now.random_draw
+            self.agent_state, events, now.monotonic, self._rules.member_rules, now.random_number
         )
         self.effects += effects
 
     def _stop_member(self, reason: str) -> None:
-        self._forward_events_to_agent(
-            MemberFactReported(member_id=self._rules.member_id, fact=StopRequested(reason=reason))
+        self._apply_events_to_agent_state(
+            MemberEventReported(member_id=self._rules.member_id, fact=StopRequested(reason=reason))
         )
 
     # Events
@@ -213,24 +213,24 @@ class _JobDecision:
         for event in events:
             match event:
                 case JobRunDue():
-                    self._enqueue_run(DueRun(at=None, reason=event.reason, is_patient=True))
-                case MemberFactReported(fact=StopRequested() as fact):
+                    self._queue_or_skip_due_run(DueRun(at=None, reason=event.reason, is_patient=True))
+                case MemberEventReported(fact=StopRequested() as fact):
                     if self._history.due is not None:
                         self._add_run(JobRunOutcome.STOPPED, self._history.due, f"{fact.reason}, before it had started")
                     self._history = replace(self._history, paused=fact.reason, due=None)
                     self._cancel_pending_start(fact.reason)
                     passed.append(event)
-                case MemberFactReported(fact=StartRequested()) | RestartMember() | RestartRolling():
+                case MemberEventReported(fact=StartRequested()) | RestartMember() | RollingRestartRequested():
                     # `restart all` must not run every job.
                     self._resume_schedule()
-                case MemberFactReported(fact=DrainRequested()) | ReplaceAll():
+                case MemberEventReported(fact=DrainRequested()) | AgentRestartRequested():
                     pass
-                case MemberFactReported(fact=ProcessExited() as fact) if event.member_id == self._rules.member_id:
+                case MemberEventReported(fact=ProcessExited() as fact) if event.member_id == self._rules.member_id:
                     end = fact
                     passed.append(event)
                 case _:
                     passed.append(event)
-        self._forward_events_to_agent(*passed)
+        self._apply_events_to_agent_state(*passed)
         if (
             self._rules.member_id not in self.agent_state.configured_fingerprints
             or self.agent_state.phase is AgentPhase.STOPPING
@@ -243,7 +243,9 @@ class _JobDecision:
             self._history = replace(
                 record,
                 paused="",
-                handled_periods=coverage.extend_handled_periods(record.handled_periods, self._inputs.wall_time),
+                handled_schedule_periods=coverage.mark_schedule_handled_until_now(
+                    record.handled_schedule_periods, self._inputs.wall_time
+                ),
             )
 
     def _cancel_pending_start(self, reason: str) -> None:
@@ -262,7 +264,7 @@ class _JobDecision:
                 )
             return
         if self.job.started_at is None:
-            self._end_run(self._classify_unobserved_run(run))
+            self._end_run(self._set_outcome_of_unobserved_run(run))
             return
         duration_s = self._inputs.monotonic - self.job.started_at
         outcome, reason = self._classify_run_end(before, end, duration_s)
@@ -271,12 +273,12 @@ class _JobDecision:
             replace(run, outcome=outcome, reason=reason, duration_s=duration_s, exit_code=code, output=output)
         )
 
-    def _classify_unobserved_run(self, run: JobRun) -> JobRun:
+    def _set_outcome_of_unobserved_run(self, run: JobRun) -> JobRun:
         """Return a run with its outcome set, if it ended before this supervisor adopted the job."""
         member = self._member
         if run.host != self._rules.host:
             return replace(run, outcome=JobRunOutcome.FAILED, reason=f"lost with its host {run.host}")
-        if member is None or member.incarnation == member.retired_incarnation:
+        if member is None or member.incarnation == member.last_incarnation_before_removal:
             return replace(run, outcome=JobRunOutcome.FAILED, reason="lost when its host or the cluster went down")
         return replace(run, outcome=JobRunOutcome.UNKNOWN, reason="ended while no supervisor watched it")
 
@@ -286,7 +288,7 @@ class _JobDecision:
         member, limit_s = self._member, self._rules.spec.max_run_s
         if before is not None and before.state is MemberState.STOPPING:
             is_overdue = (
-                limit_s is not None and duration_s >= limit_s and before.reason == _describe_run_timeout(limit_s)
+                limit_s is not None and duration_s >= limit_s and before.reason == _format_run_timeout_reason(limit_s)
             )
             return JobRunOutcome.FAILED if is_overdue else JobRunOutcome.STOPPED, before.reason
         if end is None:
@@ -327,10 +329,12 @@ class _JobDecision:
         self._history = replace(
             record,
             totals={**record.totals, run.outcome: record.totals.get(run.outcome, 0) + 1},
-            last_conclusive_run=run if has_succeeded or run.has_failed else record.last_conclusive_run,
+            last_succeeded_or_failed_run=run
+            if has_succeeded or run.has_failed
+            else record.last_succeeded_or_failed_run,
             last_success_at=self._inputs.wall_time if has_succeeded else record.last_success_at,
         )
-        self.updated_runs.append(run)
+        self.started_or_ended_runs.append(run)
 
     # Time
 
@@ -340,17 +344,25 @@ class _JobDecision:
         if record.paused:
             return
         schedule = f"{spec.schedule} {self._rules.zone}"
-        if record.schedule != schedule or coverage.find_end_of_handled_period(record.handled_periods, now) is None:
+        if (
+            record.schedule != schedule
+            or coverage.find_time_schedule_is_handled_until(record.handled_schedule_periods, now) is None
+        ):
             # A new schedule has missed nothing.
             record = replace(
-                record, schedule=schedule, handled_periods=coverage.extend_handled_periods(record.handled_periods, now)
+                record,
+                schedule=schedule,
+                handled_schedule_periods=coverage.mark_schedule_handled_until_now(record.handled_schedule_periods, now),
             )
             self.job = replace(self.job, history=record, cached_next_run_time=None)
         first = self._update_next_run_time()
         if spec.schedule is None or first is None or first > now:
             return
         self._history = replace(
-            record, handled_periods=coverage.extend_handled_periods(record.handled_periods, now, first_open=first)
+            record,
+            handled_schedule_periods=coverage.mark_schedule_handled_until_now(
+                record.handled_schedule_periods, now, first_open=first
+            ),
         )
         self._update_next_run_time()
         recent = (
@@ -364,13 +376,17 @@ class _JobDecision:
             why = "the cluster did not run, or the clock has jumped"
             self._add_run(JobRunOutcome.MISSED, missed, f"did not run from {self._format_time(first)} on: {why}")
         if recent is not None and recent <= now:
-            self._enqueue_run(DueRun(at=recent, reason=f"due at {self._format_time(recent)}", is_patient=catches_up))
+            self._queue_or_skip_due_run(
+                DueRun(at=recent, reason=f"due at {self._format_time(recent)}", is_patient=catches_up)
+            )
         elif catches_up:
-            self._enqueue_run(missed)
+            self._queue_or_skip_due_run(missed)
 
     def _update_next_run_time(self) -> float | None:
         until, schedule = (
-            coverage.find_end_of_handled_period(self._history.handled_periods, self._inputs.wall_time),
+            coverage.find_time_schedule_is_handled_until(
+                self._history.handled_schedule_periods, self._inputs.wall_time
+            ),
             self._rules.spec.schedule,
         )
         if until is None or schedule is None:
@@ -384,7 +400,7 @@ class _JobDecision:
     def _format_time(self, at: float) -> str:
         return format_schedule_time(at, self._rules.zone)
 
-    def _enqueue_run(self, due: DueRun) -> None:
+    def _queue_or_skip_due_run(self, due: DueRun) -> None:
         """Queue a due run, according to the job's policy for overlapping runs.
 
         At most one run waits, and stands for all that become due meanwhile.
@@ -410,7 +426,7 @@ class _JobDecision:
         started_at, limit_s, member = self.job.started_at, self._rules.spec.max_run_s, self._member
         is_over = started_at is not None and limit_s is not None and self._inputs.monotonic >= started_at + limit_s
         if limit_s is not None and is_over and member is not None and member.should_run:
-            self._stop_member(_describe_run_timeout(limit_s))
+            self._stop_member(_format_run_timeout_reason(limit_s))
 
     def start_due_run(self) -> None:
         """Record a due run in the job's history, and start its process once the history is safely stored."""
@@ -428,10 +444,10 @@ class _JobDecision:
         run = self._history.current_run
         is_safe = not self._rules.is_floating or self.job.run_stored_in_etcd == run
         if run is not None and self.job.is_awaiting_process_start and is_safe and can_start:
-            self._forward_events_to_agent(JobRunDue(reason=f"run {run.number}, {run.reason}"))
+            self._apply_events_to_agent_state(JobRunDue(reason=f"run {run.number}, {run.reason}"))
             self.job = replace(self.job, is_awaiting_process_start=False, started_at=self._inputs.monotonic)
-            self.updated_runs.append(run)
+            self.started_or_ended_runs.append(run)
 
 
-def _describe_run_timeout(limit_s: float) -> str:
+def _format_run_timeout_reason(limit_s: float) -> str:
     return f"took longer than maxRunSeconds ({limit_s:g} s)"

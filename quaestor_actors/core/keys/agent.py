@@ -7,23 +7,23 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from quaestor_actors.core.keys.declaration import AgentKind, ChangeEffect, ConfigKey, PlanDisplay, SectionKeys
+from quaestor_actors.core.keys.declaration import AgentKind, ChangeEffect, ConfigKey, SectionKeys, ValueDisplayStyle
 from quaestor_actors.core.keys.value_types import (
     Arguments,
     BackoffFactor,
     CheckCount,
-    Command,
+    CommandText,
     CpuCount,
     DependencyConditions,
     Endpoint,
     FileCount,
     FileName,
-    Fraction,
     HostName,
     Hours,
     LeaseSeconds,
     Megabytes,
     Name,
+    NestedConfigSection,
     Port,
     PositiveProcessCount,
     PositiveSeconds,
@@ -36,12 +36,12 @@ from quaestor_actors.core.keys.value_types import (
     ServiceName,
     ShutdownActionName,
     SignalName,
-    Subsection,
     TimeZone,
     Umask,
     UrlPath,
     UserName,
     VariableName,
+    ZeroToOneFraction,
 )
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
@@ -100,21 +100,21 @@ class AgentKeys(SectionKeys):
         "one string, split into words as in a shell. It may contain [`{Port}` and `{HostName}`](variables.md)",
         fills={AgentSpec: "arguments"},
         effect=ChangeEffect.REPLACE,
-        display=PlanDisplay.COMMAND_LINE,
+        display=ValueDisplayStyle.COMMAND_LINE,
     )
     environment_variables: ConfigKey[Mapping[VariableName, str]] = ConfigKey(
         {},
         "variables that are added to the launcher's environment. They may contain `{Port}` and `{HostName}`",
         fills={AgentSpec: "environment"},
         effect=ChangeEffect.REPLACE,
-        display=PlanDisplay.SECRET_BY_NAME,
+        display=ValueDisplayStyle.SECRET_BY_NAME,
     )
     env_file: ConfigKey[tuple[FileName, ...]] = ConfigKey(
         (),
         "a private file with [secret variables](variables.md#secrets), or a list of files",
         fills={AgentSpec: "secrets"},
         effect=ChangeEffect.REPLACE,
-        display=PlanDisplay.ENV_FILE,
+        display=ValueDisplayStyle.ENV_FILE,
     )
     process_count: ConfigKey[ProcessCount] = ConfigKey(
         1,
@@ -122,7 +122,7 @@ class AgentKeys(SectionKeys):
         fills={AgentSpec: "process_count"},
         only_for=AgentKind.SERVICE,
     )
-    floating: ConfigKey[Subsection | None] = ConfigKey(
+    floating: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None,
         "makes the members [move between hosts](floating.md): `{count: 2, prefer: [a1]}`",
         fills={AgentSpec: "floating"},
@@ -208,7 +208,7 @@ class AgentKeys(SectionKeys):
         "member has a process or has completed. `completed`: every member has exited normally, which makes that agent"
         " a one-off step. A list means `serving`. Agents stop in reverse order",
         fills={AgentSpec: "depends_on"},
-        display=PlanDisplay.BY_NAME,
+        display=ValueDisplayStyle.BY_NAME,
     )
 
     restart: ConfigKey[RestartType] = ConfigKey(
@@ -268,7 +268,7 @@ class AgentKeys(SectionKeys):
     backoff_max_seconds: ConfigKey[Seconds] = ConfigKey(
         30.0, "the longest delay", fills={Backoff: "cap_s"}, only_for=AgentKind.SERVICE
     )
-    backoff_jitter: ConfigKey[Fraction] = ConfigKey(
+    backoff_jitter: ConfigKey[ZeroToOneFraction] = ConfigKey(
         0.1,
         "the fraction by which a delay varies at random, from 0 to 1",
         fills={Backoff: "jitter"},
@@ -291,14 +291,14 @@ class AgentKeys(SectionKeys):
         "/",
         "for `http`: the path of the request",
         fills={ProbeSpec: "path"},
-        display=PlanDisplay.COMMAND_LINE,
+        display=ValueDisplayStyle.COMMAND_LINE,
         only_for=AgentKind.SERVICE,
     )
-    probe_command: ConfigKey[Command] = ConfigKey(
+    probe_command: ConfigKey[CommandText] = ConfigKey(
         "",
         "for `exec`, required: a command that exits with 0 if the member is healthy",
         fills={ProbeSpec: "command"},
-        display=PlanDisplay.COMMAND_LINE,
+        display=ValueDisplayStyle.COMMAND_LINE,
         only_for=AgentKind.SERVICE,
     )
     probe_interval_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
@@ -444,7 +444,7 @@ class AgentKeys(SectionKeys):
         default_text="the launcher's",
         fills={AgentSpec: "umask"},
         effect=ChangeEffect.REPLACE,
-        display=PlanDisplay.OCTAL,
+        display=ValueDisplayStyle.OCTAL,
     )
     rlimits: ConfigKey[Mapping[RlimitName, RlimitValue]] = ConfigKey(
         {},
@@ -452,7 +452,7 @@ class AgentKeys(SectionKeys):
         "hard limit",
         fills={AgentSpec: "rlimits"},
         effect=ChangeEffect.REPLACE,
-        display=PlanDisplay.RLIMITS,
+        display=ValueDisplayStyle.RLIMITS,
     )
     memory_limit_megabytes: ConfigKey[Megabytes] = ConfigKey(
         0,
@@ -482,7 +482,7 @@ class AgentKeys(SectionKeys):
         (),
         "further endpoints of the same etcd, `[host:port, ...]`. quaestor uses the first that answers",
         fills={StoreSpec: "endpoints"},
-        display=PlanDisplay.ENDPOINTS,
+        display=ValueDisplayStyle.ENDPOINTS,
     )
     hosts: ConfigKey[tuple[HostName, ...]] = ConfigKey(
         (),

@@ -11,20 +11,20 @@ from collections.abc import Mapping
 from typing import Final
 
 from quaestor_actors.core.keys.cluster import MetricsKeys
-from quaestor_actors.core.keys.declaration import ConfigKey, PlanDisplay, SectionKeys
+from quaestor_actors.core.keys.declaration import ConfigKey, SectionKeys, ValueDisplayStyle
 from quaestor_actors.core.keys.value_types import (
     Capacity,
-    Domain,
+    DnsDomain,
     FileName,
     FrontendCount,
     HostName,
     MetadataKey,
+    NestedConfigSection,
     Port,
     PositiveSeconds,
     RankingName,
     ScopedServiceName,
     Seconds,
-    Subsection,
     XdsRetries,
 )
 from quaestor_actors.core.spec import (
@@ -54,7 +54,9 @@ class DnsKeys(SectionKeys):
     host: ConfigKey[HostName] = ConfigKey(
         "127.0.0.1", "in `dns`: the address or host name to listen on", fills={DnsSpec: "host"}
     )
-    domain: ConfigKey[Domain] = ConfigKey("quaestor", "in `dns`: the domain of the services", fills={DnsSpec: "domain"})
+    domain: ConfigKey[DnsDomain] = ConfigKey(
+        "quaestor", "in `dns`: the domain of the services", fills={DnsSpec: "domain"}
+    )
 
 
 class BalancingKeys(SectionKeys):
@@ -138,20 +140,20 @@ class LoadBalancerKeys(SectionKeys):
     load_report_max_age_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
         60.0, "a location's load is unknown if its last report is older", fills={BalancerSpec: "load_report_max_age_s"}
     )
-    metrics: ConfigKey[Subsection | None] = ConfigKey(
+    metrics: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None, "as in [`clusterConfig`](#clusterconfig), for a balancer that runs alone", section=MetricsKeys
     )
-    xds: ConfigKey[Subsection | None] = ConfigKey(
+    xds: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None, "the port for [xDS clients](xds.md): `{port: 18000}`", fills={BalancerSpec: "xds"}, section=XdsKeys
     )
-    dns: ConfigKey[Subsection | None] = ConfigKey(
+    dns: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None, "the [DNS server](dns.md): `{port: 5353}`", fills={BalancerSpec: "dns"}, section=DnsKeys
     )
-    services: ConfigKey[Mapping[ScopedServiceName, Subsection]] = ConfigKey(
+    services: ConfigKey[Mapping[ScopedServiceName, NestedConfigSection]] = ConfigKey(
         {},
         "[how single services are balanced](balancing.md), by name: `{Greeter: {slowStartSeconds: 30}}`. A service in"
         " the scope `prod` is `prod/Greeter`",
         fills={BalancerSpec: "services"},
-        display=PlanDisplay.BY_NAME,
+        display=ValueDisplayStyle.BY_NAME,
         section=BalancingKeys,
     )

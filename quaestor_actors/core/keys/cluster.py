@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 
-from quaestor_actors.core.keys.declaration import ChangeEffect, ConfigKey, PlanDisplay, SectionKeys
+from quaestor_actors.core.keys.declaration import ChangeEffect, ConfigKey, SectionKeys, ValueDisplayStyle
 from quaestor_actors.core.keys.notify import NotifyKeys
 from quaestor_actors.core.keys.value_types import (
     ActorName,
@@ -20,6 +20,8 @@ from quaestor_actors.core.keys.value_types import (
     HostName,
     LeaseSeconds,
     Name,
+    NestedConfigSection,
+    NestedConfigSectionOrBoolean,
     Network,
     Port,
     PositiveSeconds,
@@ -27,8 +29,6 @@ from quaestor_actors.core.keys.value_types import (
     RestartCount,
     RetryCount,
     Seconds,
-    Subsection,
-    SubsectionOrBoolean,
 )
 from quaestor_actors.core.restart import AutoShutdown, Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import (
@@ -69,7 +69,7 @@ class ActorKeys(SectionKeys):
         "the keyword arguments of the class",
         fills={ActorSpec: "settings"},
         effect=ChangeEffect.REPLACE,
-        display=PlanDisplay.SECRET_BY_NAME,
+        display=ValueDisplayStyle.SECRET_BY_NAME,
     )
     hosts: ConfigKey[tuple[HostName, ...]] = ConfigKey(
         (),
@@ -261,13 +261,13 @@ class ClusterKeys(SectionKeys):
         "configuration, `pause` leaves all members as they are",
         fills={ClusterSpec: "failed_change"},
     )
-    hosts: ConfigKey[Mapping[HostLabel, Subsection]] = ConfigKey(
+    hosts: ConfigKey[Mapping[HostLabel, NestedConfigSection]] = ConfigKey(
         {},
         "the machines of the cluster, by name: `{a1: {address: 10.0.0.7}}`",
         default_text="this machine alone",
         fills={ClusterSpec: "hosts"},
         effect=ChangeEffect.REFUSE,
-        display=PlanDisplay.BY_NAME,
+        display=ValueDisplayStyle.BY_NAME,
         section=HostKeys,
     )
     allowed_networks: ConfigKey[tuple[Network, ...]] = ConfigKey(
@@ -284,31 +284,31 @@ class ClusterKeys(SectionKeys):
         fills={ClusterSpec: "cookie_file"},
         effect=ChangeEffect.REFUSE,
     )
-    etcd: ConfigKey[SubsectionOrBoolean] = ConfigKey(
+    etcd: ConfigKey[NestedConfigSectionOrBoolean] = ConfigKey(
         None,
         "`true` gives the cluster [its own etcd](etcd.md), with mutual TLS. A mapping has [its keys](#etcd)",
         section=EtcdKeys,
     )
-    metrics: ConfigKey[Subsection | None] = ConfigKey(
+    metrics: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None,
         "the endpoint for [Prometheus](metrics.md): `{port: 9150}`",
         fills={ClusterSpec: "metrics"},
         section=MetricsKeys,
     )
-    api: ConfigKey[Subsection | None] = ConfigKey(
+    api: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None, "the [HTTP API](#api): `{port: 5180}`", fills={ClusterSpec: "api"}, section=ApiKeys
     )
-    notify: ConfigKey[Mapping[ReceiverName, Subsection]] = ConfigKey(
+    notify: ConfigKey[Mapping[ReceiverName, NestedConfigSection]] = ConfigKey(
         {},
         "the [receivers of alerts](#notify), by name",
         fills={ClusterSpec: "notify"},
-        display=PlanDisplay.BY_NAME,
+        display=ValueDisplayStyle.BY_NAME,
         section=NotifyKeys,
     )
-    actors: ConfigKey[Mapping[ActorName, Subsection]] = ConfigKey(
+    actors: ConfigKey[Mapping[ActorName, NestedConfigSection]] = ConfigKey(
         {},
         "[your own actors](#actors), by name",
         fills={ClusterSpec: "actors"},
-        display=PlanDisplay.BY_NAME,
+        display=ValueDisplayStyle.BY_NAME,
         section=ActorKeys,
     )

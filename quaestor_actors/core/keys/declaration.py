@@ -22,7 +22,7 @@ class ChangeEffect(Enum):
     """The running cluster refuses the change."""
 
 
-class PlanDisplay(Enum):
+class ValueDisplayStyle(Enum):
     """How a plan shows the value of a key."""
 
     PLAIN = auto()
@@ -78,7 +78,7 @@ class ConfigKey(Generic[ValueT_co]):
     is_zero_unset: bool = False
     """Whether a configured value of 0 means "not set", and becomes None in the specification."""
     effect: ChangeEffect = ChangeEffect.KEEP
-    display: PlanDisplay = PlanDisplay.PLAIN
+    display: ValueDisplayStyle = ValueDisplayStyle.PLAIN
     only_for: AgentKind | None = None
     """The only kind of agent that may have the key, or None if every kind may."""
     section: type[SectionKeys] | None = None

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quaestor_actors.core.keys.declaration import ConfigKey, PlanDisplay, SectionKeys
+from quaestor_actors.core.keys.declaration import ConfigKey, SectionKeys, ValueDisplayStyle
 from quaestor_actors.core.keys.value_types import (
-    Command,
+    CommandText,
     FileName,
     HeaderName,
     HeaderValue,
     HostName,
     MailAddress,
     Name,
+    NestedConfigSection,
     Password,
     Port,
     Seconds,
-    Subsection,
     UserName,
     WebAddress,
 )
@@ -36,13 +36,13 @@ class WebhookKeys(SectionKeys):
         "in `webhook`: the URL, which may be a secret",
         default_text="required",
         fills={WebhookSpec: "url"},
-        display=PlanDisplay.SECRET,
+        display=ValueDisplayStyle.SECRET,
     )
     headers: ConfigKey[Mapping[HeaderName, HeaderValue]] = ConfigKey(
         {},
         'in `webhook`: further headers, such as `{Authorization: "Bearer {secret:token}"}`',
         fills={WebhookSpec: "headers"},
-        display=PlanDisplay.SECRET_BY_NAME,
+        display=ValueDisplayStyle.SECRET_BY_NAME,
     )
     body: ConfigKey[object] = ConfigKey(
         None,
@@ -50,7 +50,7 @@ class WebhookKeys(SectionKeys):
         "`{Summary}`",
         default_text="[the message](alerts.md#the-message)",
         fills={WebhookSpec: "body"},
-        display=PlanDisplay.SECRET,
+        display=ValueDisplayStyle.SECRET,
     )
 
 
@@ -78,19 +78,19 @@ class MailKeys(SectionKeys):
 class NotifyKeys(SectionKeys):
     """The keys of one receiver in `notify` of `clusterConfig`."""
 
-    program: ConfigKey[Command] = ConfigKey(
+    program: ConfigKey[CommandText] = ConfigKey(
         "",
         "a command that gets each message as JSON on its standard input. It runs as the cluster's user",
         fills={ReceiverSpec: "program"},
-        display=PlanDisplay.COMMAND_LINE,
+        display=ValueDisplayStyle.COMMAND_LINE,
     )
-    webhook: ConfigKey[Subsection | None] = ConfigKey(
+    webhook: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None,
         "an HTTP request for each message, with the keys `url`, `headers` and `body`",
         fills={ReceiverSpec: "webhook"},
         section=WebhookKeys,
     )
-    mail: ConfigKey[Subsection | None] = ConfigKey(
+    mail: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None,
         "a mail for each message, with the keys from `host` to `password`",
         fills={ReceiverSpec: "mail"},

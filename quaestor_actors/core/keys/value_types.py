@@ -1,7 +1,7 @@
 """Defines the types of configuration values, with the annotations by which they are validated.
 
-A number is annotated with its `Bounds`. A type that is annotated with a text, such as "port", is checked by the rule of
-that name in `quaestor_actors.config.keys.value_rules`.
+A number is annotated with its `NumberBounds`. A type that is annotated with a text, such as "port", is checked by the
+rule of that name in `quaestor_actors.config.keys.value_rules`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Annotated, Final, NamedTuple
 from quaestor_actors.core.spec import MAX_MEMBERS, Condition
 
 
-class Bounds(NamedTuple):
+class NumberBounds(NamedTuple):
     """The allowed range of a numeric configuration value."""
 
     minimum: int
@@ -23,25 +23,25 @@ class Bounds(NamedTuple):
 # The longest wait for every timer of the platform: poll() counts milliseconds in 32 bits.
 _MAX_SECONDS: Final = 2_000_000
 
-Seconds = Annotated[float, Bounds(0, _MAX_SECONDS)]
-PositiveSeconds = Annotated[float, Bounds(0, _MAX_SECONDS, excludes_minimum=True)]
+Seconds = Annotated[float, NumberBounds(0, _MAX_SECONDS)]
+PositiveSeconds = Annotated[float, NumberBounds(0, _MAX_SECONDS, excludes_minimum=True)]
 # With less, a machine would lose its leases in a short pause. With more, clients would get dead hosts for too long.
-LeaseSeconds = Annotated[float, Bounds(2, 3600)]
-Hours = Annotated[float, Bounds(0, 1_000_000)]
+LeaseSeconds = Annotated[float, NumberBounds(2, 3600)]
+Hours = Annotated[float, NumberBounds(0, 1_000_000)]
 # After 64 delays the product still fits into a float.
-BackoffFactor = Annotated[float, Bounds(1, 1000)]
-Fraction = Annotated[float, Bounds(0, 1)]
-Megabytes = Annotated[int, Bounds(0, 1_000_000_000)]
-CpuCount = Annotated[float, Bounds(0, 10_000), "CPU count"]
-FileCount = Annotated[int, Bounds(0, 1000)]
-ProcessCount = Annotated[int, Bounds(0, MAX_MEMBERS)]
-PositiveProcessCount = Annotated[int, Bounds(1, MAX_MEMBERS)]
-RetryCount = Annotated[int, Bounds(0, 1_000_000_000)]
-RestartCount = Annotated[int, Bounds(0, 100_000)]
-CheckCount = Annotated[int, Bounds(1, 1_000_000)]
-Capacity = Annotated[int, Bounds(1, 1_000_000)]
+BackoffFactor = Annotated[float, NumberBounds(1, 1000)]
+ZeroToOneFraction = Annotated[float, NumberBounds(0, 1)]
+Megabytes = Annotated[int, NumberBounds(0, 1_000_000_000)]
+CpuCount = Annotated[float, NumberBounds(0, 10_000), "CPU count"]
+FileCount = Annotated[int, NumberBounds(0, 1000)]
+ProcessCount = Annotated[int, NumberBounds(0, MAX_MEMBERS)]
+PositiveProcessCount = Annotated[int, NumberBounds(1, MAX_MEMBERS)]
+RetryCount = Annotated[int, NumberBounds(0, 1_000_000_000)]
+RestartCount = Annotated[int, NumberBounds(0, 100_000)]
+CheckCount = Annotated[int, NumberBounds(1, 1_000_000)]
+Capacity = Annotated[int, NumberBounds(1, 1_000_000)]
 # gRPC makes five attempts at most.
-XdsRetries = Annotated[int, Bounds(0, 4)]
+XdsRetries = Annotated[int, NumberBounds(0, 4)]
 
 FrontendCount = Annotated[int, "frontend count"]
 Port = Annotated[int, "port"]
@@ -53,8 +53,8 @@ Arguments = Annotated[str, "arguments"]
 Capability = Annotated[str, "capability"]
 ClassName = Annotated[str, "class name"]
 """The name of a class. Only its form is validated; whether the class exists is checked later."""
-Command = Annotated[str, "command"]
-Domain = Annotated[str, "domain"]
+CommandText = Annotated[str, "command"]
+DnsDomain = Annotated[str, "domain"]
 FileName = Annotated[str, "file name"]
 HeaderName = Annotated[str, "header name"]
 HeaderValue = Annotated[str, "header value"]
@@ -83,13 +83,13 @@ WebAddress = Annotated[str, "web address"]
 
 DependencyConditions = Annotated[Mapping[str, Condition], "conditions"]
 Endpoint = Annotated[tuple[str, int], "endpoint"]
-Subsection = Mapping[str, object]
+NestedConfigSection = Mapping[str, object]
 """The type of a nested configuration mapping, whose keys are validated in a later pass.
 
 They are validated against the `section` of its key.
 """
-SubsectionOrBoolean = Annotated[Subsection | None, "subsection or boolean"]
+NestedConfigSectionOrBoolean = Annotated[NestedConfigSection | None, "subsection or boolean"]
 """The type of a nested configuration mapping that may also be written as a boolean.
 
-`true` stands for an empty `Subsection`, and `false` for none.
+`true` stands for an empty `NestedConfigSection`, and `false` for none.
 """

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import JsonObject
 
-_MAX_LINES_AFTER_ERROR = 3
+_MAX_HINT_LINES_AFTER_ERROR_LINE = 3
 """The maximum number of lines without a log level that may follow the line with the error.
 
 They are the rest of its message, or hints.
@@ -38,7 +38,7 @@ class _LineKind(Enum):
 class _ParsedLine:
     """A line of a program's output, split into its time, its kind and its text."""
 
-    kind: _LineKind
+    severity_kind: _LineKind
     text: str
     day: str = ""
     second_of_day: int | None = None
@@ -86,7 +86,7 @@ _STACK_TRACE_LINE_PATTERN = re.compile(
 """The pattern of stack frames, closing brackets and hints, which belong to an error above them."""
 _EXCEPTION_GROUP_PATTERN = re.compile(r"\s+\| ")
 """The pattern of the `|` margin in the traceback of a Python exception group."""
-_CPP_WHAT_PATTERN = re.compile(r"\s+what\(\):\s")
+_CPP_EXCEPTION_MESSAGE_PATTERN = re.compile(r"\s+what\(\):\s")
 """Matches the indented prefix with which C++ prints the message of an exception."""
 _ERROR_PREAMBLE_PATTERN = re.compile(
     r"Caused by: |Unhandled exception\. |Exception in thread \"[^\"]*\" |thread '.* panicked at .*:$"
@@ -129,8 +129,8 @@ def find_error_line(lines: Sequence[str]) -> str:
     last: _ParsedLine | None = None
     shutdown_line, others = "", 0
     for number in reversed(range(len(lines))):
-        if _CPP_WHAT_PATTERN.match(lines[number]):
-            return _CPP_WHAT_PATTERN.sub("", lines[number]).strip()
+        if _CPP_EXCEPTION_MESSAGE_PATTERN.match(lines[number]):
+            return _CPP_EXCEPTION_MESSAGE_PATTERN.sub("", lines[number]).strip()
         if _STACK_TRACE_LINE_PATTERN.match(lines[number]) or _is_go_frame(lines, number):
             continue
         line = _parse_line(lines[number])
@@ -138,10 +138,10 @@ def find_error_line(lines: Sequence[str]) -> str:
             break
         last = line if line.second_of_day is not None and last is None else last
         if _SHUTDOWN_WORDS_PATTERN.search(line.text):
-            shutdown_line = shutdown_line or (line.text if line.kind is _LineKind.ERROR else "")
-        elif line.kind is _LineKind.ERROR or _follows_python_traceback(lines, number):
-            return _complete_error_text(line.text, lines, number)
-        elif line.kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_LINES_AFTER_ERROR:
+            shutdown_line = shutdown_line or (line.text if line.severity_kind is _LineKind.ERROR else "")
+        elif line.severity_kind is _LineKind.ERROR or _follows_python_traceback(lines, number):
+            return _extract_full_error_message(line.text, lines, number)
+        elif line.severity_kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_HINT_LINES_AFTER_ERROR_LINE:
             break
     return shutdown_line
 
@@ -154,7 +154,7 @@ def _parse_line(line: str) -> _ParsedLine:
             found["level"], _LineKind.ORDINARY
         )
         return _ParsedLine(
-            kind=kind, text=line[found.end() :], day=found["day"], second_of_day=_parse_second_of_day(found)
+            severity_kind=kind, text=line[found.end() :], day=found["day"], second_of_day=_parse_second_of_day(found)
         )
     day, second = "", None
     if found := _TIMESTAMP_PATTERN.match(line):
@@ -162,7 +162,7 @@ def _parse_line(line: str) -> _ParsedLine:
     if found := _LOG_LEVEL_PATTERN.match(line):
         text = line[found.end() :]
         return _ParsedLine(
-            kind=_classify_log_level(found["quoted"] or found["plain"]),
+            severity_kind=_classify_log_level(found["quoted"] or found["plain"]),
             text=text or line,
             day=day,
             second_of_day=second,
@@ -173,7 +173,7 @@ def _parse_line(line: str) -> _ParsedLine:
         kind = _LineKind.ERROR
     else:
         kind = _LineKind.OTHER if second is None else _LineKind.ORDINARY
-    return _ParsedLine(kind=kind, text=line, day=day, second_of_day=second)
+    return _ParsedLine(severity_kind=kind, text=line, day=day, second_of_day=second)
 
 
 def _classify_log_level(level: object) -> _LineKind:
@@ -222,7 +222,7 @@ def _parse_structured_line(fields: JsonObject) -> _ParsedLine:
     error = next((fields[name] for name in ("err", "error", "exception") if name in fields), "")
     error = error.get("message", "") if isinstance(error, dict) else error
     text = ": ".join(part for part in (str(said), str(error)) if part)
-    return _ParsedLine(kind=_classify_log_level(level) if text else _LineKind.OTHER, text=text)
+    return _ParsedLine(severity_kind=_classify_log_level(level) if text else _LineKind.OTHER, text=text)
 
 
 # Stacks
@@ -241,7 +241,7 @@ def _is_go_frame(lines: Sequence[str], number: int) -> bool:
     return number + 1 < len(lines) and lines[number + 1].startswith("\t") and ".go:" in lines[number + 1]
 
 
-def _complete_error_text(text: str, lines: Sequence[str], number: int) -> str:
+def _extract_full_error_message(text: str, lines: Sequence[str], number: int) -> str:
     """Return an error line without its preamble, joined with the next line if it ends with a colon."""
     text = text.strip()
     following = lines[number + 1].strip() if text.endswith(":") and number + 1 < len(lines) else ""

@@ -34,14 +34,14 @@ from quaestor_actors.core.member.state import (
     DrainRequested,
     Effect,
     EndOrphans,
-    Fact,
     ForeignProcessFound,
     Health,
     HealthReported,
     KillProcess,
-    MemberDone,
+    MemberEndedWithoutRestart,
+    MemberEvent,
+    MemberFailedAndWillRestart,
     MemberGaveUp,
-    MemberRestartDue,
     MemberRules,
     MemberTransition,
     MemoryMeasured,
@@ -63,7 +63,7 @@ from quaestor_actors.core.member.state import (
     SupervisedMember,
     TerminateProcess,
     UndrainRequested,
-    WatchIdle,
+    WatchForIdleProcess,
     strip_successor_suffix,
 )
 from quaestor_actors.core.restart import RestartType, compute_jitter_factor, derive_random_for_name
@@ -86,7 +86,7 @@ _SIGTERM_REASON = "killed by SIGTERM"
 
 
 def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
-    member: SupervisedMember, fact: Fact, now: float, rules: MemberRules, random_draw: float
+    member: SupervisedMember, fact: MemberEvent, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
     """Apply an event to a member, and return its new state and the effects to perform in order.
 
@@ -119,11 +119,11 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
         case ForeignProcessFound():
             return _on_foreign_process_found(member, fact, now, rules, random_draw)
         case PortHeldByMember():
-            return _on_port_held(member, fact, now, rules), ()
+            return _on_port_held_by_other_member(member, fact, now, rules), ()
         case StartDeferred():
             return _defer_start(member, fact, now, rules), ()
         case CompletedOnOtherHost():
-            is_awaited = _awaits_process(member, fact.incarnation)
+            is_awaited = _is_waiting_for_process_spawn(member, fact.incarnation)
             return (
                 _apply_restart_policy(member, fact.reason, now, rules, random_draw, is_normal=True)
                 if is_awaited
@@ -142,7 +142,7 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
         case MemoryMeasured():
             return _on_memory_measured(member, fact, rules), ()
         case DeadlinePassed():
-            if member.deadline is None or now < member.deadline:
+            if member.state_deadline is None or now < member.state_deadline:
                 return member, ()
             return _on_deadline_passed(member, now, rules, random_draw)
         case _:
@@ -152,7 +152,7 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
 def _enter_state(
     member: SupervisedMember, state: MemberState, reason: str, now: float, deadline: float | None
 ) -> SupervisedMember:
-    return replace(member, state=state, reason=reason, since=now, deadline=deadline)
+    return replace(member, state=state, reason=reason, since=now, state_deadline=deadline)
 
 
 def _forget_process(member: SupervisedMember) -> SupervisedMember:
@@ -164,7 +164,7 @@ def _reset_failure_counts(member: SupervisedMember) -> SupervisedMember:
 
 
 def _reset_failure_history(member: SupervisedMember) -> SupervisedMember:
-    return replace(_reset_failure_counts(member), cause="", failed_at=None, has_failed_run=False)
+    return replace(_reset_failure_counts(member), cause="", failed_at=None, has_failed_without_restart=False)
 
 
 # Starting
@@ -200,14 +200,14 @@ def _on_start_admitted(
         has_foreign_process=False,
         fingerprint=fact.fingerprint,
         is_restart_planned=False,
-        is_stop_forced=False,
+        should_kill_without_stop_signal=False,
         afterwards=MemberState.STOPPED,
         completed=False,
         failed_checks=0,
         health=None,
         busy_since=None,
         check="",
-        is_check_pending=False,
+        is_health_recheck_pending=False,
         recycle_at=None,
         due=None,
         idle_watched=False,
@@ -215,7 +215,7 @@ def _on_start_admitted(
     return started, (SpawnProcess(member_id=member.member_id, incarnation=incarnation),)
 
 
-def _awaits_process(member: SupervisedMember, incarnation: int) -> bool:
+def _is_waiting_for_process_spawn(member: SupervisedMember, incarnation: int) -> bool:
     awaited = member.state in {MemberState.STARTING, MemberState.STOPPING} and member.process is None
     return awaited and not member.has_foreign_process and incarnation == member.incarnation
 
@@ -223,7 +223,7 @@ def _awaits_process(member: SupervisedMember, incarnation: int) -> bool:
 def _on_process_spawned(
     member: SupervisedMember, fact: ProcessSpawned, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    if not _awaits_process(member, fact.incarnation):
+    if not _is_waiting_for_process_spawn(member, fact.incarnation):
         return member, ()
     running = replace(member, process=fact.process, port=fact.port)
     if member.check and member.state is MemberState.STARTING:
@@ -232,7 +232,11 @@ def _on_process_spawned(
         running = _enter_state(replace(running, check=""), member.state, reason, now, now + rules.startup_deadline_s)
     if member.state is MemberState.STOPPING:
         # The stop was requested during the start, so the new process has to end.
-        return _kill_process(running, now) if member.is_stop_forced else _send_stop_signal(running, now, rules)
+        return (
+            _kill_process(running, now)
+            if member.should_kill_without_stop_signal
+            else _send_stop_signal(running, now, rules)
+        )
     if not rules.has_health_check:
         return _enter_serving(running, running.reason, now, rules, random_draw)
     return running, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
@@ -241,7 +245,7 @@ def _on_process_spawned(
 def _on_foreign_process_found(
     member: SupervisedMember, fact: ForeignProcessFound, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    if not _awaits_process(member, fact.incarnation):
+    if not _is_waiting_for_process_spawn(member, fact.incarnation):
         return member, ()
     taken = f"port {fact.port} is taken by {fact.process_description}"
     if member.state is MemberState.STOPPING:
@@ -252,7 +256,9 @@ def _on_foreign_process_found(
     return found, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
 
 
-def _on_port_held(member: SupervisedMember, fact: PortHeldByMember, now: float, rules: MemberRules) -> SupervisedMember:
+def _on_port_held_by_other_member(
+    member: SupervisedMember, fact: PortHeldByMember, now: float, rules: MemberRules
+) -> SupervisedMember:
     """Defer a member's start until the other member that has its port has had the time to stop."""
     extra_time_s = rules.drain_s + rules.shutdown_deadline_s
     deferred = StartDeferred(incarnation=fact.incarnation, reason=fact.reason, extra_time_s=extra_time_s)
@@ -264,7 +270,7 @@ def _defer_start(member: SupervisedMember, fact: StartDeferred, now: float, rule
 
     Its startup deadline is counted anew whenever the reason for waiting changes.
     """
-    if member.state is not MemberState.STARTING or not _awaits_process(member, fact.incarnation):
+    if member.state is not MemberState.STARTING or not _is_waiting_for_process_spawn(member, fact.incarnation):
         return member
     since = member.since if fact.reason == member.check else now
     deadline = None if fact.extra_time_s is None else since + fact.extra_time_s + rules.startup_deadline_s
@@ -275,7 +281,7 @@ def _defer_start(member: SupervisedMember, fact: StartDeferred, now: float, rule
 def _on_spawn_failed(
     member: SupervisedMember, fact: SpawnFailed, now: float, rules: MemberRules, random_draw: float
 ) -> MemberTransition:
-    if not _awaits_process(member, fact.incarnation):
+    if not _is_waiting_for_process_spawn(member, fact.incarnation):
         return member, ()
     reason = f"{member.reason}; {fact.reason}" if member.state is MemberState.STOPPING else fact.reason
     return _apply_restart_policy(member, reason, now, rules, random_draw)
@@ -286,10 +292,14 @@ def _on_cpu_wait_measured(member: SupervisedMember, fact: CpuWaitMeasured, rules
 
     A hundred members may start at the same moment, and must not time out because they slow each other down.
     """
-    if member.state is not MemberState.STARTING or fact.incarnation != member.incarnation or member.deadline is None:
+    if (
+        member.state is not MemberState.STARTING
+        or fact.incarnation != member.incarnation
+        or member.state_deadline is None
+    ):
         return member
     fair = member.since + rules.startup_deadline_s + fact.waited_s
-    return replace(member, deadline=max(member.deadline, fair))
+    return replace(member, state_deadline=max(member.state_deadline, fair))
 
 
 def _on_startup_timeout(
@@ -297,13 +307,13 @@ def _on_startup_timeout(
 ) -> MemberTransition:
     if member.health is Health.BUSY and not _is_busy_for_too_long(member, now, rules):
         # It works already: clients that knew its address were faster than its first check.
-        return replace(member, deadline=_compute_busy_deadline(member, rules)), ()
+        return replace(member, state_deadline=_compute_when_busy_becomes_unhealthy(member, rules)), ()
     late = f"did not serve within {rules.startup_deadline_s:g} s"
     if member.has_foreign_process:
         check = f": {member.check}" if member.check else ""
         return _apply_restart_policy(member, f"{member.reason}, which {late}{check}", now, rules, random_draw)
     reason = f"{member.check}; {late}" if member.check else late
-    failed_starts = member.failed_starts + (not rules.needs_other_hosts_to_serve)
+    failed_starts = member.failed_starts + (not rules.needs_members_on_other_hosts)
     return _take_out_of_service(replace(member, failed_starts=failed_starts), reason, now, rules)
 
 
@@ -325,7 +335,7 @@ def _enter_serving(
     if serving.drained is not None:
         drained_reason = serving.drained if member.state is MemberState.DEGRADED else f"{serving.drained}; {reason}"
         return _enter_drained(serving, drained_reason, now, rules)
-    return replace(serving, deadline=_compute_serving_deadline(serving, rules)), _build_register_effects(serving)
+    return replace(serving, state_deadline=_compute_serving_deadline(serving, rules)), _build_register_effects(serving)
 
 
 def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> float | None:
@@ -336,7 +346,11 @@ def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> f
     """
     stable_at = member.since + rules.backoff.stable_s if member.consecutive_failures else None
     # A time that passed while the member did not serve takes effect at once.
-    times = [stable_at, member.recycle_at if member.due is None else None, _compute_busy_deadline(member, rules)]
+    times = [
+        stable_at,
+        member.recycle_at if member.due is None else None,
+        _compute_when_busy_becomes_unhealthy(member, rules),
+    ]
     return min((at for at in times if at is not None), default=None)
 
 
@@ -382,7 +396,7 @@ def _on_rules_changed(member: SupervisedMember, now: float, rules: MemberRules, 
     changed = replace(member, due=None, recycle_at=_compute_recycle_time(member, member.since, rules, random_draw))
     if changed.state is MemberState.DEGRADED:
         return changed, ()
-    return replace(changed, deadline=_compute_serving_deadline(changed, rules)), ()
+    return replace(changed, state_deadline=_compute_serving_deadline(changed, rules)), ()
 
 
 # Draining by hand: the member stays up and gets no more requests
@@ -403,7 +417,7 @@ def _enter_drained(member: SupervisedMember, reason: str, now: float, rules: Mem
     The member is also watched for idleness, so that its `reason` can tell the operator when its requests have finished.
     """
     drained = _enter_state(member, MemberState.DRAINED, reason, now, None)
-    drained = replace(drained, idle_watched=True, deadline=_compute_serving_deadline(drained, rules))
+    drained = replace(drained, idle_watched=True, state_deadline=_compute_serving_deadline(drained, rules))
     return drained, (*_build_deregister_effects(drained), _build_watch_idle_effect(drained))
 
 
@@ -416,8 +430,8 @@ def _on_undrain_requested(
     return _enter_serving(undrained, fact.reason, now, rules, random_draw)
 
 
-def _build_watch_idle_effect(member: SupervisedMember) -> WatchIdle:
-    return WatchIdle(member_id=member.member_id, incarnation=member.incarnation)
+def _build_watch_idle_effect(member: SupervisedMember) -> WatchForIdleProcess:
+    return WatchForIdleProcess(member_id=member.member_id, incarnation=member.incarnation)
 
 
 def _on_became_idle(
@@ -448,7 +462,7 @@ def _mark_for_recycling_if_old(member: SupervisedMember, now: float, rules: Memb
     if member.recycle_at is not None and now >= member.recycle_at and member.due is None:
         hours = rules.recycling_interval_s / SECONDS_PER_HOUR
         member = replace(member, due=f"it is older than {hours:.3g} h")
-    return replace(member, deadline=_compute_serving_deadline(member, rules))
+    return replace(member, state_deadline=_compute_serving_deadline(member, rules))
 
 
 def _on_memory_measured(member: SupervisedMember, fact: MemoryMeasured, rules: MemberRules) -> SupervisedMember:
@@ -469,10 +483,10 @@ def _on_health_reported(
         return member, ()
     if member.state not in HEALTH_CHECKED_STATES or (member.process is None and not member.has_foreign_process):
         return member, ()
-    was_asked = member.is_check_pending
+    was_asked = member.is_health_recheck_pending
     was_unreachable = member.health is fact.health is Health.UNREACHABLE
     had_failed = member.health in {Health.NOT_SERVING, Health.TIMEOUT}
-    member = replace(member, health=fact.health, check=fact.detail, is_check_pending=False)
+    member = replace(member, health=fact.health, check=fact.detail, is_health_recheck_pending=False)
     if fact.health is Health.BUSY:
         return _on_health_busy(member, now, rules, random_draw)
     if fact.health is Health.SERVING:
@@ -510,7 +524,7 @@ def _on_health_serving(
             if busy_since is None:
                 return member, ()
             reason = f"was busy for {now - busy_since:.0f} s" if member.drained is None else member.reason
-            return replace(member, reason=reason, deadline=_compute_serving_deadline(member, rules)), ()
+            return replace(member, reason=reason, state_deadline=_compute_serving_deadline(member, rules)), ()
 
 
 def _on_health_busy(member: SupervisedMember, now: float, rules: MemberRules, random_draw: float) -> MemberTransition:
@@ -528,24 +542,26 @@ def _on_health_busy(member: SupervisedMember, now: float, rules: MemberRules, ra
             return _enter_serving(member, _describe_busy_member(member, rules), now, rules, random_draw)
         case MemberState.DEGRADED:
             return replace(
-                member, reason=_describe_busy_member(member, rules), deadline=_compute_busy_deadline(member, rules)
+                member,
+                reason=_describe_busy_member(member, rules),
+                state_deadline=_compute_when_busy_becomes_unhealthy(member, rules),
             ), ()
         case _:
             reason = _describe_busy_member(member, rules) if member.drained is None else member.reason
-            return replace(member, reason=reason, deadline=_compute_serving_deadline(member, rules)), ()
+            return replace(member, reason=reason, state_deadline=_compute_serving_deadline(member, rules)), ()
 
 
 def _describe_busy_member(member: SupervisedMember, rules: MemberRules) -> str:
     return f"busy: {member.check}; replaced if that lasts for {rules.max_busy_s:g} s"
 
 
-def _compute_busy_deadline(member: SupervisedMember, rules: MemberRules) -> float | None:
+def _compute_when_busy_becomes_unhealthy(member: SupervisedMember, rules: MemberRules) -> float | None:
     """Return the time at which a busy member counts as unhealthy, or None if it is not busy."""
     return member.busy_since + rules.max_busy_s if member.busy_since is not None and rules.has_health_check else None
 
 
 def _is_busy_for_too_long(member: SupervisedMember, now: float, rules: MemberRules) -> bool:
-    at = _compute_busy_deadline(member, rules)
+    at = _compute_when_busy_becomes_unhealthy(member, rules)
     return at is not None and now >= at
 
 
@@ -570,13 +586,13 @@ def _on_degraded_deadline(
     if member.health is Health.BUSY:
         if _is_busy_for_too_long(member, now, rules):
             return _on_busy_for_too_long(member, now, rules, random_draw)
-        return replace(member, deadline=_compute_busy_deadline(member, rules)), ()
-    if member.health is Health.UNREACHABLE and not member.is_check_pending:
+        return replace(member, state_deadline=_compute_when_busy_becomes_unhealthy(member, rules)), ()
+    if member.health is Health.UNREACHABLE and not member.is_health_recheck_pending:
         member = replace(member, failed_checks=member.failed_checks + 1)
         if member.failed_checks >= rules.failure_threshold:
             return _on_unhealthy(member, f"{member.reason}; unhealthy", now, rules, random_draw)
     # A new watch reports its first verdict even if that is the same as before.
-    again = replace(member, is_check_pending=True, deadline=now + rules.probe_interval_s)
+    again = replace(member, is_health_recheck_pending=True, state_deadline=now + rules.probe_interval_s)
     stop = StopProbe(member_id=member.member_id, incarnation=member.incarnation)
     return again, (stop, StartProbe(member_id=member.member_id, incarnation=member.incarnation))
 
@@ -607,24 +623,24 @@ def _on_unhealthy(
 def _on_stop_requested(
     member: SupervisedMember, fact: StopRequested, now: float, rules: MemberRules
 ) -> MemberTransition:
-    forced = member.is_stop_forced or fact.force
+    forced = member.should_kill_without_stop_signal or fact.force
     member = replace(
         member,
         should_run=False,
         is_restart_planned=False,
-        is_stop_forced=forced,
-        afterwards=fact.final_state,
-        has_failed_run=False,
+        should_kill_without_stop_signal=forced,
+        afterwards=fact.state_after_stop,
+        has_failed_without_restart=False,
     )
     match member.state:
         case MemberState.PENDING | MemberState.BACKING_OFF | MemberState.FAILED:
-            return _enter_state(member, fact.final_state, fact.reason, now, None), _build_orphan_cleanup(member)
+            return _enter_state(member, fact.state_after_stop, fact.reason, now, None), _build_orphan_cleanup(member)
         case MemberState.STOPPED:
             return member, _build_orphan_cleanup(member)
         case MemberState.STARTING | MemberState.SERVING | MemberState.DRAINED | MemberState.DEGRADED:
             return _take_out_of_service(member, fact.reason, now, rules, force=fact.force)
         case MemberState.DRAINING | MemberState.STOPPING:
-            if fact.final_state is MemberState.FAILED:
+            if fact.state_after_stop is MemberState.FAILED:
                 member = replace(member, reason=fact.reason)
             return _kill_process(member, now) if fact.force else (member, ())
         case _:
@@ -676,7 +692,7 @@ def _begin_stop(
     answers = member.health not in {Health.TIMEOUT, Health.UNREACHABLE}
     has_served = member.state in HEALTHY_STATES | {MemberState.DEGRADED}
     has_requests = has_served and answers
-    hangs = has_served and rules.can_detect_busy and member.health is Health.TIMEOUT
+    hangs = has_served and rules.can_distinguish_busy_from_hung and member.health is Health.TIMEOUT
     stopping = _enter_state(member, MemberState.STOPPING, reason, now, None)
     if force or hangs:
         stopping, caused = _kill_process(stopping, now)
@@ -692,7 +708,7 @@ def _send_stop_signal(member: SupervisedMember, now: float, rules: MemberRules) 
     """Send the stop signal to the process group, and set the deadline after which it is killed."""
     if rules.shutdown_deadline_s <= 0:
         return _kill_process(member, now)
-    asked = replace(member, state=MemberState.STOPPING, deadline=now + rules.shutdown_deadline_s)
+    asked = replace(member, state=MemberState.STOPPING, state_deadline=now + rules.shutdown_deadline_s)
     if member.process is None:
         # Its start is still under way; `_on_process_spawned` sends the signal.
         return asked, ()
@@ -702,8 +718,8 @@ def _send_stop_signal(member: SupervisedMember, now: float, rules: MemberRules) 
 def _kill_process(member: SupervisedMember, now: float) -> MemberTransition:
     """Kill the process group at once, without the stop signal."""
     if member.process is None:
-        return replace(member, deadline=now + KILL_RETRY_DELAY_S), ()
-    killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_RETRY_DELAY_S)
+        return replace(member, state_deadline=now + KILL_RETRY_DELAY_S), ()
+    killed = replace(member, state=MemberState.STOPPING, state_deadline=now + KILL_RETRY_DELAY_S)
     return killed, (KillProcess(member_id=member.member_id, process=member.process),)
 
 
@@ -713,7 +729,7 @@ def _build_orphan_cleanup(member: SupervisedMember) -> tuple[Effect, ...]:
         return ()
     # While one process takes the place of another, what the other has started keeps running.
     only = None if strip_successor_suffix(member.member_id) == member.member_id else member.incarnation
-    return (EndOrphans(member_id=member.member_id, incarnation=only, force=member.is_stop_forced),)
+    return (EndOrphans(member_id=member.member_id, incarnation=only, force=member.should_kill_without_stop_signal),)
 
 
 # The end of a process: nothing follows, or a new process, at once or after a delay, or the member is given up
@@ -794,9 +810,9 @@ def _apply_restart_policy(
         done = f"{reason}; not restarted, because its restart type is {rules.restart.value}"
         ended = replace(_forget_process(member), should_run=False, completed=is_normal)
         if not is_normal:
-            ended = replace(ended, cause=reason, failed_at=now, has_failed_run=True)
+            ended = replace(ended, cause=reason, failed_at=now, has_failed_without_restart=True)
         stopped = _enter_state(ended, MemberState.STOPPED, done, now, None)
-        return stopped, (*effects, MemberDone(member_id=member.member_id, reason=reason))
+        return stopped, (*effects, MemberEndedWithoutRestart(member_id=member.member_id, reason=reason))
     again, caused = _restart_or_give_up(member, reason, now, rules, random_draw)
     return again, (*effects, *caused)
 
@@ -820,7 +836,7 @@ def _restart_or_give_up(
         given_up = f"{reason}; given up after {failed_starts} failed starts in a row"
         notice = MemberGaveUp(member_id=member.member_id, reason=given_up)
         return _enter_state(ended, MemberState.FAILED, given_up, now, None), (notice,)
-    due = MemberRestartDue(member_id=member.member_id, reason=reason)
+    due = MemberFailedAndWillRestart(member_id=member.member_id, reason=reason)
     delay_s = rules.backoff.delay_s(failures, derive_random_for_name(random_draw, member.member_id))
     if delay_s == 0.0:
         return _enter_state(ended, MemberState.PENDING, f"{reason}; restarted", now, None), (due,)
@@ -847,13 +863,13 @@ def _on_deadline_passed(
             late = replace(member, reason=f"{member.reason}; requests still running after {rules.drain_s:g} s")
             return _send_stop_signal(late, now, rules)
         case MemberState.STOPPING:
-            late = replace(member, deadline=None)
+            late = replace(member, state_deadline=None)
             return _kill_process(late, now)
         case MemberState.BACKING_OFF:
             reason = f"{member.cause}; restarted after failure {member.consecutive_failures} in a row"
             return _enter_state(member, MemberState.PENDING, reason, now, None), ()
         case MemberState.PENDING | MemberState.STOPPED | MemberState.FAILED:
-            return replace(member, deadline=None), ()
+            return replace(member, state_deadline=None), ()
         case _:
             assert_never(member.state)
 
@@ -909,7 +925,7 @@ def _build_resume_effects(member: SupervisedMember, rules: MemberRules) -> tuple
             return (*_build_out_of_service_effects(member), _build_watch_idle_effect(member))
         case MemberState.STOPPING if member.process is not None:
             asked: Effect = TerminateProcess(member_id=member.member_id, process=member.process)
-            uses_stop_signal = rules.shutdown_deadline_s > 0 and not member.is_stop_forced
+            uses_stop_signal = rules.shutdown_deadline_s > 0 and not member.should_kill_without_stop_signal
             end = asked if uses_stop_signal else KillProcess(member_id=member.member_id, process=member.process)
             return (*_build_out_of_service_effects(member), end)
         case MemberState.DEGRADED:

@@ -27,7 +27,7 @@ def compute_rlimit_tag(pid: int, environment_tag: str) -> int:
     return zlib.crc32(environment_tag.encode(errors="replace")) << _PID_BITS | pid
 
 
-def is_rlimit_tag_of_pid(rlimit_tag: int, pid: int) -> bool:
+def is_pid_encoded_in_rlimit_tag(rlimit_tag: int, pid: int) -> bool:
     """Return whether an rlimit tag, which identifies a member's main process, encodes this pid."""
     return rlimit_tag & ((1 << _PID_BITS) - 1) == pid
 
@@ -86,12 +86,12 @@ def select_member_processes(processes: Iterable[TaggedProcess]) -> list[TaggedPr
         if each.is_members_main_process
         or (each.environment_tag not in rlimit_tagged and oldest[each.environment_tag] is each)
     ]
-    latest = {_get_member_part_of_tag(each): each for each in started}
+    latest = {_strip_incarnation_and_port_from_tag(each): each for each in started}
     return [
         each
         for each in started
         if each.is_members_main_process
-        or _normalize_command(each) == _normalize_command(latest[_get_member_part_of_tag(each)])
+        or _normalize_command(each) == _normalize_command(latest[_strip_incarnation_and_port_from_tag(each)])
     ]
 
 
@@ -105,7 +105,7 @@ def parse_agent_and_member(environment_tag: str) -> tuple[str, str]:
     return (parts[1], parts[2]) if parts else ("", "")
 
 
-def _get_member_part_of_tag(each: TaggedProcess) -> str:
+def _strip_incarnation_and_port_from_tag(each: TaggedProcess) -> str:
     return each.environment_tag.rsplit(" ", 2)[0]
 
 

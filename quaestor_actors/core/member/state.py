@@ -37,7 +37,7 @@ class MemberRules:
     shutdown_deadline_s: float = 45.0
     drain_s: float = 0.0
     startup_retries: int = 25
-    needs_other_hosts_to_serve: bool = False
+    needs_members_on_other_hosts: bool = False
     """Whether a member can serve only together with members on other hosts.
 
     If so, a late start does not count as failed.
@@ -48,7 +48,7 @@ class MemberRules:
     failure_threshold: int = 1
     max_busy_s: float = 600.0
     """The seconds without an answer to a health check after which a busy member is unhealthy."""
-    can_detect_busy: bool = False
+    can_distinguish_busy_from_hung: bool = False
     """Whether the health check can distinguish busy members from hung ones.
 
     A hung member cannot react, and is killed at once.
@@ -102,7 +102,7 @@ class SupervisedMember:
     since: float = 0.0
     incarnation: int = 0
     """The number of the current process; counts every process that was started for this member."""
-    retired_incarnation: int = 0
+    last_incarnation_before_removal: int = 0
     """The last incarnation of an earlier member with the same name that was removed from the configuration."""
     process: ProcessId | None = None
     port: int | None = None
@@ -119,7 +119,7 @@ class SupervisedMember:
     """Whether the member should have a process. If so, a new process follows the end of the current one."""
     is_restart_planned: bool = False
     """Whether the current process is replaced on purpose, so that its end is no failure."""
-    is_stop_forced: bool = False
+    should_kill_without_stop_signal: bool = False
     """Whether the member's process is to be killed at once, without the stop signal.
 
     If the process is still being spawned, it is killed as soon as it exists.
@@ -154,9 +154,9 @@ class SupervisedMember:
 
     It is also None if the member does not serve.
     """
-    is_check_pending: bool = False
+    is_health_recheck_pending: bool = False
     """Whether the supervisor has requested another health check, and still waits for its result."""
-    deadline: float | None = None
+    state_deadline: float | None = None
     """The time at which the member's current state times out, or None if it does not.
 
     Every state that waits for time has a deadline.
@@ -170,18 +170,18 @@ class SupervisedMember:
 
     The answer is a `ProcessBecameIdle`.
     """
-    has_failed_run: bool = False
+    has_failed_without_restart: bool = False
     """Whether the member is stopped because its process has failed, and its restart type is `temporary`."""
 
     @property
     def restarts(self) -> int:
         """How many processes have replaced an earlier one since the member was created."""
-        return max(0, self.incarnation - self.retired_incarnation - 1)
+        return max(0, self.incarnation - self.last_incarnation_before_removal - 1)
 
     @property
     def is_stopped_by_operator(self) -> bool:
         """Whether an operator has stopped the member, as opposed to its having completed or failed."""
-        has_ended_itself = self.completed or self.has_failed_run
+        has_ended_itself = self.completed or self.has_failed_without_restart
         return (
             self.configured and not self.should_run and self.afterwards is MemberState.STOPPED and not has_ended_itself
         )
@@ -252,7 +252,7 @@ class StopRequested:
     reason: str = "stop requested"
     force: bool = False
     """Whether to kill at once, without the stop signal."""
-    final_state: MemberState = MemberState.STOPPED
+    state_after_stop: MemberState = MemberState.STOPPED
     """The member's state after the stop: `failed` if the agent gave up."""
 
 
@@ -415,7 +415,7 @@ class DeadlinePassed:
     """The timer event that makes a member check its deadline; nothing happens if it has not passed."""
 
 
-Fact = (
+MemberEvent = (
     StartRequested
     | StopRequested
     | ReplaceRequested
@@ -505,7 +505,7 @@ class StopProbe:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WatchIdle:
+class WatchForIdleProcess:
     """The effect that asks for one `ProcessBecameIdle` event when a member's process has no running requests."""
 
     member_id: str
@@ -531,7 +531,7 @@ class DeregisterMember:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberRestartDue:
+class MemberFailedAndWillRestart:
     """A notice to the agent that a member has ended unexpectedly, and will restart."""
 
     member_id: str
@@ -547,7 +547,7 @@ class MemberGaveUp:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberDone:
+class MemberEndedWithoutRestart:
     """A notice to the agent that a member has ended by itself, and will not restart."""
 
     member_id: str
@@ -562,11 +562,11 @@ Effect = (
     | PromoteSuccessor
     | StartProbe
     | StopProbe
-    | WatchIdle
+    | WatchForIdleProcess
     | RegisterMember
     | DeregisterMember
 )
-AgentNotice = MemberRestartDue | MemberGaveUp | MemberDone
+MemberNoticeToAgent = MemberFailedAndWillRestart | MemberGaveUp | MemberEndedWithoutRestart
 """A notice by which a member's state machine tells its agent's that the member has ended."""
 
-MemberTransition = tuple[SupervisedMember, tuple[Effect | AgentNotice, ...]]
+MemberTransition = tuple[SupervisedMember, tuple[Effect | MemberNoticeToAgent, ...]]

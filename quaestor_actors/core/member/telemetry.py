@@ -18,7 +18,7 @@ OTEL_SERVICE_NAME_VARIABLE: Final = "OTEL_SERVICE_NAME"
 
 It takes precedence over the attribute `service.name`.
 """
-OTEL_EXCLUDED_SERVICES_VARIABLE: Final = "OTEL_PYTHON_GRPC_EXCLUDED_SERVICES"
+OTEL_UNTRACED_SERVICES_ENV_VARIABLE: Final = "OTEL_PYTHON_GRPC_EXCLUDED_SERVICES"
 
 _SERVICE_ATTRIBUTE: Final = "service.name"
 _MEMBER_ATTRIBUTE: Final = "quaestor.member"
@@ -67,10 +67,10 @@ def build_telemetry_variables(
         for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict=True)
         if key not in known
     ]
-    excluded = environment.get(OTEL_EXCLUDED_SERVICES_VARIABLE, "").split(",")
+    excluded = environment.get(OTEL_UNTRACED_SERVICES_ENV_VARIABLE, "").split(",")
     named = {
         OTEL_ATTRIBUTES_VARIABLE: ",".join([given, *own] if given else own),
-        OTEL_EXCLUDED_SERVICES_VARIABLE: ",".join(filter(None, dict.fromkeys((*excluded, *_UNTRACED_SERVICES)))),
+        OTEL_UNTRACED_SERVICES_ENV_VARIABLE: ",".join(filter(None, dict.fromkeys((*excluded, *_UNTRACED_SERVICES)))),
     }
     # An empty variable counts as unset.
     if _SERVICE_ATTRIBUTE not in known and not environment.get(OTEL_SERVICE_NAME_VARIABLE):

@@ -12,13 +12,13 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class HistogramBuckets:
+class LatencyHistogramLayout:
     """The bucket bounds of a latency histogram in seconds, ascending. One more bucket holds longer durations."""
 
     bounds_s: tuple[float, ...]
 
     @property
-    def slot_count(self) -> int:
+    def counter_count(self) -> int:
         """The number of counters that a histogram needs: one for each bucket, and one for the sum of durations."""
         return len(self.bounds_s) + 2
 
@@ -43,13 +43,15 @@ class HistogramBuckets:
         return totals
 
 
-PROBE_LATENCY_BUCKETS = HistogramBuckets((0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0))
+PROBE_LATENCY_BUCKETS = LatencyHistogramLayout(
+    (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+)
 """The histogram buckets for the duration of health checks.
 
 They range from an idle service on the same machine to beyond the usual deadline.
 """
 
-DISCOVER_LATENCY_BUCKETS = HistogramBuckets(
+DISCOVER_LATENCY_BUCKETS = LatencyHistogramLayout(
     (0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 1.0)
 )
 """The histogram buckets for the time that the balancer takes to answer a discovery request.
@@ -66,14 +68,14 @@ COUNTED_RPC_METHODS = ("DiscoverServices", "DiscoverTopServices")
 Each method has a histogram and a count of empty answers.
 """
 
-EMPTY_ANSWER_COUNTER_INDEX = DISCOVER_LATENCY_BUCKETS.slot_count
+NO_LOCATION_ANSWER_COUNTER_INDEX = DISCOVER_LATENCY_BUCKETS.counter_count
 """The index of the counter of empty answers among the counters of one gRPC method."""
 
-COUNTERS_PER_RPC_METHOD = DISCOVER_LATENCY_BUCKETS.slot_count + 1
+COUNTERS_PER_RPC_METHOD = DISCOVER_LATENCY_BUCKETS.counter_count + 1
 """The number of counters that each gRPC method of the balancer has in the counter file."""
 
 
-def build_restarts_file_name(agent: str) -> str:
+def build_restart_counter_file_name(agent: str) -> str:
     """Return the name of the file in which an agent's supervisor counts restarts.
 
     The file has one count per reason for each member number.
@@ -81,11 +83,11 @@ def build_restarts_file_name(agent: str) -> str:
     return f"{agent}.restarts{COUNTER_FILE_SUFFIX}"
 
 
-def build_probes_file_name(agent: str) -> str:
+def build_probe_counter_file_name(agent: str) -> str:
     """Return the file in which an agent's prober counts health checks, as one histogram."""
     return f"{agent}.probes{COUNTER_FILE_SUFFIX}"
 
 
-def build_discover_file_name(frontend: int) -> str:
+def build_discovery_counter_file_name(frontend: int) -> str:
     """Return the file in which a balancer counts requests."""
     return f"discover-{frontend}{COUNTER_FILE_SUFFIX}"

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from quaestor_actors.core.metrics.counter_files import HistogramBuckets
+from quaestor_actors.core.metrics.counter_files import LatencyHistogramLayout
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -46,7 +46,7 @@ class MetricFamily:
 
 
 def build_histogram_samples(
-    labels: Labels, buckets: HistogramBuckets, values: Sequence[float]
+    labels: Labels, buckets: LatencyHistogramLayout, values: Sequence[float]
 ) -> Iterator[MetricSample]:
     """Yield the Prometheus samples of one histogram, computed from its stored counters."""
     cumulated = buckets.compute_cumulative_counts(values)

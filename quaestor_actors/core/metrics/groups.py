@@ -30,7 +30,7 @@ def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFami
     stores = snapshot["stores"]
     # Members with different leases are in different stores of the daemon, and may be in the same group.
     groups = [group for store in stores for group in store["groups"] if any(peer["is_here"] for peer in group["peers"])]
-    yield _build_metric_family(
+    yield _build_family_without_duplicates(
         "quaestor_peer_leads",
         "Whether a member of this host leads its group: 1 or 0.",
         [
@@ -41,37 +41,37 @@ def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFami
             if peer["is_here"] and peer["role"] != PeerRole.MEMBER
         ],
     )
-    yield _build_metric_family(
+    yield _build_family_without_duplicates(
         "quaestor_peer_members",
         "Members of a group, on all hosts.",
         [((("group", group["group"]),), len(group["peers"])) for group in groups],
     )
-    yield _build_metric_family(
+    yield _build_family_without_duplicates(
         "quaestor_peer_leader_changes_total",
         "Changes of a group's leader.",
         [((("group", group["group"]),), group["leader_changes"]) for group in groups],
         MetricType.COUNTER,
     )
     for field, text in _COUNTER_DESCRIPTIONS.items():
-        yield _build_metric_family(
+        yield _build_family_without_duplicates(
             f"quaestor_peer_{field}_total",
             text,
             # A daemon of an earlier version does not count them.
             [((("group", group["group"]),), group[field]) for group in groups if field in group],
             MetricType.COUNTER,
         )
-    yield _build_metric_family(
+    yield _build_family_without_duplicates(
         "quaestor_peer_lease_renewal_seconds",
         "Duration of the last renewal of this host's lease in an etcd.",
         [(_build_store_labels(store), store["renewal_s"]) for store in stores],
     )
-    yield _build_metric_family(
+    yield _build_family_without_duplicates(
         "quaestor_peer_etcd_answers",
         "Whether an etcd of groups answers: 1 or 0.",
         [(_build_store_labels(store), store["trouble"] is None) for store in stores],
     )
     yield from _build_etcd_space_families(stores)
-    yield _build_metric_family(
+    yield _build_family_without_duplicates(
         "quaestor_peer_host_answers",
         "Whether another host that keeps an etcd together with this one answers: 1 or 0.",
         [
@@ -88,10 +88,10 @@ def _build_etcd_space_families(stores: list[DaemonEtcdSnapshot]) -> Iterator[Met
         (_build_store_labels(store), space) for store in stores if (space := parse_database_space(store.get("space")))
     ]
     for field, text in SPACE_METRIC_DESCRIPTIONS.items():
-        yield _build_metric_family(
+        yield _build_family_without_duplicates(
             f"quaestor_peer_etcd_{field}", text, [(labels, getattr(each, field)) for labels, each in spaces]
         )
-    yield _build_metric_family(
+    yield _build_family_without_duplicates(
         "quaestor_peer_etcd_space_low",
         "Whether the database of the groups' etcd is full, or nearly: 1 or 0.",
         [(labels, describe_space_warning(each, is_managed=True) is not None) for labels, each in spaces],
@@ -112,7 +112,7 @@ def _build_store_labels(store: DaemonEtcdSnapshot) -> Labels:
     return (("etcd", OWN_ETCD_LABEL if store["is_own"] else store["etcd"]),)
 
 
-def _build_metric_family(
+def _build_family_without_duplicates(
     name: str, text: str, samples: list[tuple[Labels, float]], kind: MetricType = MetricType.GAUGE
 ) -> MetricFamily:
     """Return a metric family without duplicate series, which Prometheus would refuse."""

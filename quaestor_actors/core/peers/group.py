@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 HOST_LOST_REASON = "its host, or the connection from there to etcd, was lost"
 """The reason that is given when a membership or term ends and no peers daemon has reported why."""
-RESTORE_CANDIDATE_NAME = "quaestor restore"
+BACKUP_RESTORE_CANDIDATE_NAME = "quaestor restore"
 """The name under which the command `quaestor restore` runs for leader of a group.
 
 While the command leads, no member does, so it can write the backup undisturbed.
@@ -29,7 +29,7 @@ class StoredMember:
     """A member of a group, with the value, revision and lease of its key in the store."""
 
     peer: PeerRecord
-    value: str
+    encoded_peer: str
     """The raw value of the member's etcd key, from which `peer` was decoded."""
     revision: int
     """The etcd revision at which the member's key was last changed."""
@@ -79,13 +79,13 @@ class GroupState:
         """Whether a restore from a backup holds the group's leadership, so that no member leads."""
         return (
             self.leader is not None
-            and self.leader.value == RESTORE_CANDIDATE_NAME
-            and RESTORE_CANDIDATE_NAME not in self.members
+            and self.leader.value == BACKUP_RESTORE_CANDIDATE_NAME
+            and BACKUP_RESTORE_CANDIDATE_NAME not in self.members
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GroupChange:
+class GroupMembershipChange:
     """The difference between two states of a group."""
 
     changed_peers: tuple[PeerRecord, ...] = ()
@@ -103,7 +103,7 @@ class GroupChange:
 
 def apply_group_events(
     group: GroupState, events: Iterable[KeyValue | Deleted], *, is_initial_snapshot: bool = False
-) -> tuple[GroupState, GroupChange]:
+) -> tuple[GroupState, GroupMembershipChange]:
     """Apply etcd watch events to a group's state, and return the new state and what has changed.
 
     The reason for the end of a key is in another key, which is written in the same transaction.
@@ -118,7 +118,7 @@ def apply_group_events(
     known, members = group.members, after.members
     changed = [name for name in concerned if name in members and members[name] is not known.get(name)]
     gone = [name for name in concerned if name in known and name not in members]
-    change = GroupChange(
+    change = GroupMembershipChange(
         changed_peers=tuple(members[name].peer for name in changed),
         departed_peers=tuple((known[name].peer, reasons.get(name, HOST_LOST_REASON)) for name in gone),
         joined_identifiers=frozenset(name for name in changed if name not in known),
@@ -183,14 +183,14 @@ def _set_or_delete(entries: dict[str, T], key: str, value: T | None) -> None:
 
 def _decode_member(identifier: str, entry: KeyValue, previous: StoredMember | None) -> StoredMember:
     """Decode a member from its etcd entry, or return `previous` if the entry has not changed."""
-    if previous is not None and (previous.revision, previous.lease, previous.value) == (
+    if previous is not None and (previous.revision, previous.lease, previous.encoded_peer) == (
         entry.mod_revision,
         entry.lease,
         entry.value,
     ):
         return previous
     peer = decode_peer(identifier, entry.value)
-    return StoredMember(peer=peer, value=entry.value, revision=entry.mod_revision, lease=entry.lease)
+    return StoredMember(peer=peer, encoded_peer=entry.value, revision=entry.mod_revision, lease=entry.lease)
 
 
 def _decode_end_reason(text: str) -> dict[str, str]:

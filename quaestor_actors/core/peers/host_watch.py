@@ -14,7 +14,7 @@ MISSED_CHECKS_UNTIL_HOST_LOST = 2
 class WatchedHost:
     """The state of one host of a shared etcd, as the checks so far have found it."""
 
-    state: EtcdHostState | None = None
+    etcd_host_state: EtcdHostState | None = None
     """The state of the host, or None if the host has not been checked often enough."""
     since: float | None = None
     """The Unix time at which the host entered its state, or None before the first check."""
@@ -24,6 +24,8 @@ class WatchedHost:
 def record_host_check(known: WatchedHost, answer: EtcdHostState, now: float) -> WatchedHost:
     """Return a host's state, updated with the result of one more check."""
     misses = known.missed_checks + 1 if answer is EtcdHostState.LOST else 0
-    if answer is known.state or 0 < misses < MISSED_CHECKS_UNTIL_HOST_LOST:
+    if answer is known.etcd_host_state or 0 < misses < MISSED_CHECKS_UNTIL_HOST_LOST:
         return replace(known, missed_checks=misses)
-    return WatchedHost(state=answer, since=None if known.state is None else now, missed_checks=misses)
+    return WatchedHost(
+        etcd_host_state=answer, since=None if known.etcd_host_state is None else now, missed_checks=misses
+    )

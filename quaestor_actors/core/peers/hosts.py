@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quaestor_actors.core.etcd.founding import EtcdHost
+from quaestor_actors.core.etcd.founding import EtcdMemberHost
 from quaestor_actors.core.etcd.majority import format_address_list
 from quaestor_actors.core.location import join_address, split_address
 
@@ -17,10 +17,10 @@ def derive_etcd_port(port: int) -> int:
     return port + (_ETCD_PORT_OFFSET if port + _ETCD_PORT_OFFSET <= _HIGHEST_PORT else -_ETCD_PORT_OFFSET)
 
 
-def build_etcd_host(address: str) -> EtcdHost:
-    """Return the `EtcdHost`, including its etcd URL, for the address of a peers daemon."""
+def build_etcd_host(address: str) -> EtcdMemberHost:
+    """Return the `EtcdMemberHost`, including its etcd URL, for the address of a peers daemon."""
     host, port = split_address(address)
-    return EtcdHost(address, f"https://{join_address(host, derive_etcd_port(port))}")
+    return EtcdMemberHost(address, f"https://{join_address(host, derive_etcd_port(port))}")
 
 
 def describe_unreachable_etcds(hosts: Iterable[str]) -> str:

@@ -94,7 +94,7 @@ class JoinRequest:
     """The locations at which the member serves. An empty host stands for the member's host."""
     store: StoreSpec | None = None
     """The etcd to use, or None for the etcd of the member's cluster, or else of the peers daemon."""
-    hosts: EtcdHostAddresses | None = None
+    etcd_hosts: EtcdHostAddresses | None = None
     """The hosts that run an etcd for this group, or None if there are no such hosts."""
     cookie_file: str = ""
     """The path of the file with the secret that all hosts of the group share, or empty if there is none."""
@@ -132,7 +132,7 @@ def parse_join_request(document: JsonObject) -> JoinRequest:
         votes=_read_field(document, "leader", bool, True),  # noqa: FBT003 - a default
         services=_parse_services(_read_field(document, "serves", list, [])),
         store=None if etcd is None else replace(_parse_store(etcd), lease_ttl_s=float(lease_s)),
-        hosts=None if hosts is None else _parse_hosts(hosts),
+        etcd_hosts=None if hosts is None else _parse_hosts(hosts),
         cookie_file=cookie_file,
         lease_s=float(lease_s),
         environment_tag=_read_field(document, "member", str, ""),

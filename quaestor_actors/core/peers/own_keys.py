@@ -11,7 +11,7 @@ from quaestor_actors.core.peers.session_state import LocalMember, PeersSession, 
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.store import NO_LEASE, Condition, Delete, HasRevision, KeyValue, Operation, Put
 
-MAX_REORDERED_CANDIDATES = 50
+MAX_CANDIDATES_MOVED_PER_WRITE = 50
 """The maximum number of election candidates that one transaction moves to the end of the line.
 
 The transaction deletes their keys, and each deletion also needs a condition.
@@ -25,10 +25,10 @@ def find_stored_member(state: PeersSession, local: LocalMember) -> tuple[StoredM
 
     The entry is its own if it names the same process and is under the current lease.
     """
-    member = state.get_group(local).members.get(local.peer.identifier)
+    member = state.get_group(local).members.get(local.peer_record.identifier)
     if member is None or state.lease is None:
         return member, False
-    return member, member.lease == state.lease.number and member.peer.is_same_process(local.peer)
+    return member, member.lease == state.lease.number and member.peer.is_same_process(local.peer_record)
 
 
 def find_own_candidate(state: PeersSession, local: LocalMember) -> KeyValue | None:
@@ -37,7 +37,7 @@ def find_own_candidate(state: PeersSession, local: LocalMember) -> KeyValue | No
     if state.lease is None or (member is not None and not is_own):
         # Another process with the same identifier would have the same key.
         return None
-    key = keys.build_candidate_key(local.group, state.lease.number, local.peer.identifier)
+    key = keys.build_candidate_key(local.group, state.lease.number, local.peer_record.identifier)
     return state.get_group(local).candidates.get(key)
 
 
@@ -68,16 +68,16 @@ def plan_next_transaction(
     if not state.has_valid_lease(now, rules):
         # When the store answers again, all keys are listed first.
         return None
-    if local.end_reason or local.has_heartbeat_timed_out(now, rules):
-        return _plan_key_deletion(state, local, now, rules, why=local.end_reason or "it does not answer")
-    if not state.is_current:
+    if local.membership_end_reason or local.has_heartbeat_timed_out(now, rules):
+        return _plan_key_deletion(state, local, now, rules, why=local.membership_end_reason or "it does not answer")
+    if not state.are_keys_up_to_date:
         return None
     member, is_own = find_stored_member(state, local)
     if (member is not None and not is_own) or _is_location_being_removed(state, local, now, rules):
         return None
     return (
         _plan_key_writes(state, local, lease, now, rules)
-        or _plan_candidate_reordering(state, local)
+        or _plan_making_candidate_next_leader(state, local)
         or _plan_election_exit(state, local, now)
     )
 
@@ -86,12 +86,12 @@ def _plan_key_writes(
     state: PeersSession, local: LocalMember, lease: GrantedLease, now: float, rules: SessionSettings
 ) -> KeyTransaction | None:
     """Return the transaction that writes the member's missing or outdated keys."""
-    group, identifier = local.group, local.peer.identifier
+    group, identifier = local.group, local.peer_record.identifier
     member = find_stored_member(state, local)[0]
     key = keys.build_member_key(group, identifier)
     operations: list[Operation] = []
     conditions: list[Condition] = [HasRevision(key=key, mod_revision=0 if member is None else member.revision)]
-    if member is None or member.value != local.value:
+    if member is None or member.encoded_peer != local.value:
         known = () if member is None else member.peer.services
         added = (each for each in dict.fromkeys(local.services) if each not in known)
         operations += (
@@ -101,14 +101,14 @@ def _plan_key_writes(
         outdated = tuple(each for each in known if each not in local.services)
         operations += _plan_location_deletes(state, local, outdated, now, rules)
         operations.append(Put(key=key, value=local.value, lease=lease.number))
-    if local.peer.may_lead and find_own_candidate(state, local) is None:
+    if local.peer_record.may_lead and find_own_candidate(state, local) is None:
         candidate = keys.build_candidate_key(group, lease.number, identifier)
         operations.append(Put(key=candidate, value=identifier, lease=lease.number))
         conditions.append(HasRevision(key=candidate, mod_revision=0))
     return (operations, conditions) if operations else None
 
 
-def _plan_candidate_reordering(state: PeersSession, local: LocalMember) -> KeyTransaction | None:
+def _plan_making_candidate_next_leader(state: PeersSession, local: LocalMember) -> KeyTransaction | None:
     """Return the transaction that puts the requested next leader second in line in the election.
 
     The candidates before it go to the end of the line.
@@ -117,7 +117,7 @@ def _plan_candidate_reordering(state: PeersSession, local: LocalMember) -> KeyTr
     asked = group.hand_over
     if own is None or own is not group.leader or asked is None or asked.token != group.token:
         return None
-    ahead = list_candidates_ahead(group, asked.next_leader)[:MAX_REORDERED_CANDIDATES]
+    ahead = list_candidates_ahead(group, asked.next_leader)[:MAX_CANDIDATES_MOVED_PER_WRITE]
     if not ahead:
         return None
     # While this leader's key is there, the others do not lead.
@@ -131,10 +131,14 @@ def _plan_election_exit(state: PeersSession, local: LocalMember, now: float) -> 
     That is the case if the member may not lead any more, or has handed over.
     """
     own = find_own_candidate(state, local)
-    if own is None or now < local.leads_until or not (local.has_stopped_leading or not local.peer.may_lead):
+    if (
+        own is None
+        or now < local.leadership_expires_at
+        or not (local.has_stopped_leading or not local.peer_record.may_lead)
+    ):
         return None
     why = _build_end_reason_put(
-        state, local, local.stop_reason or ("its work has ended" if local.peer.may_lead else "it is on standby")
+        state, local, local.stop_reason or ("its work has ended" if local.peer_record.may_lead else "it is on standby")
     )
     return [Delete(key=own.key), *why], [HasRevision(key=own.key, mod_revision=own.mod_revision)]
 
@@ -146,7 +150,7 @@ def _plan_key_deletion(
 
     The keys stay as long as the member may believe that it leads.
     """
-    if now < local.leads_until:
+    if now < local.leadership_expires_at:
         return None
     member, is_own = find_stored_member(state, local)
     own = find_own_candidate(state, local)
@@ -169,14 +173,16 @@ def _plan_location_deletes(
 
     def is_serving(other: LocalMember) -> bool:
         is_over = (
-            other.end_reason or other.has_heartbeat_timed_out(now, rules) or other.peer.is_same_process(local.peer)
+            other.membership_end_reason
+            or other.has_heartbeat_timed_out(now, rules)
+            or other.peer_record.is_same_process(local.peer_record)
         )
-        return not is_over and (other.has_joined or other.pending_change_number is not None)
+        return not is_over and (other.has_joined or other.pending_transaction_number is not None)
 
     held = {
         each
         for each in services
-        for number in state.connection_numbers_by_key.get(each, ())
+        for number in state.connections_by_name_or_location.get(each, ())
         if is_serving(state.local_members[number])
     }
     return [Delete(key=location_key.build_location_key(each)) for each in services if each not in held]
@@ -185,10 +191,11 @@ def _plan_location_deletes(
 def _is_location_being_removed(state: PeersSession, local: LocalMember, now: float, rules: SessionSettings) -> bool:
     """Return whether one of the member's locations is being removed on behalf of another member."""
     others = (
-        state.local_members[number] for each in local.services for number in state.connection_numbers_by_key[each]
+        state.local_members[number] for each in local.services for number in state.connections_by_name_or_location[each]
     )
     return any(
-        each.end_reason or (each.pending_change_number is not None and each.has_heartbeat_timed_out(now, rules))
+        each.membership_end_reason
+        or (each.pending_transaction_number is not None and each.has_heartbeat_timed_out(now, rules))
         for each in others
     )
 
@@ -203,6 +210,8 @@ def _build_end_reason_put(state: PeersSession, local: LocalMember, why: str) -> 
     lease = NO_LEASE if state.lease is None else state.lease.number
     return [
         Put(
-            key=keys.build_end_reason_key(local.group), value=encode_end_reason(local.peer.identifier, why), lease=lease
+            key=keys.build_end_reason_key(local.group),
+            value=encode_end_reason(local.peer_record.identifier, why),
+            lease=lease,
         )
     ]

@@ -18,7 +18,7 @@ from quaestor_actors.core.peers.own_keys import (
 from quaestor_actors.core.peers.peer import PeerRecord, encode_peer
 from quaestor_actors.core.peers.session_state import (
     Effect,
-    ForgetMember,
+    ForgetMemberEffect,
     JoinAccepted,
     JoinRefused,
     LeadershipStatus,
@@ -36,32 +36,38 @@ DUPLICATE_IDENTIFIER_WAIT_S = 1.0
 The other member may just have ended.
 """
 
-SessionStep = tuple[PeersSession, list[Effect]]
+SessionStateAndEffects = tuple[PeersSession, list[Effect]]
 
 
-def reconcile_member(state: PeersSession, number: int, now: float, rules: SessionSettings) -> SessionStep:
+def reconcile_member(state: PeersSession, number: int, now: float, rules: SessionSettings) -> SessionStateAndEffects:
     """Bring a local member's leadership and its keys in the store in line with the session's state."""
     effects: list[Effect] = []
     previous = _find_previous_connection(state, number)
     if (
         previous is not None
         and not state.local_members[previous].is_connected
-        and not state.local_members[previous].end_reason
+        and not state.local_members[previous].membership_end_reason
     ):
         state = _resume_membership(state, number, previous)
-        effects.append(ForgetMember(number=previous))
+        effects.append(ForgetMemberEffect(number=previous))
         previous = None
     local = state.local_members[number]
     member, is_own = find_stored_member(state, local)
     is_own = is_own and previous is None
     # It may have been a member under the previous daemon.
     is_new = not local.has_joined and not is_own and not state.is_taking_over_lease
-    if not local.is_connected and not local.end_reason and (is_new or local.has_heartbeat_timed_out(now, rules)):
-        local = replace(local, end_reason="its connection to the peers daemon was lost")
-    if local.end_reason and not is_own and (previous is not None or _has_no_keys(state, local)):
-        return state.drop_local_member(number), [*effects, ForgetMember(number=number)]
-    rival = state.local_members[previous].peer if previous is not None else None if member is None else member.peer
-    refused_at = _compute_join_refusal_time(state, local, rival, now, rules, is_here=previous is not None)
+    if (
+        not local.is_connected
+        and not local.membership_end_reason
+        and (is_new or local.has_heartbeat_timed_out(now, rules))
+    ):
+        local = replace(local, membership_end_reason="its connection to the peers daemon was lost")
+    if local.membership_end_reason and not is_own and (previous is not None or _has_no_keys(state, local)):
+        return state.drop_local_member(number), [*effects, ForgetMemberEffect(number=number)]
+    rival = (
+        state.local_members[previous].peer_record if previous is not None else None if member is None else member.peer
+    )
+    refused_at = _compute_duplicate_id_deadline(state, local, rival, now, rules, is_here=previous is not None)
     if rival is not None and now >= refused_at:
         return state.drop_local_member(number), [
             *effects,
@@ -71,9 +77,9 @@ def reconcile_member(state: PeersSession, number: int, now: float, rules: Sessio
         local, told = _notify_member(state, number, local, now, rules, is_own=is_own)
         state, local, changes = _begin_key_transaction(state, number, local, now, rules)
         effects += (*told, *changes)
-    check_at = _compute_next_check_time(local, refused_at, now, rules)
+    check_at = _compute_next_reconcile_time(local, refused_at, now, rules)
     return state.with_local_member(
-        number, replace(local, join_refusal_deadline=refused_at, next_check_at=check_at)
+        number, replace(local, duplicate_identifier_deadline=refused_at, next_reconcile_at=check_at)
     ), effects
 
 
@@ -93,12 +99,21 @@ def _has_no_keys(state: PeersSession, local: LocalMember) -> bool:
     """
     if state.lease is None:
         return True
-    is_known = local.pending_change_number is None and state.is_current and state.revision >= local.awaited_revision
+    is_known = (
+        local.pending_transaction_number is None
+        and state.are_keys_up_to_date
+        and state.revision >= local.last_write_revision
+    )
     return is_known and find_own_candidate(state, local) is None
 
 
-def _compute_next_check_time(local: LocalMember, refused_at: float, now: float, rules: SessionSettings) -> float:
-    moments = (local.last_heartbeat_at + rules.ttl_s, local.leads_until, local.next_change_at, refused_at)
+def _compute_next_reconcile_time(local: LocalMember, refused_at: float, now: float, rules: SessionSettings) -> float:
+    moments = (
+        local.last_heartbeat_at + rules.ttl_s,
+        local.leadership_expires_at,
+        local.next_transaction_at,
+        refused_at,
+    )
     return min((each for each in moments if each > now), default=inf)
 
 
@@ -108,10 +123,10 @@ def _compute_next_check_time(local: LocalMember, refused_at: float, now: float, 
 def _find_previous_connection(state: PeersSession, number: int) -> int | None:
     """Return the number of an earlier connection over which the same process joined under the same name."""
     local = state.local_members[number]
-    for other in state.connection_numbers_by_key[local.name]:
+    for other in state.connections_by_name_or_location[local.name]:
         if other == number:
             return None
-        if state.local_members[other].peer.is_same_process(local.peer):
+        if state.local_members[other].peer_record.is_same_process(local.peer_record):
             return other
     return None
 
@@ -119,26 +134,29 @@ def _find_previous_connection(state: PeersSession, number: int) -> int | None:
 def _resume_membership(state: PeersSession, number: int, previous: int) -> PeersSession:
     """Return the state after a process has continued its membership over another connection."""
     before, local = state.local_members[previous], state.local_members[number]
-    peer = replace(local.peer, since=before.peer.since)
+    peer = replace(local.peer_record, since=before.peer_record.since)
     after = replace(
         before,
-        peer=peer,
+        peer_record=peer,
         value=encode_peer(peer),
         is_connected=local.is_connected,
-        end_reason=local.end_reason,
+        membership_end_reason=local.membership_end_reason,
         last_heartbeat_at=local.last_heartbeat_at,
         has_joined=False,
         is_heartbeat_answered=False,
     )
     state = state.drop_local_member(previous).with_local_member(number, after)
-    if after.pending_change_number is None:
+    if after.pending_transaction_number is None:
         return state
     return replace(
-        state, members_by_pending_change=state.members_by_pending_change.with_entry(after.pending_change_number, number)
+        state,
+        connections_by_pending_transaction=state.connections_by_pending_transaction.with_entry(
+            after.pending_transaction_number, number
+        ),
     )
 
 
-def _compute_join_refusal_time(
+def _compute_duplicate_id_deadline(
     state: PeersSession,
     local: LocalMember,
     rival: PeerRecord | None,
@@ -149,28 +167,28 @@ def _compute_join_refusal_time(
 ) -> float:
     """Return the time at which a member is refused if another member still has its identifier."""
     # A rival that is the same process is its own previous connection, or its own key under a previous lease.
-    is_other = rival is not None and (is_here or not rival.is_same_process(local.peer))
+    is_other = rival is not None and (is_here or not rival.is_same_process(local.peer_record))
     # Without the store, the end of the other one would not be seen. A full one may keep the keys of an ended one.
     if (
         not is_other
-        or local.end_reason
+        or local.membership_end_reason
         or not state.has_valid_lease(now, rules)
         or is_database_full_error(state.last_error)
     ):
         return inf
-    if local.join_refusal_deadline < inf:
-        return local.join_refusal_deadline
+    if local.duplicate_identifier_deadline < inf:
+        return local.duplicate_identifier_deadline
     # A rival here is either alive, or its end is noticed in a moment. One on a lost host vanishes with the lease.
-    others = (state.local_members[number] for number in state.connection_numbers_by_key[local.name])
+    others = (state.local_members[number] for number in state.connections_by_name_or_location[local.name])
     is_alive = any(each is not local and each.is_connected and each.has_joined for each in others)
     return now + (DUPLICATE_IDENTIFIER_WAIT_S if is_alive else rules.ttl_s + 2 * DUPLICATE_IDENTIFIER_WAIT_S)
 
 
 def _describe_duplicate_identifier(local: LocalMember, rival: PeerRecord) -> str:
     at = f"{rival.machine or 'another host'}, pid {rival.process.pid}"
-    if rival.is_same_process(local.peer):
+    if rival.is_same_process(local.peer_record):
         at += ", which is this process"
-    return f"{local.group} has a member {local.peer.identifier} already: {at}; choose another identifier"
+    return f"{local.group} has a member {local.peer_record.identifier} already: {at}; choose another identifier"
 
 
 # Messages to the member
@@ -184,15 +202,20 @@ def _notify_member(
     if own is None and (local.has_stopped_leading or local.stop_reason):
         # It has handed over, and may lead again.
         local = replace(local, has_stopped_leading=False, stop_reason="")
-    if not local.is_connected or local.end_reason or state.is_taking_over_lease or not (local.has_joined or is_own):
+    if (
+        not local.is_connected
+        or local.membership_end_reason
+        or state.is_taking_over_lease
+        or not (local.has_joined or is_own)
+    ):
         return local, []
     effects: list[Effect] = []
     if not local.has_joined:
         member = find_stored_member(state, local)[0]
-        if member is not None and member.peer.since != local.peer.since:
+        if member is not None and member.peer.since != local.peer_record.since:
             # It was a member before the daemon started.
-            peer = replace(local.peer, since=member.peer.since)
-            local = replace(local, peer=peer, value=encode_peer(peer))
+            peer = replace(local.peer_record, since=member.peer.since)
+            local = replace(local, peer_record=peer, value=encode_peer(peer))
         local = replace(local, has_joined=True, last_heartbeat_at=now)
         effects.append(JoinAccepted(number=number))
     is_first = own is not None and own is group.leader
@@ -200,12 +223,12 @@ def _notify_member(
     if must_stop:
         # A member that does not lead yet does not begin.
         local = replace(
-            local, stop_reason=why, has_stopped_leading=local.has_stopped_leading or local.leads_until <= now
+            local, stop_reason=why, has_stopped_leading=local.has_stopped_leading or local.leadership_expires_at <= now
         )
     until = compute_leadership_valid_until(state, local, rules)
     leads = (
         is_first
-        and state.is_listed_since_lease_lapse
+        and state.has_reread_keys_after_lease_loss
         and not local.has_heartbeat_timed_out(now, rules)
         and not local.has_stopped_leading
         and now < until
@@ -217,7 +240,7 @@ def _notify_member(
             local,
             is_heartbeat_answered=True,
             token=token,
-            leads_until=max(local.leads_until, until) if leads else local.leads_until,
+            leadership_expires_at=max(local.leadership_expires_at, until) if leads else local.leadership_expires_at,
         )
     if must_stop and not local.has_stopped_leading:
         effects.append(StopLeading(number=number, token=group.token, why=local.stop_reason))
@@ -225,7 +248,7 @@ def _notify_member(
 
 
 def _find_reason_to_stop_leading(group: GroupState, local: LocalMember) -> str:
-    if not local.peer.may_lead:
+    if not local.peer_record.may_lead:
         return "it is on standby"
     asked = group.hand_over
     if asked is None or asked.token != group.token:
@@ -243,7 +266,9 @@ def _begin_key_transaction(
 ) -> tuple[PeersSession, LocalMember, list[ChangeStore]]:
     """Begin the next etcd transaction on the member's keys, if one is due and possible."""
     is_busy = (
-        local.pending_change_number is not None or now < local.next_change_at or state.revision < local.awaited_revision
+        local.pending_transaction_number is not None
+        or now < local.next_transaction_at
+        or state.revision < local.last_write_revision
     )
     if is_busy or state.lease is None or state.is_taking_over_lease:
         return state, local, []
@@ -251,16 +276,16 @@ def _begin_key_transaction(
     if change is None:
         return state, local, []
     operations, conditions = change
-    own, last = find_own_candidate(state, local), state.last_change_number + 1
+    own, last = find_own_candidate(state, local), state.last_transaction_number + 1
     if own is not None and Delete(key=own.key) in operations:
         local = replace(local, has_stopped_leading=True, stop_reason=local.stop_reason or "it did not answer")
     conditions.append(
-        HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.daemon_key_revision)
+        HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.lease_takeover_revision)
     )
     request = ChangeStore(number=last, operations=tuple(operations), conditions=tuple(conditions))
     state = replace(
         state,
-        last_change_number=last,
-        members_by_pending_change=state.members_by_pending_change.with_entry(last, number),
+        last_transaction_number=last,
+        connections_by_pending_transaction=state.connections_by_pending_transaction.with_entry(last, number),
     )
-    return state, replace(local, pending_change_number=last), [request]
+    return state, replace(local, pending_transaction_number=last), [request]

@@ -11,7 +11,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry import location_key
 
 if TYPE_CHECKING:
-    from quaestor_actors.cluster.snapshot import PeerDocument
+    from quaestor_actors.cluster.snapshot import GroupMemberJson
     from quaestor_actors.util.json_types import Json, JsonObject
 
 _Value = TypeVar("_Value")
@@ -71,7 +71,7 @@ def encode_peer(peer: PeerRecord) -> str:
     return json.dumps({**to_document(peer), **own})
 
 
-def to_document(peer: PeerRecord) -> PeerDocument:
+def to_document(peer: PeerRecord) -> GroupMemberJson:
     """Return the fields of a member that other members see."""
     return {
         "identifier": peer.identifier,

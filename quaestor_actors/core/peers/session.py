@@ -39,20 +39,20 @@ from quaestor_actors.core.follower import (
 )
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import (
-    GroupChange,
+    GroupMembershipChange,
     GroupState,
     HandOverRequest,
     apply_group_events,
     encode_hand_over,
 )
 from quaestor_actors.core.peers.own_keys import find_candidate, find_own_candidate
-from quaestor_actors.core.peers.own_member import SessionStep, reconcile_member
+from quaestor_actors.core.peers.own_member import SessionStateAndEffects, reconcile_member
 from quaestor_actors.core.peers.peer import encode_peer
 from quaestor_actors.core.peers.session_state import (
+    AnswerHandOverEffect,
     Effect,
     Event,
     GroupChanged,
-    HandOverAnswered,
     HandOverRequested,
     HeartbeatReceived,
     JoinRefused,
@@ -67,7 +67,7 @@ from quaestor_actors.core.peers.session_state import (
     Request,
     SessionSettings,
     StoppedLeading,
-    WatchProcess,
+    WatchProcessEffect,
 )
 from quaestor_actors.core.revision_offset import parse_revision_offset
 from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Listing, Put, WatchBatch
@@ -83,7 +83,7 @@ from quaestor_actors.util.backoff import grow_delay
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind
 
-STORE_ERROR_CLEAR_DELAY_S = 3.0
+KEEP_ETCD_ERROR_VISIBLE_S = 3.0
 """The seconds after the last failed etcd transaction at which the session's last error is cleared."""
 
 HAND_OVER_TIMEOUT_S = 10.0
@@ -101,19 +101,22 @@ def create_session(*, now: float, lease: int = 0) -> PeersSession:
     return PeersSession(follower=KeyWatcherState(lease=found), is_taking_over_lease=found is not None)
 
 
-def decide(state: PeersSession, event: Event, now: float, rules: SessionSettings) -> SessionStep:
+def decide(state: PeersSession, event: Event, now: float, rules: SessionSettings) -> SessionStateAndEffects:
     """Apply one event to the session, and return the new state and the effects to perform, in order."""
     state, effects, touched = _handle_event(state, event, now, rules)
-    if state.has_fenced_previous_daemon and state.revision >= state.daemon_key_revision:
+    if state.has_locked_out_previous_daemon and state.revision >= state.lease_takeover_revision:
         state, touched = (
-            replace(state, is_taking_over_lease=False, has_fenced_previous_daemon=False),
+            replace(state, is_taking_over_lease=False, has_locked_out_previous_daemon=False),
             tuple(state.local_members),
         )
-    is_due = now >= state.next_check_at
+    is_due = now >= state.next_reconcile_at
     if is_due:
         state, answers = _expire_hand_over_requests(state, now)
         effects += answers
-        touched = (*touched, *(number for number, local in state.local_members.items() if local.next_check_at <= now))
+        touched = (
+            *touched,
+            *(number for number, local in state.local_members.items() if local.next_reconcile_at <= now),
+        )
     waiting = list(dict.fromkeys(touched))
     for number in waiting:
         if (local := state.local_members.get(number)) is None:
@@ -123,14 +126,16 @@ def decide(state: PeersSession, event: Event, now: float, rules: SessionSettings
         if number not in state.local_members:
             # Another member may have waited for its identifier, or its port.
             waiting += (
-                other for index_key in local.index_keys for other in state.connection_numbers_by_key.get(index_key, ())
+                other
+                for index_key in local.name_and_locations
+                for other in state.connections_by_name_or_location.get(index_key, ())
             )
     if is_due:
         moments = (
-            *(local.next_check_at for local in state.local_members.values()),
+            *(local.next_reconcile_at for local in state.local_members.values()),
             *(each.deadline for each in state.pending_hand_overs),
         )
-        state = replace(state, next_check_at=min(moments, default=inf))
+        state = replace(state, next_reconcile_at=min(moments, default=inf))
     # A new leader here knows of its term before others hear that the hand-over is done.
     state, answers = _answer_completed_hand_overs(state)
     state, requests = _plan_store_requests(state, now, rules)
@@ -139,15 +144,17 @@ def decide(state: PeersSession, event: Event, now: float, rules: SessionSettings
 
 def compute_next_deadline(state: PeersSession, rules: SessionSettings) -> float:
     """Return the latest time at which the caller must send ClockAdvanced."""
-    return min((state.next_check_at, *follower.list_deadlines(state.follower, rules)))
+    return min((state.next_reconcile_at, *follower.list_deadlines(state.follower, rules)))
 
 
 # Handling of events: each returns the state, the effects, and the members that need a check
 
-EventResult = tuple[PeersSession, list[Effect], Iterable[int]]
+StateEffectsAndAffectedMembers = tuple[PeersSession, list[Effect], Iterable[int]]
 
 
-def _handle_event(state: PeersSession, event: Event, now: float, rules: SessionSettings) -> EventResult:
+def _handle_event(
+    state: PeersSession, event: Event, now: float, rules: SessionSettings
+) -> StateEffectsAndAffectedMembers:
     match event:
         case TransactionFinished() | TransactionFailed():
             return _handle_transaction_outcome(state, event, now)
@@ -169,7 +176,7 @@ def _handle_event(state: PeersSession, event: Event, now: float, rules: SessionS
             local = _apply_member_event(state, event, local, now)
             state = replace(state, local_members=state.local_members.with_entry(event.number, local))
             # Another connection of the same process may wait for the end of this one.
-            return state, [], state.connection_numbers_by_key[local.name]
+            return state, [], state.connections_by_name_or_location[local.name]
         case _:
             return _handle_follower_event(state, event, now, rules)
 
@@ -186,31 +193,39 @@ def _apply_member_event(state: PeersSession, event: LocalMemberEvent, local: Loc
             return replace(local, last_heartbeat_at=now, is_heartbeat_answered=False)
         case PeerUpdated():
             peer = replace(event.peer, services=local.services)
-            return replace(local, last_heartbeat_at=now, peer=peer, value=encode_peer(peer))
+            return replace(local, last_heartbeat_at=now, peer_record=peer, value=encode_peer(peer))
         case StoppedLeading():
             own = find_own_candidate(state, local)
             is_current_term = own is not None and own.create_revision == event.token
             why = local.stop_reason or event.why
             return (
-                replace(local, has_stopped_leading=True, stop_reason=why, leads_until=0.0) if is_current_term else local
+                replace(local, has_stopped_leading=True, stop_reason=why, leadership_expires_at=0.0)
+                if is_current_term
+                else local
             )
         case LeaveRequested():
-            return replace(local, end_reason=local.end_reason or "it left", leads_until=0.0)
+            return replace(
+                local, membership_end_reason=local.membership_end_reason or "it left", leadership_expires_at=0.0
+            )
         case PeerDisconnected():
             return replace(local, is_connected=False)
         case PeerProcessEnded():
-            return replace(local, end_reason=f"its process has ended (pid {local.peer.process.pid})", leads_until=0.0)
+            return replace(
+                local,
+                membership_end_reason=f"its process has ended (pid {local.peer_record.process.pid})",
+                leadership_expires_at=0.0,
+            )
         case _:
             assert_never(event)
 
 
 def _handle_follower_event(
     state: PeersSession, event: follower.KeyWatcherEvent, now: float, rules: SessionSettings
-) -> EventResult:
+) -> StateEffectsAndAffectedMembers:
     before = state.follower
     following, update = follower.handle_key_watcher_event(before, event, now, rules)
-    if now >= state.change_failed_at + STORE_ERROR_CLEAR_DELAY_S:
-        following = follower.clear_resolved_outage(following)
+    if now >= state.last_transaction_failed_at + KEEP_ETCD_ERROR_VISIBLE_S:
+        following = follower.clear_etcd_outage_if_recovered(following)
     state = replace(state, follower=following)
     match update:
         case Listing():
@@ -218,16 +233,16 @@ def _handle_follower_event(
         case WatchBatch():
             return _apply_store_events(state, update.events, now, rules)
         case LeaseLoss.POSSIBLE:
-            return replace(state, is_listed_since_lease_lapse=False), [], ()
+            return replace(state, has_reread_keys_after_lease_loss=False), [], ()
         case LeaseLoss.CERTAIN:
             # The next lease is this daemon's own.
             state = replace(
                 state,
-                is_listed_since_lease_lapse=False,
+                has_reread_keys_after_lease_loss=False,
                 is_taking_over_lease=False,
-                takeover_change_number=None,
-                has_fenced_previous_daemon=False,
-                daemon_key_revision=0,
+                lease_takeover_transaction_number=None,
+                has_locked_out_previous_daemon=False,
+                lease_takeover_revision=0,
             )
             return state, [], tuple(state.local_members)
         case LeaseRequestFailed(is_refused=True) | ListOrWatchFailed(is_refused=True):
@@ -238,14 +253,14 @@ def _handle_follower_event(
 
 def _handle_key_listing(
     state: PeersSession, listing: Listing, before: KeyWatcherState, now: float, rules: SessionSettings
-) -> EventResult:
+) -> StateEffectsAndAffectedMembers:
     if listing.revision < before.revision:
         # The store has lost data, and no change before that is awaited any more.
         for number, local in state.local_members.items():
-            state = state.with_local_member(number, replace(local, awaited_revision=0))
+            state = state.with_local_member(number, replace(local, last_write_revision=0))
     revisions = {entry.key: entry.mod_revision for entry in listing.entries}
     own_key = "" if state.lease is None else keys.build_daemon_key(state.lease.number)
-    state = replace(state, is_listed_since_lease_lapse=True, daemon_key_revision=revisions.get(own_key, 0))
+    state = replace(state, has_reread_keys_after_lease_loss=True, lease_takeover_revision=revisions.get(own_key, 0))
     gone = (key for key in _iter_known_keys(state) if key not in revisions)
     deleted = [Deleted(key=key, mod_revision=listing.revision) for key in gone]
     changes: list[KeyValue | Deleted] = [*deleted, *listing.entries]
@@ -255,18 +270,25 @@ def _handle_key_listing(
 
 def _handle_transaction_outcome(
     state: PeersSession, event: TransactionFinished | TransactionFailed, now: float
-) -> EventResult:
+) -> StateEffectsAndAffectedMembers:
     if isinstance(event, TransactionFailed):
-        state = replace(state, follower=follower.with_outage(state.follower, event.reason, now), change_failed_at=now)
-    if event.number == state.takeover_change_number:
-        return _handle_lease_takeover_outcome(state, event, now)
-    number = state.members_by_pending_change.get(event.number)
+        state = replace(
+            state,
+            follower=follower.record_etcd_outage(state.follower, event.reason, now),
+            last_transaction_failed_at=now,
+        )
+    if event.number == state.lease_takeover_transaction_number:
+        return _on_lease_takeover_write_done(state, event, now)
+    number = state.connections_by_pending_transaction.get(event.number)
     if number is None:
         return _handle_hand_over_write(state, event)
-    state = replace(state, members_by_pending_change=state.members_by_pending_change.with_key_removed(event.number))
-    local = replace(state.local_members[number], pending_change_number=None)
+    state = replace(
+        state,
+        connections_by_pending_transaction=state.connections_by_pending_transaction.with_key_removed(event.number),
+    )
+    local = replace(state.local_members[number], pending_transaction_number=None)
     if isinstance(event, TransactionFinished) and event.has_succeeded:
-        local = replace(local, next_change_at=now, retry_delay_s=0.0, awaited_revision=event.revision)
+        local = replace(local, next_transaction_at=now, retry_delay_s=0.0, last_write_revision=event.revision)
     else:
         # The current content is in the store already, and the watch has yet to deliver it. Or a failed change was made
         # all the same, or will be: then its conditions do not hold for the next one.
@@ -276,11 +298,11 @@ def _handle_transaction_outcome(
             if refused:
                 return state, refused, ()
             delay_s = RETRY_DELAY_AFTER_REFUSAL_S
-        local = replace(local, next_change_at=now + delay_s, retry_delay_s=delay_s)
+        local = replace(local, next_transaction_at=now + delay_s, retry_delay_s=delay_s)
     return state.with_local_member(number, local), [], (number,)
 
 
-def _refuse_pending_joins(state: PeersSession, numbers: Iterable[int], reason: str) -> EventResult:
+def _refuse_pending_joins(state: PeersSession, numbers: Iterable[int], reason: str) -> StateEffectsAndAffectedMembers:
     """Refuse the join requests of those members that have not joined yet.
 
     Members that have joined keep trying until an operator fixes the cause.
@@ -294,13 +316,13 @@ def _refuse_pending_joins(state: PeersSession, numbers: Iterable[int], reason: s
     return state, effects, ()
 
 
-def _handle_lease_takeover_outcome(
+def _on_lease_takeover_write_done(
     state: PeersSession, event: TransactionFinished | TransactionFailed, now: float
-) -> EventResult:
+) -> StateEffectsAndAffectedMembers:
     """Handle the outcome of the transaction that takes over the previous daemon's lease."""
-    state = replace(state, takeover_change_number=None)
+    state = replace(state, lease_takeover_transaction_number=None)
     if isinstance(event, TransactionFinished) and event.has_succeeded:
-        return replace(state, has_fenced_previous_daemon=True, daemon_key_revision=event.revision), [], ()
+        return replace(state, has_locked_out_previous_daemon=True, lease_takeover_revision=event.revision), [], ()
     # The key may have changed all the same.
     refused = isinstance(event, TransactionFailed) and event.is_refused
     at = now + follower.compute_retry_delay_s(state.follower, now, is_refused=refused)
@@ -311,45 +333,55 @@ def _handle_lease_takeover_outcome(
     )
 
 
-def _handle_join_request(state: PeersSession, event: JoinRequested, now: float, rules: SessionSettings) -> EventResult:
+def _handle_join_request(
+    state: PeersSession, event: JoinRequested, now: float, rules: SessionSettings
+) -> StateEffectsAndAffectedMembers:
     peer = replace(event.peer, services=event.services)
     # The previous daemon may have told the process that it leads until then.
     until = now + rules.ttl_s if state.is_taking_over_lease else 0.0
-    local = LocalMember(group=event.group, peer=peer, value=encode_peer(peer), last_heartbeat_at=now, leads_until=until)
-    watch = WatchProcess(number=event.number, process=peer.process)
+    local = LocalMember(
+        group=event.group, peer_record=peer, value=encode_peer(peer), last_heartbeat_at=now, leadership_expires_at=until
+    )
+    watch = WatchProcessEffect(number=event.number, process=peer.process)
     return state.with_local_member(event.number, local), [watch], (event.number,)
 
 
 # Requests to hand over
 
 
-def _handle_hand_over_request(state: PeersSession, event: HandOverRequested, now: float) -> EventResult:
+def _handle_hand_over_request(
+    state: PeersSession, event: HandOverRequested, now: float
+) -> StateEffectsAndAffectedMembers:
     group = state.groups.get(event.group) or GroupState()
 
-    def reply(reason: str = "", kind: FailureKind | None = "input", to: str = "") -> EventResult:
-        answer = HandOverAnswered(
+    def build_reply(
+        reason: str = "", kind: FailureKind | None = "input", to: str = ""
+    ) -> StateEffectsAndAffectedMembers:
+        answer = AnswerHandOverEffect(
             number=event.number, request_number=event.request_number, to=to, kind=kind, reason=reason
         )
         return state, [answer], ()
 
     if _is_store_unreachable(state):
-        return reply(state.last_error, "etcd")
+        return build_reply(state.last_error, "etcd")
     if group.leader is None or state.lease is None:
-        return reply(f"no member leads {event.group}", "not_leader")
+        return build_reply(f"no member leads {event.group}", "not_leader")
     if not keys.is_member_candidate(group.leader):
-        return reply(f"{group.leader.value} leads {event.group}, and is another program: end its term there")
+        return build_reply(f"{group.leader.value} leads {event.group}, and is another program: end its term there")
     if event.to == group.leader.value:
-        return reply(kind=None, to=event.to)
+        return build_reply(kind=None, to=event.to)
     line = sorted(group.candidates.values(), key=lambda each: each.create_revision)[1:]
     # A member that has just handed over is not in the line for a moment.
     able = sorted(name for name, each in group.members.items() if each.peer.may_lead and name != group.leader.value)
     if not (able or line):
-        return reply(f"{event.group} has no other member that may lead")
+        return build_reply(f"{event.group} has no other member that may lead")
     if event.to not in {"", *able}:
-        return reply(f"{event.to} cannot lead {event.group}; these can: {', '.join(able) or 'none of its members'}")
-    if event.to and (program := _find_foreign_candidate_ahead(line, event.to)):
-        return reply(f"{program} is another program, and leads {event.group} before {event.to}: end it first")
-    number = state.last_change_number + 1
+        return build_reply(
+            f"{event.to} cannot lead {event.group}; these can: {', '.join(able) or 'none of its members'}"
+        )
+    if event.to and (program := _find_non_member_candidate_ahead(line, event.to)):
+        return build_reply(f"{program} is another program, and leads {event.group} before {event.to}: end it first")
+    number = state.last_transaction_number + 1
     request = HandOverRequest(token=group.token, next_leader=event.to, requester=event.requester)
     put = Put(key=keys.build_hand_over_key(event.group), value=encode_hand_over(request), lease=state.lease.number)
     condition = HasRevision(key=group.leader.key, mod_revision=group.leader.mod_revision)
@@ -363,20 +395,20 @@ def _handle_hand_over_request(state: PeersSession, event: HandOverRequested, now
         change=number,
         deadline=now + HAND_OVER_TIMEOUT_S,
     )
-    check_at = min(state.next_check_at, pending.deadline)
+    check_at = min(state.next_reconcile_at, pending.deadline)
     return (
         replace(
             state,
-            last_change_number=number,
+            last_transaction_number=number,
             pending_hand_overs=(*state.pending_hand_overs, pending),
-            next_check_at=check_at,
+            next_reconcile_at=check_at,
         ),
         [change],
         (),
     )
 
 
-def _find_foreign_candidate_ahead(line: Iterable[KeyValue], identifier: str) -> str:
+def _find_non_member_candidate_ahead(line: Iterable[KeyValue], identifier: str) -> str:
     """Return the name of the first non-member that is in line before a member in the election.
 
     The name is empty if there is no such candidate.
@@ -389,7 +421,9 @@ def _find_foreign_candidate_ahead(line: Iterable[KeyValue], identifier: str) -> 
     return ""
 
 
-def _handle_hand_over_write(state: PeersSession, event: TransactionFinished | TransactionFailed) -> EventResult:
+def _handle_hand_over_write(
+    state: PeersSession, event: TransactionFinished | TransactionFailed
+) -> StateEffectsAndAffectedMembers:
     """Answer a hand-over request with an error if writing it to the store has failed.
 
     If the write has succeeded, the watch reports the new leader, if any.
@@ -406,7 +440,7 @@ def _handle_hand_over_write(state: PeersSession, event: TransactionFinished | Tr
     )
 
 
-def _expire_hand_over_requests(state: PeersSession, now: float) -> SessionStep:
+def _expire_hand_over_requests(state: PeersSession, now: float) -> SessionStateAndEffects:
     answers: list[Effect] = []
     for each in state.pending_hand_overs:
         if now < each.deadline:
@@ -429,7 +463,7 @@ def _expire_hand_over_requests(state: PeersSession, now: float) -> SessionStep:
     ), answers
 
 
-def _answer_completed_hand_overs(state: PeersSession) -> SessionStep:
+def _answer_completed_hand_overs(state: PeersSession) -> SessionStateAndEffects:
     if not state.pending_hand_overs:
         return state, []
     effects: list[Effect] = []
@@ -440,15 +474,15 @@ def _answer_completed_hand_overs(state: PeersSession) -> SessionStep:
             kept.append(each)
         else:
             effects.append(
-                HandOverAnswered(
+                AnswerHandOverEffect(
                     number=each.requester_connection_number, request_number=each.request_number, to=leader.value
                 )
             )
     return replace(state, pending_hand_overs=tuple(kept)), effects
 
 
-def _build_hand_over_failure(pending: PendingHandOver, kind: FailureKind, reason: str) -> HandOverAnswered:
-    return HandOverAnswered(
+def _build_hand_over_failure(pending: PendingHandOver, kind: FailureKind, reason: str) -> AnswerHandOverEffect:
+    return AnswerHandOverEffect(
         number=pending.requester_connection_number, request_number=pending.request_number, kind=kind, reason=reason
     )
 
@@ -463,13 +497,13 @@ def _apply_store_events(
     rules: SessionSettings,
     *,
     is_initial_snapshot: bool = False,
-) -> EventResult:
+) -> StateEffectsAndAffectedMembers:
     by_group: dict[str, list[KeyValue | Deleted]] = {}
     for event in events:
         if (parsed := keys.parse_group_key(event.key)) is not None:
             by_group.setdefault(parsed.group, []).append(event)
-        elif event.key == keys.REVISION_OFFSET_KEY:
-            state = replace(state, token_offset=parse_revision_offset(event))
+        elif event.key == keys.FENCING_TOKEN_OFFSET_KEY:
+            state = replace(state, fencing_token_offset=parse_revision_offset(event))
     effects: list[Effect] = []
     touched: dict[int, None] = {}
     for name, found in by_group.items():
@@ -482,16 +516,16 @@ def _apply_store_events(
             state = replace(state, groups=state.groups.with_key_removed(name))
         if change.changed_peers or change.departed_peers or change.has_new_leader:
             effects.append(GroupChanged(group=name, change=change, is_initial_snapshot=is_initial_snapshot))
-        state, adopted = _adopt_unknown_members(state, name, change, now, rules)
+        state, adopted = _adopt_members_found_under_own_lease(state, name, change, now, rules)
         effects += adopted
         for identifier in change.affected_identifiers:
-            touched |= dict.fromkeys(state.connection_numbers_by_key.get((name, identifier), ()))
+            touched |= dict.fromkeys(state.connections_by_name_or_location.get((name, identifier), ()))
     return state, effects, touched
 
 
-def _adopt_unknown_members(
-    state: PeersSession, name: str, change: GroupChange, now: float, rules: SessionSettings
-) -> SessionStep:
+def _adopt_members_found_under_own_lease(
+    state: PeersSession, name: str, change: GroupMembershipChange, now: float, rules: SessionSettings
+) -> SessionStateAndEffects:
     """Track as local members those that have keys under the daemon's lease but are unknown to it.
 
     They are the previous daemon's members, or come from a transaction that took effect late.
@@ -502,32 +536,33 @@ def _adopt_unknown_members(
         if state.lease is None or member.lease != state.lease.number:
             continue
         own = (
-            state.local_members[number] for number in state.connection_numbers_by_key.get((name, peer.identifier), ())
+            state.local_members[number]
+            for number in state.connections_by_name_or_location.get((name, peer.identifier), ())
         )
-        if any(each.peer.is_same_process(peer) for each in own):
+        if any(each.peer_record.is_same_process(peer) for each in own):
             continue
-        number = state.last_adopted_member_number - 1
+        number = state.last_placeholder_connection_number - 1
         # The predecessor may have told it until then that it leads.
         until = now + rules.ttl_s
         local = LocalMember(
             group=name,
-            peer=peer,
-            value=member.value,
+            peer_record=peer,
+            value=member.encoded_peer,
             is_connected=False,
             last_heartbeat_at=now,
             has_joined=True,
-            leads_until=until,
+            leadership_expires_at=until,
         )
         if peer.boot == rules.boot:
-            effects.append(WatchProcess(number=number, process=peer.process))
+            effects.append(WatchProcessEffect(number=number, process=peer.process))
         else:
-            local = replace(local, end_reason="its machine was restarted", leads_until=0.0)
-        state = replace(state, last_adopted_member_number=number).with_local_member(number, local)
+            local = replace(local, membership_end_reason="its machine was restarted", leadership_expires_at=0.0)
+        state = replace(state, last_placeholder_connection_number=number).with_local_member(number, local)
     return state, effects
 
 
 def _iter_known_keys(state: PeersSession) -> Iterable[str]:
-    yield keys.REVISION_OFFSET_KEY
+    yield keys.FENCING_TOKEN_OFFSET_KEY
     for name, group in state.groups.items():
         yield from (keys.build_member_key(name, each) for each in group.members)
         yield from group.candidates
@@ -538,21 +573,28 @@ def _iter_known_keys(state: PeersSession) -> Iterable[str]:
 
 def _plan_store_requests(state: PeersSession, now: float, rules: SessionSettings) -> tuple[PeersSession, list[Request]]:
     # A list counts only while the lease certainly lasts.
-    following, found = follower.take_due_requests(
+    following, found = follower.collect_due_etcd_requests(
         state.follower, now, rules, may_list=state.has_valid_lease(now, rules)
     )
     if following is not state.follower:
         state = replace(state, follower=following)
     requests: list[Request] = [*found]
     must_shut_out = (
-        state.is_taking_over_lease and state.takeover_change_number is None and not state.has_fenced_previous_daemon
+        state.is_taking_over_lease
+        and state.lease_takeover_transaction_number is None
+        and not state.has_locked_out_previous_daemon
     )
-    if must_shut_out and state.lease is not None and state.is_current and state.is_listed_since_lease_lapse:
-        key, number = keys.build_daemon_key(state.lease.number), state.last_change_number + 1
-        condition = HasRevision(key=key, mod_revision=state.daemon_key_revision)
+    if (
+        must_shut_out
+        and state.lease is not None
+        and state.are_keys_up_to_date
+        and state.has_reread_keys_after_lease_loss
+    ):
+        key, number = keys.build_daemon_key(state.lease.number), state.last_transaction_number + 1
+        condition = HasRevision(key=key, mod_revision=state.lease_takeover_revision)
         put = Put(key=key, value="", lease=state.lease.number)
         requests.append(ChangeStore(number=number, operations=(put,), conditions=(condition,)))
-        state = replace(state, last_change_number=number, takeover_change_number=number)
+        state = replace(state, last_transaction_number=number, lease_takeover_transaction_number=number)
     return state, requests
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import GrantedLease, KeyWatcherState
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.peers.group import GroupChange, GroupState
+from quaestor_actors.core.peers.group import GroupMembershipChange, GroupState
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store_requests import (
@@ -24,7 +24,7 @@ from quaestor_actors.core.table import PersistentMap
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind, RefusalKind
 
-MemberIndexKey = tuple[str, str] | Location
+MemberNameOrLocation = tuple[str, str] | Location
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +47,7 @@ class SessionSettings:
     @property
     def lease_margin_s(self) -> float:
         """The number of seconds before the end of the lease at which its members stop leading."""
-        return follower.compute_lease_margin_s(self.ttl_s)
+        return follower.compute_lease_safety_margin_s(self.ttl_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,15 +58,15 @@ class LocalMember:
     """
 
     group: str
-    peer: PeerRecord
+    peer_record: PeerRecord
     value: str
-    """The JSON encoding of `peer`, which is stored under the member's etcd key."""
+    """The JSON encoding of `peer_record`, which is stored under the member's etcd key."""
     is_connected: bool = True
     last_heartbeat_at: float
     """The time of the member's last heartbeat."""
     has_joined: bool = False
     """Whether the member was told that it has joined."""
-    join_refusal_deadline: float = inf
+    duplicate_identifier_deadline: float = inf
     """The time at which the join is refused if another member still has the same identifier.
 
     It is infinite if no other member has the identifier.
@@ -75,7 +75,7 @@ class LocalMember:
     """The fencing token that the member was last sent, or 0 if it was told that it does not lead."""
     is_heartbeat_answered: bool = False
     """Whether the member has had an answer to its last heartbeat."""
-    leads_until: float = 0.0
+    leadership_expires_at: float = 0.0
     """The time until which the member may believe that it leads."""
     stop_reason: str = ""
     """The reason why the member was asked to stop leading, or empty if it was not asked."""
@@ -86,28 +86,28 @@ class LocalMember:
 
     That deletion may take effect at any later time.
     """
-    end_reason: str = ""
+    membership_end_reason: str = ""
     """The reason why the membership has ended, or empty if it continues."""
-    pending_change_number: int | None = None
+    pending_transaction_number: int | None = None
     """The number of the etcd transaction on the member's keys that is in flight, if any."""
-    next_change_at: float = 0.0
+    next_transaction_at: float = 0.0
     """The earliest time for the next etcd transaction on the member's keys."""
     retry_delay_s: float = 0.0
     """The delay before the member's failed etcd transaction is retried, or 0 after a success."""
-    awaited_revision: int = 0
+    last_write_revision: int = 0
     """The etcd revision of the member's last transaction, which the watch must reach before the next one."""
-    next_check_at: float = inf
+    next_reconcile_at: float = inf
     """The time at which the member is next reconciled, even if no event arrives."""
 
     @property
     def name(self) -> tuple[str, str]:
         """The member's group and identifier."""
-        return self.group, self.peer.identifier
+        return self.group, self.peer_record.identifier
 
     @property
     def services(self) -> tuple[Location, ...]:
         """The locations at which the member serves."""
-        return self.peer.services
+        return self.peer_record.services
 
     def has_heartbeat_timed_out(self, now: float, rules: SessionSettings) -> bool:
         """Return whether the member has sent no heartbeat for the lease's time to live.
@@ -117,8 +117,8 @@ class LocalMember:
         return (self.has_joined or not self.is_connected) and now >= self.last_heartbeat_at + rules.ttl_s
 
     @property
-    def index_keys(self) -> Iterable[MemberIndexKey]:
-        """The keys under which `PeersSession.connection_numbers_by_key` lists the member."""
+    def name_and_locations(self) -> Iterable[MemberNameOrLocation]:
+        """The keys under which `PeersSession.connections_by_name_or_location` lists the member."""
         yield self.name
         yield from dict.fromkeys(self.services)
 
@@ -143,15 +143,15 @@ class PeersSession:
     """The state of a peers daemon for one etcd. Times are seconds of a clock that runs during a suspend."""
 
     follower: KeyWatcherState = field(default_factory=KeyWatcherState)
-    change_failed_at: float = -inf
+    last_transaction_failed_at: float = -inf
     """The time at which a change of the store last failed."""
     groups: PersistentMap[str, GroupState] = field(default_factory=PersistentMap)
-    token_offset: int = 0
+    fencing_token_offset: int = 0
     """The offset that is added to etcd revisions to give the fencing tokens that members see.
 
-    It is the value of `keys.REVISION_OFFSET_KEY`. The tokens in this state are the store's plain revisions.
+    It is the value of `keys.FENCING_TOKEN_OFFSET_KEY`. The tokens in this state are the store's plain revisions.
     """
-    is_listed_since_lease_lapse: bool = False
+    has_reread_keys_after_lease_loss: bool = False
     """Whether the daemon has read all group keys again since it last feared that its lease had expired.
 
     If the lease has expired, etcd has deleted the keys under it, so an older reading cannot be trusted.
@@ -163,7 +163,7 @@ class PeersSession:
 
     leaders among them keep leading.
     """
-    daemon_key_revision: int = 0
+    lease_takeover_revision: int = 0
     """The etcd revision of the key that a restarted daemon writes to take over the lease, or 0 without one.
 
     Each transaction on a member's keys requires this revision, so late requests of a previous daemon fail.
@@ -175,24 +175,26 @@ class PeersSession:
 
     Members without a connection have negative numbers.
     """
-    connection_numbers_by_key: PersistentMap[MemberIndexKey, tuple[int, ...]] = field(default_factory=PersistentMap)
+    connections_by_name_or_location: PersistentMap[MemberNameOrLocation, tuple[int, ...]] = field(
+        default_factory=PersistentMap
+    )
     """The connection numbers of the local members, indexed by member name and by location.
 
     Usually there is one number for each.
     """
-    members_by_pending_change: PersistentMap[int, int] = field(default_factory=PersistentMap)
+    connections_by_pending_transaction: PersistentMap[int, int] = field(default_factory=PersistentMap)
     """The member's connection number for each etcd transaction in flight, by transaction number."""
-    last_change_number: int = 0
-    last_adopted_member_number: int = 0
-    takeover_change_number: int | None = None
+    last_transaction_number: int = 0
+    last_placeholder_connection_number: int = 0
+    lease_takeover_transaction_number: int | None = None
     """The number of the etcd transaction that takes over the previous daemon's lease, while in flight."""
-    has_fenced_previous_daemon: bool = False
+    has_locked_out_previous_daemon: bool = False
     """Whether this restarted daemon has written the key that makes the previous daemon's requests fail.
 
     It is true only during the takeover of the lease, until the etcd watch has delivered all earlier changes.
     """
     pending_hand_overs: tuple[PendingHandOver, ...] = ()
-    next_check_at: float = inf
+    next_reconcile_at: float = inf
     """The earliest time at which a local member must be reconciled, even if no event arrives."""
 
     @property
@@ -206,7 +208,7 @@ class PeersSession:
         return self.follower.revision
 
     @property
-    def is_current(self) -> bool:
+    def are_keys_up_to_date(self) -> bool:
         """Whether the groups' keys have been read from etcd, so that the watch can continue from there."""
         return self.follower.are_keys_up_to_date
 
@@ -231,33 +233,33 @@ class PeersSession:
         state = replace(
             self,
             local_members=self.local_members.with_entry(number, local),
-            next_check_at=min(self.next_check_at, local.next_check_at),
+            next_reconcile_at=min(self.next_reconcile_at, local.next_reconcile_at),
         )
         if number in self.local_members:
             return state
-        member_numbers = self.connection_numbers_by_key
-        for each in local.index_keys:
+        member_numbers = self.connections_by_name_or_location
+        for each in local.name_and_locations:
             member_numbers = member_numbers.with_entry(each, (*member_numbers.get(each, ()), number))
-        return replace(state, connection_numbers_by_key=member_numbers)
+        return replace(state, connections_by_name_or_location=member_numbers)
 
     def drop_local_member(self, number: int) -> PeersSession:
         """Return a copy of the session from which a local member is removed."""
-        local, member_numbers = self.local_members[number], self.connection_numbers_by_key
-        for each in local.index_keys:
+        local, member_numbers = self.local_members[number], self.connections_by_name_or_location
+        for each in local.name_and_locations:
             others = tuple(other for other in member_numbers[each] if other != number)
             member_numbers = (
                 member_numbers.with_entry(each, others) if others else member_numbers.with_key_removed(each)
             )
         members_by_pending_change = (
-            self.members_by_pending_change
-            if local.pending_change_number is None
-            else self.members_by_pending_change.with_key_removed(local.pending_change_number)
+            self.connections_by_pending_transaction
+            if local.pending_transaction_number is None
+            else self.connections_by_pending_transaction.with_key_removed(local.pending_transaction_number)
         )
         return replace(
             self,
             local_members=self.local_members.with_key_removed(number),
-            connection_numbers_by_key=member_numbers,
-            members_by_pending_change=members_by_pending_change,
+            connections_by_name_or_location=member_numbers,
+            connections_by_pending_transaction=members_by_pending_change,
         )
 
 
@@ -351,7 +353,7 @@ Event = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WatchProcess:
+class WatchProcessEffect:
     """Watch for the end of a member's process.
 
     The answer is `PeerProcessEnded`, which comes at once if there is no such process.
@@ -401,7 +403,7 @@ class StopLeading:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ForgetMember:
+class ForgetMemberEffect:
     """Forget a member whose keys are gone."""
 
     number: int
@@ -415,13 +417,13 @@ class GroupChanged:
     """
 
     group: str
-    change: GroupChange
+    change: GroupMembershipChange
     is_initial_snapshot: bool
     """Whether the group existed before, and the daemon has only just learned of it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HandOverAnswered:
+class AnswerHandOverEffect:
     """Tell the requester of a leadership hand-over who leads now, or why the request failed."""
 
     number: int
@@ -436,12 +438,12 @@ class HandOverAnswered:
 Request = follower.KeyWatcherRequest | ChangeStore
 Effect = (
     Request
-    | WatchProcess
+    | WatchProcessEffect
     | JoinAccepted
     | JoinRefused
     | LeadershipStatus
     | StopLeading
-    | ForgetMember
+    | ForgetMemberEffect
     | GroupChanged
-    | HandOverAnswered
+    | AnswerHandOverEffect
 )

@@ -29,7 +29,7 @@ from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasRev
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WriteSlot:
+class WriteGuardKey:
     """An etcd key that each write also changes, so that a retried write takes effect only once.
 
     The key belongs to the daemon, and one write at a time uses it.
@@ -39,7 +39,7 @@ class WriteSlot:
     revision: int = 0
     """The etcd revision of this key's last change, or 0 if the key has yet to be created."""
 
-    def is_lost(self, found: KeyValue | None) -> bool:
+    def is_missing_or_outdated(self, found: KeyValue | None) -> bool:
         """Return whether the entry read from etcd is missing, or older than the last known change of this key.
 
         That happens if the lease has expired, or if etcd's data was replaced by an older copy.
@@ -48,56 +48,54 @@ class WriteSlot:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WriteSlotPool:
+class WriteGuardKeyPool:
     """A peers daemon's reusable guard keys, each of which makes one retried etcd write apply only once."""
 
-    prefix: str
+    key_prefix: str
     """The prefix of these etcd keys. No other daemon uses it, not even a later one with the same lease."""
     lease: int
-    free_slots: tuple[WriteSlot, ...] = ()
-    unresolved_slots: tuple[WriteSlot, ...] = ()
+    free_keys: tuple[WriteGuardKey, ...] = ()
+    retired_keys: tuple[WriteGuardKey, ...] = ()
     """The guard keys of writes whose outcome is unknown. They are not used again, and will be deleted."""
-    last_slot_number: int = 0
+    last_key_number: int = 0
 
-    def acquire(self) -> tuple[WriteSlotPool, WriteSlot]:
+    def acquire_key(self) -> tuple[WriteGuardKeyPool, WriteGuardKey]:
         """Take a free or new guard key for one etcd write, and return the updated pool and that key."""
-        if self.free_slots:
-            return replace(self, free_slots=self.free_slots[:-1]), self.free_slots[-1]
-        return replace(self, last_slot_number=self.last_slot_number + 1), WriteSlot(
-            key=f"{self.prefix}{self.last_slot_number + 1}"
+        if self.free_keys:
+            return replace(self, free_keys=self.free_keys[:-1]), self.free_keys[-1]
+        return replace(self, last_key_number=self.last_key_number + 1), WriteGuardKey(
+            key=f"{self.key_prefix}{self.last_key_number + 1}"
         )
 
-    def release(self, slot: WriteSlot) -> WriteSlotPool:
+    def release_key(self, slot: WriteGuardKey) -> WriteGuardKeyPool:
         """Return the pool with a guard key free for reuse, after its write has ended with a known outcome.
 
         A key from the pool of the previous lease is ignored.
         """
-        return replace(self, free_slots=(*self.free_slots, slot)) if slot.key.startswith(self.prefix) else self
+        return replace(self, free_keys=(*self.free_keys, slot)) if slot.key.startswith(self.key_prefix) else self
 
-    def abandon(self, slot: WriteSlot) -> WriteSlotPool:
+    def retire_after_unknown_outcome(self, slot: WriteGuardKey) -> WriteGuardKeyPool:
         """Return the pool with a guard key listed for deletion, because the outcome of its write is unknown.
 
         A key from the pool of the previous lease is ignored.
         """
-        return (
-            replace(self, unresolved_slots=(*self.unresolved_slots, slot)) if slot.key.startswith(self.prefix) else self
-        )
+        return replace(self, retired_keys=(*self.retired_keys, slot)) if slot.key.startswith(self.key_prefix) else self
 
-    def discard_free_slots(self) -> WriteSlotPool:
+    def discard_free_keys(self) -> WriteGuardKeyPool:
         """Return the pool without its free guard keys. If etcd has lost one key, it may have lost these, too."""
-        return replace(self, free_slots=())
+        return replace(self, free_keys=())
 
-    def plan_unresolved_slot_deletion(self) -> tuple[tuple[WriteSlot, ...], tuple[Operation, ...]]:
+    def plan_deleting_retired_keys(self) -> tuple[tuple[WriteGuardKey, ...], tuple[Operation, ...]]:
         """Return the next batch of retired guard keys, and the etcd operations that delete them."""
-        slots = self.unresolved_slots[:MAX_OPERATIONS]
+        slots = self.retired_keys[:MAX_OPERATIONS]
         return slots, tuple(Delete(key=each.key) for each in slots)
 
-    def forget_deleted_slots(self, slots: Collection[WriteSlot]) -> WriteSlotPool:
+    def forget_deleted_keys(self, slots: Collection[WriteGuardKey]) -> WriteGuardKeyPool:
         """Return the pool without the given retired guard keys, which have been deleted from etcd."""
-        return replace(self, unresolved_slots=tuple(each for each in self.unresolved_slots if each not in slots))
+        return replace(self, retired_keys=tuple(each for each in self.retired_keys if each not in slots))
 
 
-class WritePhase(StrEnum):
+class ExactlyOnceWritePhase(StrEnum):
     """The phases of an etcd write that must take effect exactly once.
 
     Each request stores the name of its phase in the write's guard key, so reading that key shows which succeeded.
@@ -109,24 +107,24 @@ class WritePhase(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WriteResult:
+class ExactlyOnceWriteResult:
     """The final result of an exactly-once write to etcd, which tells whether the write took effect."""
 
-    slot: WriteSlot
+    guard_key: WriteGuardKey
     revision: int
     """The etcd revision at which the write took effect, or 0 if it has not and never will."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WriteInFlight:
+class ExactlyOnceWrite:
     """The state of an unfinished etcd write that may be retried, but must take effect at most once."""
 
     operations: tuple[Operation, ...]
-    conditions: tuple[Condition, ...]
-    slot: WriteSlot
+    transaction_conditions: tuple[Condition, ...]
+    guard_key: WriteGuardKey
     lease: int
-    phase: WritePhase = WritePhase.WRITE
-    has_unanswered_request: bool = False
+    phase: ExactlyOnceWritePhase = ExactlyOnceWritePhase.WRITE
+    has_unanswered_attempt: bool = False
     """Whether etcd has not answered an earlier attempt of this write, which may still take effect."""
 
     def build_transaction(self) -> tuple[tuple[Operation, ...], tuple[Condition, ...]]:
@@ -134,41 +132,50 @@ class WriteInFlight:
 
         This does not apply to the phase that only reads the guard key.
         """
-        own = HasRevision(key=self.slot.key, mod_revision=self.slot.revision)
-        put = Put(key=self.slot.key, value=self.phase, lease=self.lease)
-        if self.phase is WritePhase.CLOSE:
+        own = HasRevision(key=self.guard_key.key, mod_revision=self.guard_key.revision)
+        put = Put(key=self.guard_key.key, value=self.phase, lease=self.lease)
+        if self.phase is ExactlyOnceWritePhase.CLOSE:
             return (put,), (own,)
-        return (*self.operations, put), (own, *self.conditions)
+        return (*self.operations, put), (own, *self.transaction_conditions)
 
-    def on_no_answer(self) -> WriteInFlight:
+    def on_no_answer(self) -> ExactlyOnceWrite:
         """Return the write's new state after etcd has not answered a request."""
-        return replace(self, has_unanswered_request=True)
+        return replace(self, has_unanswered_attempt=True)
 
-    def on_answer(self, outcome: Outcome) -> WriteInFlight | WriteResult:
+    def on_answer(self, outcome: Outcome) -> ExactlyOnceWrite | ExactlyOnceWriteResult:
         """Return the write's new state, or its result, after etcd has answered a transaction."""
         if outcome.succeeded:
-            slot = replace(self.slot, revision=outcome.revision)
-            return WriteResult(slot=slot, revision=outcome.revision if self.phase is WritePhase.WRITE else 0)
-        if not self.has_unanswered_request:
-            return WriteResult(slot=self.slot, revision=0)
-        return replace(self, phase=WritePhase.READ_SLOT if self.phase is WritePhase.CLOSE else WritePhase.CLOSE)
+            slot = replace(self.guard_key, revision=outcome.revision)
+            return ExactlyOnceWriteResult(
+                guard_key=slot, revision=outcome.revision if self.phase is ExactlyOnceWritePhase.WRITE else 0
+            )
+        if not self.has_unanswered_attempt:
+            return ExactlyOnceWriteResult(guard_key=self.guard_key, revision=0)
+        return replace(
+            self,
+            phase=ExactlyOnceWritePhase.READ_SLOT
+            if self.phase is ExactlyOnceWritePhase.CLOSE
+            else ExactlyOnceWritePhase.CLOSE,
+        )
 
-    def on_error(self) -> WriteInFlight:
+    def on_error(self) -> ExactlyOnceWrite:
         """Return the write's next state after an etcd error, which is to read its guard key for the outcome."""
-        return replace(self, phase=WritePhase.READ_SLOT)
+        return replace(self, phase=ExactlyOnceWritePhase.READ_SLOT)
 
-    def on_slot_read(self, found: KeyValue | None) -> WriteInFlight | WriteResult | None:
+    def on_guard_key_read(self, found: KeyValue | None) -> ExactlyOnceWrite | ExactlyOnceWriteResult | None:
         """Return the write's next state or its result, judging by its guard key as just read from etcd.
 
         Return None if etcd has lost that key, so that the write's outcome stays unknown.
         """
-        if found is None or self.slot.is_lost(found):
+        if found is None or self.guard_key.is_missing_or_outdated(found):
             return None
-        if found.mod_revision == self.slot.revision:
+        if found.mod_revision == self.guard_key.revision:
             return (
-                replace(self, phase=WritePhase.CLOSE)
-                if self.has_unanswered_request
-                else WriteResult(slot=self.slot, revision=0)
+                replace(self, phase=ExactlyOnceWritePhase.CLOSE)
+                if self.has_unanswered_attempt
+                else ExactlyOnceWriteResult(guard_key=self.guard_key, revision=0)
             )
-        slot = replace(self.slot, revision=found.mod_revision)
-        return WriteResult(slot=slot, revision=found.mod_revision if found.value == WritePhase.WRITE else 0)
+        slot = replace(self.guard_key, revision=found.mod_revision)
+        return ExactlyOnceWriteResult(
+            guard_key=slot, revision=found.mod_revision if found.value == ExactlyOnceWritePhase.WRITE else 0
+        )

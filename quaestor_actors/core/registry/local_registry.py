@@ -30,7 +30,7 @@ class LocalRegistry:
     awaited_owners: frozenset[str] = frozenset()
 
     @property
-    def is_complete(self) -> bool:
+    def has_all_registrations(self) -> bool:
         """Whether all awaited owners have announced their registrations."""
         return not self.awaited_owners
 
@@ -43,7 +43,7 @@ def replace_registrations(registry: LocalRegistry, owner: str, registrations: It
     return replace(registry, entries=MappingProxyType(entries), awaited_owners=registry.awaited_owners - {owner})
 
 
-def replace_unclaimed_registrations(
+def replace_registrations_unless_taken(
     registry: LocalRegistry, owner: str, registrations: Iterable[Registration]
 ) -> LocalRegistry:
     """Replace all registrations of one agent, but skip the locations that another agent has registered."""
@@ -77,6 +77,6 @@ def deregister(registry: LocalRegistry, owner: str, registrations: Iterable[Regi
     return replace(registry, entries=MappingProxyType(entries))
 
 
-def stop_waiting_for_owners(registry: LocalRegistry) -> LocalRegistry:
+def stop_awaiting_agent_registrations(registry: LocalRegistry) -> LocalRegistry:
     """Return the registry marked as complete, although some agents have not sent their registrations yet."""
     return replace(registry, awaited_owners=frozenset())

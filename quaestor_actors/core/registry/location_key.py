@@ -15,7 +15,7 @@ import re
 
 from quaestor_actors.core.location import Location
 
-PREFIX = "services/"
+LOCATION_KEY_PREFIX = "services/"
 """The prefix of all keys of locations."""
 
 _HIGHEST_PORT = 65535
@@ -27,13 +27,13 @@ _PORT_PATTERN = re.compile("[1-9][0-9]{0,4}")
 def build_location_key(location: Location) -> str:
     """Return the key of a location."""
     scope, service, host = map(escape_key_part, (location.scope, location.service_name, location.host_name))
-    return f"{PREFIX}{scope}/{service}/{host}/{location.port}/{'https' if location.use_tls else 'http'}"
+    return f"{LOCATION_KEY_PREFIX}{scope}/{service}/{host}/{location.port}/{'https' if location.use_tls else 'http'}"
 
 
 def parse_location_key(key: str) -> Location | None:
     """Parse an etcd key into a service location, or return None if it is not a location's key."""
-    parts = key.removeprefix(PREFIX).split("/")
-    if not key.startswith(PREFIX) or len(parts) != _KEY_PART_COUNT:
+    parts = key.removeprefix(LOCATION_KEY_PREFIX).split("/")
+    if not key.startswith(LOCATION_KEY_PREFIX) or len(parts) != _KEY_PART_COUNT:
         return None
     scope, service, host, port, scheme = parts
     if not service or not host or scheme not in {"http", "https"}:

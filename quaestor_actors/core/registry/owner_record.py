@@ -11,7 +11,7 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypedDict
 
-PREFIX = "quaestor/owners/"
+LEASE_OWNER_KEY_PREFIX = "quaestor/owners/"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,13 +27,13 @@ class LeaseOwner:
 
 def build_owner_key(lease: int) -> str:
     """Return the etcd key of the record that names a lease's owner."""
-    return f"{PREFIX}{lease:x}"
+    return f"{LEASE_OWNER_KEY_PREFIX}{lease:x}"
 
 
 def parse_owner_key(key: str) -> int | None:
     """Return the lease ID in the key of an owner record, or None if it is another kind of key."""
-    digits = key.removeprefix(PREFIX)
-    if not key.startswith(PREFIX) or not digits or set(digits) - set("0123456789abcdef"):
+    digits = key.removeprefix(LEASE_OWNER_KEY_PREFIX)
+    if not key.startswith(LEASE_OWNER_KEY_PREFIX) or not digits or set(digits) - set("0123456789abcdef"):
         return None
     return int(digits, 16)
 

@@ -17,22 +17,22 @@ from quaestor_actors.core.follower import GrantedLease, KeyWatcherState, KeyWatc
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.registry.location_key import build_location_key, parse_location_key
 from quaestor_actors.core.registry.registrar_state import (
+    AllLocalRegistrationsReceived,
     Effect,
     Event,
+    LocationKeptAfterOutage,
     LogWarning,
     NotifySubscribers,
     OwnRegistrationsChanged,
-    OwnRegistrationsComplete,
     RegistrarSettings,
     RegistrarState,
     StoredLocation,
-    VanishedLocation,
 )
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import KeyWriteFailed, KeyWriteSucceeded, RevokeLease, WriteKeys
 
-MIN_OUTAGE_S = 1.0
+ETCD_OUTAGE_THRESHOLD_S = 1.0
 """The seconds after which a store error counts as an outage.
 
 Before that, no lease has ended, and the error is not reported.
@@ -41,7 +41,7 @@ Before that, no lease has ended, and the error is not reported.
 MIN_KEY_REWRITE_INTERVAL_S = 1.0
 """The minimum seconds between two writes of a key that another client keeps deleting."""
 
-ChangedLocations = set[Location] | None
+ChangedLocationsOrAll = set[Location] | None
 """The locations whose registration may have changed, or None for all locations."""
 
 _NO_TLS = ClientTls()
@@ -65,11 +65,11 @@ def create_registrar(
         kept_incarnations: the predecessor's incarnations, so that subscribers see the same incarnations.
     """
     return RegistrarState(
-        fallback_registrations=tuple(fallback),
+        registrations_until_etcd_answers=tuple(fallback),
         kept_incarnations=dict(kept_incarnations or {}),
         follower=KeyWatcherState(lease=None if lease == NO_LEASE else GrantedLease(number=lease, expires_at=now)),
         previous_lease=previous_lease,
-        own_leases=frozenset({lease, previous_lease} - {NO_LEASE}),
+        current_and_past_lease_ids=frozenset({lease, previous_lease} - {NO_LEASE}),
         created_at=now,
     )
 
@@ -82,7 +82,7 @@ def decide(
     state = _clear_error_if_recovered(state, now, rules)
     state, expired = _drop_locations_after_grace(state, now)
     touched = None if touched is None else touched | expired
-    following, requests = follower.take_due_requests(state.follower, now, rules)
+    following, requests = follower.collect_due_etcd_requests(state.follower, now, rules)
     state = replace(state, follower=following)
     state, writes = _plan_next_write(state, now)
     state, revocations = _plan_lease_revocation(state)
@@ -99,14 +99,14 @@ def compute_next_deadline(state: RegistrarState, now: float, rules: RegistrarSet
         *follower.list_deadlines(state.follower, rules),
         *(held.expires_at for held in state.vanished_locations.values()),
     ]
-    if state.view is None and state.has_all_own_registrations:
+    if state.view is None and state.have_all_local_agents_registered:
         times.append(state.created_at + rules.first_listing_timeout_s)
-    if state.rewrite_at is not None:
-        times.append(state.rewrite_at)
+    if state.rewrite_deleted_keys_at is not None:
+        times.append(state.rewrite_deleted_keys_at)
     if state.last_error is not None:
-        times.append(state.last_error.since + MIN_OUTAGE_S)
-    if state.dirty_keys:
-        times.append(state.next_write_at)
+        times.append(state.last_error.since + ETCD_OUTAGE_THRESHOLD_S)
+    if state.keys_to_sync:
+        times.append(state.retry_failed_write_at)
     # Whatever is due by now was decided on, or waits for an event.
     return min((at for at in times if at > now), default=None)
 
@@ -114,7 +114,7 @@ def compute_next_deadline(state: RegistrarState, now: float, rules: RegistrarSet
 def classify_store_state(state: RegistrarState, now: float) -> StoreConnectionState:
     """Return the state of the connection to the store, as it is shown to users."""
     if state.has_listed_store_keys:
-        return StoreConnectionState.DEGRADED if _is_outage(state, now) else StoreConnectionState.FOLLOWING
+        return StoreConnectionState.DEGRADED if _is_etcd_outage(state, now) else StoreConnectionState.FOLLOWING
     return StoreConnectionState.CONNECTING if state.view is None else StoreConnectionState.FALLBACK
 
 
@@ -123,12 +123,12 @@ def classify_store_state(state: RegistrarState, now: float) -> StoreConnectionSt
 
 def _handle_event(
     state: RegistrarState, event: Event, now: float, rules: RegistrarSettings
-) -> tuple[RegistrarState, ChangedLocations, list[Effect]]:
+) -> tuple[RegistrarState, ChangedLocationsOrAll, list[Effect]]:
     match event:
         case OwnRegistrationsChanged():
             return *_apply_own_registration_changes(state, event), []
-        case OwnRegistrationsComplete():
-            return replace(state, has_all_own_registrations=True), None, []
+        case AllLocalRegistrationsReceived():
+            return replace(state, have_all_local_agents_registered=True), None, []
         case KeyWriteSucceeded():
             # A key without lease was in the view as another cluster's; now it is ours.
             return (
@@ -149,29 +149,29 @@ def _handle_event(
 
 def _apply_own_registration_changes(
     state: RegistrarState, event: OwnRegistrationsChanged
-) -> tuple[RegistrarState, ChangedLocations]:
+) -> tuple[RegistrarState, ChangedLocationsOrAll]:
     own = dict(state.own_registrations)
     for location in event.removed_locations:
         own.pop(build_location_key(location), None)
     own.update({build_location_key(added.location): added for added in event.added_registrations})
     touched = {*event.removed_locations, *(added.location for added in event.added_registrations)}
-    dirty = state.dirty_keys | {build_location_key(location) for location in touched}
+    dirty = state.keys_to_sync | {build_location_key(location) for location in touched}
     # A held location that is registered here is no longer another cluster's.
     held = {
         location: each for location, each in state.vanished_locations.items() if build_location_key(location) not in own
     }
-    return replace(state, own_registrations=own, dirty_keys=dirty, vanished_locations=held), touched
+    return replace(state, own_registrations=own, keys_to_sync=dirty, vanished_locations=held), touched
 
 
 def _handle_write_failure(state: RegistrarState, event: KeyWriteFailed, now: float) -> RegistrarState:
-    following = follower.with_outage(state.follower, event.reason, now)
+    following = follower.record_etcd_outage(state.follower, event.reason, now)
     return replace(
         state,
         follower=following,
         is_writing=False,
         has_last_write_succeeded=False,
-        next_write_at=now + follower.compute_retry_delay_s(following, now, is_refused=event.is_refused),
-        dirty_keys=state.dirty_keys | frozenset(event.keys),
+        retry_failed_write_at=now + follower.compute_retry_delay_s(following, now, is_refused=event.is_refused),
+        keys_to_sync=state.keys_to_sync | frozenset(event.keys),
     )
 
 
@@ -180,23 +180,23 @@ def _handle_write_failure(state: RegistrarState, event: KeyWriteFailed, now: flo
 
 def _apply_store_update(
     state: RegistrarState, following: KeyWatcherState, update: KeyWatcherUpdate, now: float, rules: RegistrarSettings
-) -> tuple[RegistrarState, ChangedLocations, list[Effect]]:
+) -> tuple[RegistrarState, ChangedLocationsOrAll, list[Effect]]:
     before, state = state.follower, replace(state, follower=following)
-    if state.lease != NO_LEASE and state.lease not in state.own_leases:
-        state = replace(state, own_leases=state.own_leases | {state.lease})
+    if state.lease != NO_LEASE and state.lease not in state.current_and_past_lease_ids:
+        state = replace(state, current_and_past_lease_ids=state.current_and_past_lease_ids | {state.lease})
     match update:
         case Listing():
-            holds = update.revision < before.revision or _should_keep_vanished_locations(state, now)
+            holds = update.revision < before.revision or _is_during_or_just_after_outage(state, now)
             state, warnings = _apply_key_listing(state, update, now, rules, holds=holds)
             return state, None, [*warnings]
         case WatchBatch():
             if not before.is_watching:
-                state = _restart_grace_periods(state, now, rules)
+                state = _extend_vanished_location_expiry(state, now, rules)
             state, touched, warnings = _apply_watch_batch(state, update, now, rules)
             return state, touched, [*warnings]
         case LeaseLoss.CERTAIN:
             # The cause may have ended the leases of others.
-            return replace(state, keep_vanished_until=now + rules.vanished_location_grace_s), set(), []
+            return replace(state, post_outage_grace_ends_at=now + rules.vanished_location_grace_s), set(), []
         case _:
             return state, set(), []
 
@@ -223,18 +223,20 @@ def _apply_key_listing(
     }
     if holds:
         held |= {
-            gone.location: VanishedLocation(
+            gone.location: LocationKeptAfterOutage(
                 registration=_to_registration(gone, rules), expires_at=now + rules.vanished_location_grace_s
             )
             for key, gone in state.stored_locations.items()
             if key not in stored and _belongs_to_other_cluster(state, key, gone)
         }
-    state, warnings = _warn_of_unknown_keys(state, unknown_keys)
+    state, warnings = _warn_once_of_unparsable_keys(state, unknown_keys)
     # Any of them may have changed; `_plan_next_write` skips those that are right.
-    ours = {key for key, each in stored.items() if each.lease in state.own_leases}
+    ours = {key for key, each in stored.items() if each.lease in state.current_and_past_lease_ids}
     dirty = frozenset(state.own_registrations) | ours
     kept_incarnations = {
-        key: _build_incarnation_pair(each) for key, each in stored.items() if each.incarnation != each.create_revision
+        key: _get_revision_and_incarnation(each)
+        for key, each in stored.items()
+        if each.incarnation != each.create_revision
     }
     state = replace(
         state,
@@ -242,7 +244,7 @@ def _apply_key_listing(
         stored_locations=stored,
         vanished_locations=held,
         has_listed_store_keys=True,
-        dirty_keys=dirty,
+        keys_to_sync=dirty,
     )
     return state, warnings
 
@@ -251,7 +253,7 @@ def _apply_watch_batch(
     state: RegistrarState, batch: WatchBatch, now: float, rules: RegistrarSettings
 ) -> tuple[RegistrarState, set[Location], list[LogWarning]]:
     """Apply a batch of etcd watch events, and return the new state, the changed locations and warnings."""
-    holds = _should_keep_vanished_locations(state, now)
+    holds = _is_during_or_just_after_outage(state, now)
     stored, held = dict(state.stored_locations), dict(state.vanished_locations)
     touched: set[Location] = set()
     unknown_keys: list[str] = []
@@ -271,18 +273,18 @@ def _apply_watch_batch(
         elif before is not None:
             del stored[event.key]
             if holds and _belongs_to_other_cluster(state, event.key, before):
-                held[location] = VanishedLocation(
+                held[location] = LocationKeptAfterOutage(
                     registration=_to_registration(before, rules), expires_at=now + rules.vanished_location_grace_s
                 )
-    state, warnings = _warn_of_unknown_keys(state, unknown_keys)
-    dirty = state.dirty_keys | {build_location_key(location) for location in touched}
-    state = replace(state, kept_incarnations=_update_kept_incarnations(state, stored, batch))
-    return replace(state, stored_locations=stored, vanished_locations=held, dirty_keys=dirty), touched, warnings
+    state, warnings = _warn_once_of_unparsable_keys(state, unknown_keys)
+    dirty = state.keys_to_sync | {build_location_key(location) for location in touched}
+    state = replace(state, kept_incarnations=_update_incarnation_overrides(state, stored, batch))
+    return replace(state, stored_locations=stored, vanished_locations=held, keys_to_sync=dirty), touched, warnings
 
 
-def _restart_grace_periods(state: RegistrarState, now: float, rules: RegistrarSettings) -> RegistrarState:
+def _extend_vanished_location_expiry(state: RegistrarState, now: float, rules: RegistrarSettings) -> RegistrarState:
     """Restart the grace period of the vanished locations when the store answers again after an outage."""
-    if not state.vanished_locations or not _is_outage(state, now):
+    if not state.vanished_locations or not _is_etcd_outage(state, now):
         return state
     until = now + rules.vanished_location_grace_s
     return replace(
@@ -293,12 +295,12 @@ def _restart_grace_periods(state: RegistrarState, now: float, rules: RegistrarSe
     )
 
 
-def _should_keep_vanished_locations(state: RegistrarState, now: float) -> bool:
-    return now < state.keep_vanished_until or _is_outage(state, now)
+def _is_during_or_just_after_outage(state: RegistrarState, now: float) -> bool:
+    return now < state.post_outage_grace_ends_at or _is_etcd_outage(state, now)
 
 
 def _belongs_to_other_cluster(state: RegistrarState, key: str, stored: StoredLocation) -> bool:
-    return key not in state.own_registrations and stored.lease not in state.own_leases
+    return key not in state.own_registrations and stored.lease not in state.current_and_past_lease_ids
 
 
 def _build_stored_location(
@@ -321,16 +323,16 @@ def _build_stored_location(
     )
 
 
-def _build_incarnation_pair(stored: StoredLocation) -> tuple[int, int]:
+def _get_revision_and_incarnation(stored: StoredLocation) -> tuple[int, int]:
     return stored.create_revision, stored.incarnation
 
 
-def _update_kept_incarnations(
+def _update_incarnation_overrides(
     state: RegistrarState, stored: Mapping[str, StoredLocation], batch: WatchBatch
 ) -> Mapping[str, tuple[int, int]]:
     changed = {event.key: stored.get(event.key) for event in batch.events}
     new = {
-        key: _build_incarnation_pair(each)
+        key: _get_revision_and_incarnation(each)
         for key, each in changed.items()
         if each and each.incarnation != each.create_revision
     }
@@ -339,7 +341,9 @@ def _update_kept_incarnations(
     return {key: pair for key, pair in state.kept_incarnations.items() if key not in changed} | new
 
 
-def _warn_of_unknown_keys(state: RegistrarState, unknown_keys: list[str]) -> tuple[RegistrarState, list[LogWarning]]:
+def _warn_once_of_unparsable_keys(
+    state: RegistrarState, unknown_keys: list[str]
+) -> tuple[RegistrarState, list[LogWarning]]:
     if not unknown_keys or state.has_warned_of_unknown_keys:
         return state, []
     text = f"the store has unknown keys, such as {unknown_keys[0]!r}; they are skipped, without further warnings"
@@ -352,7 +356,7 @@ def _warn_of_unknown_keys(state: RegistrarState, unknown_keys: list[str]) -> tup
 def _can_notify_subscribers(state: RegistrarState, now: float, rules: RegistrarSettings) -> bool:
     if state.view is not None:
         return True
-    return state.has_all_own_registrations and (
+    return state.have_all_local_agents_registered and (
         state.has_listed_store_keys or now >= state.created_at + rules.first_listing_timeout_s
     )
 
@@ -383,7 +387,7 @@ def notify_subscribers(
         rules: say how to connect to the locations of others.
     """
     if state.view is None or touched is None:
-        return _rebuild_view_and_notify(state, rules)
+        return _recompute_all_and_notify_subscribers(state, rules)
     view = dict(state.view)
     added, removed = [], []
     for location in touched:
@@ -403,12 +407,16 @@ def notify_subscribers(
     ]
 
 
-def _rebuild_view_and_notify(
+def _recompute_all_and_notify_subscribers(
     state: RegistrarState, rules: RegistrarSettings
 ) -> tuple[RegistrarState, list[NotifySubscribers]]:
-    view = {each.location: each for each in state.fallback_registrations} if not state.has_listed_store_keys else {}
+    view = (
+        {each.location: each for each in state.registrations_until_etcd_answers}
+        if not state.has_listed_store_keys
+        else {}
+    )
     view |= {location: each.registration for location, each in state.vanished_locations.items()}
-    others = (each for each in state.stored_locations.values() if each.lease not in state.own_leases)
+    others = (each for each in state.stored_locations.values() if each.lease not in state.current_and_past_lease_ids)
     view |= {each.location: _to_registration(each, rules) for each in others}
     view |= {each.location: each for each in state.own_registrations.values()}
     before = state.view
@@ -427,13 +435,13 @@ def _find_registration(state: RegistrarState, location: Location, rules: Registr
     own, stored = state.own_registrations.get(key), state.stored_locations.get(key)
     if own is not None:
         return own
-    if stored is not None and stored.lease not in state.own_leases:
+    if stored is not None and stored.lease not in state.current_and_past_lease_ids:
         return _to_registration(stored, rules)
     if (held := state.vanished_locations.get(location)) is not None:
         return held.registration
     if state.has_listed_store_keys:
         return None
-    return next((each for each in state.fallback_registrations if each.location == location), None)
+    return next((each for each in state.registrations_until_etcd_answers if each.location == location), None)
 
 
 def _to_registration(stored: StoredLocation, rules: RegistrarSettings) -> Registration:
@@ -445,19 +453,21 @@ def _to_registration(stored: StoredLocation, rules: RegistrarSettings) -> Regist
 # Errors of the store
 
 
-def _is_outage(state: RegistrarState, now: float) -> bool:
+def _is_etcd_outage(state: RegistrarState, now: float) -> bool:
     """Return whether the store has been unusable for long enough to count as an outage."""
-    return state.last_error is not None and now >= state.last_error.since + MIN_OUTAGE_S
+    return state.last_error is not None and now >= state.last_error.since + ETCD_OUTAGE_THRESHOLD_S
 
 
 def _clear_error_if_recovered(state: RegistrarState, now: float, rules: RegistrarSettings) -> RegistrarState:
     # After a failed write, the store is sound again only when the next one has succeeded.
-    writes = state.has_last_write_succeeded or not (state.dirty_keys or state.is_writing)
-    following = follower.clear_resolved_outage(state.follower)
+    writes = state.has_last_write_succeeded or not (state.keys_to_sync or state.is_writing)
+    following = follower.clear_etcd_outage_if_recovered(state.follower)
     if state.last_error is None or following.outage is not None or not writes or state.lease == NO_LEASE:
         return state
-    hold_until = now + rules.vanished_location_grace_s if _is_outage(state, now) else state.keep_vanished_until
-    return replace(state, follower=following, keep_vanished_until=hold_until, has_last_write_succeeded=True)
+    hold_until = (
+        now + rules.vanished_location_grace_s if _is_etcd_outage(state, now) else state.post_outage_grace_ends_at
+    )
+    return replace(state, follower=following, post_outage_grace_ends_at=hold_until, has_last_write_succeeded=True)
 
 
 # Requests: what to write
@@ -472,17 +482,22 @@ def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState,
 
     the C# program quaestor-mini-cluster, which never deletes a location that has stopped serving.
     """
-    state = replace(state, rewrite_at=None)
-    if state.is_writing or not _can_write_to_store(state) or not state.dirty_keys or now < state.next_write_at:
+    state = replace(state, rewrite_deleted_keys_at=None)
+    if (
+        state.is_writing
+        or not _can_write_to_store(state)
+        or not state.keys_to_sync
+        or now < state.retry_failed_write_at
+    ):
         return state, []
     puts: list[tuple[str, str]] = []
     removals: list[tuple[str, int]] = []
     waiting: set[str] = set()
     rewrite_at: list[float] = []
-    for key in sorted(state.dirty_keys):
+    for key in sorted(state.keys_to_sync):
         stored = state.stored_locations.get(key)
-        if _needs_put(state, key):
-            lease, at = state.recent_writes.get(key, (NO_LEASE, 0.0))
+        if _should_write_location_key(state, key):
+            lease, at = state.last_write_by_key.get(key, (NO_LEASE, 0.0))
             if lease == state.lease and now < at + MIN_KEY_REWRITE_INTERVAL_S:
                 rewrite_at.append(at + MIN_KEY_REWRITE_INTERVAL_S)
                 waiting.add(key)
@@ -490,17 +505,17 @@ def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState,
                 puts.append((key, state.own_registrations[key].location.service_name))
             else:
                 waiting.add(key)
-        elif stored is not None and _needs_removal(state, key):
-            if state.has_all_own_registrations and len(removals) < MAX_OPERATIONS:
+        elif stored is not None and _should_delete_location_key(state, key):
+            if state.have_all_local_agents_registered and len(removals) < MAX_OPERATIONS:
                 removals.append((key, stored.lease))
             else:
                 waiting.add(key)
-    state = replace(state, dirty_keys=frozenset(waiting), rewrite_at=min(rewrite_at, default=None))
+    state = replace(state, keys_to_sync=frozenset(waiting), rewrite_deleted_keys_at=min(rewrite_at, default=None))
     if not puts and not removals:
         return state, []
     write = WriteKeys(lease=state.lease, puts=tuple(puts), removals=tuple(removals))
     removing = {key: state.stored_locations[key] for key, _ in removals}
-    return replace(state, is_writing=True, pending_removals=removing), [write]
+    return replace(state, is_writing=True, locations_being_deleted=removing), [write]
 
 
 def _handle_write_done(state: RegistrarState, done: KeyWriteSucceeded, now: float) -> RegistrarState:
@@ -508,22 +523,24 @@ def _handle_write_done(state: RegistrarState, done: KeyWriteSucceeded, now: floa
     stored = dict(state.stored_locations)
     if done.revision > state.follower.revision:
         # Otherwise the watch has already delivered these puts, and perhaps later changes.
-        stored |= _build_written_entries(state, done)
+        stored |= _build_stored_locations_from_write(state, done)
     for key in done.removed_keys:
         # If the entry is another one by now, the watch has delivered it since the write.
-        if key in stored and stored[key] == state.pending_removals.get(key):
+        if key in stored and stored[key] == state.locations_being_deleted.get(key):
             del stored[key]
     times: dict[str, tuple[int, float]] = {
-        key: at for key, at in state.recent_writes.items() if _is_recent_write(at, now)
+        key: at for key, at in state.last_write_by_key.items() if _is_too_recent_to_rewrite(at, now)
     }
     times |= dict.fromkeys(done.put_keys, (done.lease, now))
     for key in done.removed_keys:
         # We deleted it ourselves, so the limit on rewriting does not apply.
         times.pop(key, None)
-    return replace(state, stored_locations=stored, recent_writes=times, is_writing=False, has_last_write_succeeded=True)
+    return replace(
+        state, stored_locations=stored, last_write_by_key=times, is_writing=False, has_last_write_succeeded=True
+    )
 
 
-def _build_written_entries(state: RegistrarState, done: KeyWriteSucceeded) -> dict[str, StoredLocation]:
+def _build_stored_locations_from_write(state: RegistrarState, done: KeyWriteSucceeded) -> dict[str, StoredLocation]:
     put = {}
     for key in done.put_keys:
         before = state.stored_locations.get(key)
@@ -538,27 +555,33 @@ def _build_written_entries(state: RegistrarState, done: KeyWriteSucceeded) -> di
     return put
 
 
-def _needs_put(state: RegistrarState, key: str) -> bool:
+def _should_write_location_key(state: RegistrarState, key: str) -> bool:
     """Return whether a registration of this machine is missing in the store, or is not under the current lease.
 
     A key under another cluster's lease needs no put.
     """
-    if not _belongs_in_store(state, key):
+    if not _should_publish_in_etcd(state, key):
         return False
     stored = state.stored_locations.get(key)
-    return stored is None or (stored.lease != state.lease and stored.lease in state.own_leases | {NO_LEASE})
+    return stored is None or (
+        stored.lease != state.lease and stored.lease in state.current_and_past_lease_ids | {NO_LEASE}
+    )
 
 
-def _needs_removal(state: RegistrarState, key: str) -> bool:
+def _should_delete_location_key(state: RegistrarState, key: str) -> bool:
     """Return whether a key under one of our leases is stale and must be deleted from the store.
 
     It is stale if this machine has no registration for it that belongs in the store.
     """
     stored = state.stored_locations.get(key)
-    return not _belongs_in_store(state, key) and stored is not None and stored.lease in state.own_leases
+    return (
+        not _should_publish_in_etcd(state, key)
+        and stored is not None
+        and stored.lease in state.current_and_past_lease_ids
+    )
 
 
-def _belongs_in_store(state: RegistrarState, key: str) -> bool:
+def _should_publish_in_etcd(state: RegistrarState, key: str) -> bool:
     own = state.own_registrations.get(key)
     return own is not None and not own.is_local
 
@@ -566,7 +589,10 @@ def _belongs_in_store(state: RegistrarState, key: str) -> bool:
 def _plan_lease_revocation(state: RegistrarState) -> tuple[RegistrarState, list[RevokeLease]]:
     """Return the new state and an effect that revokes the previous registrar's lease once it has no keys."""
     is_busy = (
-        state.is_writing or state.dirty_keys or not state.has_all_own_registrations or not _can_write_to_store(state)
+        state.is_writing
+        or state.keys_to_sync
+        or not state.have_all_local_agents_registered
+        or not _can_write_to_store(state)
     )
     if (
         state.previous_lease == NO_LEASE
@@ -581,5 +607,5 @@ def _can_write_to_store(state: RegistrarState) -> bool:
     return state.lease != NO_LEASE and state.follower.is_lease_healthy and state.follower.are_keys_up_to_date
 
 
-def _is_recent_write(write: tuple[int, float], now: float) -> bool:
+def _is_too_recent_to_rewrite(write: tuple[int, float], now: float) -> bool:
     return now < write[1] + MIN_KEY_REWRITE_INTERVAL_S

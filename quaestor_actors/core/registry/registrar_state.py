@@ -48,7 +48,7 @@ class StoredLocation:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class VanishedLocation:
+class LocationKeptAfterOutage:
     """Another cluster's location that vanished from etcd just after an outage, and is kept for a while."""
 
     registration: Registration
@@ -63,12 +63,12 @@ class RegistrarState:
 
     own_registrations: Mapping[str, Registration] = field(default_factory=dict)
     """The registrations of this machine, by key."""
-    has_all_own_registrations: bool = False
+    have_all_local_agents_registered: bool = False
     """Whether all agents of this machine have announced their registrations.
 
     Before that, nothing is deleted from the store.
     """
-    fallback_registrations: tuple[Registration, ...] = ()
+    registrations_until_etcd_answers: tuple[Registration, ...] = ()
     """The registrations that subscribers get until the store answers for the first time."""
 
     stored_locations: Mapping[str, StoredLocation] = field(default_factory=dict)
@@ -85,28 +85,28 @@ class RegistrarState:
     has_warned_of_unknown_keys: bool = False
     """Whether a warning was logged about keys in the store that are no locations."""
 
-    own_leases: frozenset[int] = frozenset()
+    current_and_past_lease_ids: frozenset[int] = frozenset()
     """All leases that this registrar, and its predecessor here, have had."""
     previous_lease: int = NO_LEASE
     """The previous registrar's lease, which is revoked when no key is left under it."""
 
-    dirty_keys: frozenset[str] = frozenset()
+    keys_to_sync: frozenset[str] = frozenset()
     """Keys that may have to be written or deleted."""
-    recent_writes: Mapping[str, tuple[int, float]] = field(default_factory=dict)
+    last_write_by_key: Mapping[str, tuple[int, float]] = field(default_factory=dict)
     """The lease and the time of the last write of each recently written key."""
     is_writing: bool = False
-    pending_removals: Mapping[str, StoredLocation] = field(default_factory=dict)
+    locations_being_deleted: Mapping[str, StoredLocation] = field(default_factory=dict)
     """The locations that the latest write asked etcd to delete, by key, as they were when it was sent."""
     has_last_write_succeeded: bool = True
     """Whether the last write has succeeded."""
-    next_write_at: float = 0.0
+    retry_failed_write_at: float = 0.0
     """The earliest time of the next write after a failure."""
-    rewrite_at: float | None = None
+    rewrite_deleted_keys_at: float | None = None
     """The earliest time at which a key that vanished just after being written may be written again."""
 
-    keep_vanished_until: float = 0.0
+    post_outage_grace_ends_at: float = 0.0
     """The time until which other clusters' locations get a grace period if they vanish from the store."""
-    vanished_locations: Mapping[Location, VanishedLocation] = field(default_factory=dict)
+    vanished_locations: Mapping[Location, LocationKeptAfterOutage] = field(default_factory=dict)
 
     view: Mapping[Location, Registration] | None = None
     """The registrations that subscribers have been sent, or None before the first notification."""
@@ -136,12 +136,16 @@ class OwnRegistrationsChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class OwnRegistrationsComplete:
+class AllLocalRegistrationsReceived:
     """All agents of this machine have announced their registrations."""
 
 
 Event = (
-    follower.KeyWatcherEvent | OwnRegistrationsChanged | OwnRegistrationsComplete | KeyWriteSucceeded | KeyWriteFailed
+    follower.KeyWatcherEvent
+    | OwnRegistrationsChanged
+    | AllLocalRegistrationsReceived
+    | KeyWriteSucceeded
+    | KeyWriteFailed
 )
 
 

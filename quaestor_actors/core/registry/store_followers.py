@@ -2,14 +2,15 @@
 
 Those are the balancers outside the cluster, on lost hosts, and on hosts with an older quaestor version. They learn of
 
-locations by watching etcd. So the registry answers a `SuccessorOfferQuery` for them: the new location counts as known
+locations by watching etcd. So the registry answers a `IsSuccessorOfferedQuery` for them: the new location counts as
+known
 
 once it is in etcd and they have had a moment to check it.
 """
 
 from __future__ import annotations
 
-from quaestor_actors.core.offer_question import SuccessorOfferQuery
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 from quaestor_actors.core.registry.registrar_state import RegistrarState
 
 BALANCER_PROPAGATION_DELAY_S = 0.5
@@ -19,7 +20,7 @@ The registrar must remember the time at which it wrote a key for at least this l
 """
 
 
-def explain_unpropagated_location(state: RegistrarState, question: SuccessorOfferQuery, now: float) -> str:
+def explain_why_successor_may_be_unknown(state: RegistrarState, question: IsSuccessorOfferedQuery, now: float) -> str:
     """Return why balancers that watch etcd may not know a successor's location yet.
 
     The text is empty if they should know it, or if the locations that it replaces are not in etcd either.
@@ -36,7 +37,7 @@ def explain_unpropagated_location(state: RegistrarState, question: SuccessorOffe
     subject = f"{question.service} at {question.address}"
     if question.address not in keys:
         return f"has not stored {subject}" + ("" if state.last_error is None else f": {state.last_error.reason}")
-    written = state.recent_writes.get(keys[question.address])
+    written = state.last_write_by_key.get(keys[question.address])
     # The watch may bring a key before the answer to its write.
     is_recent = (
         state.is_writing and state.last_error is None

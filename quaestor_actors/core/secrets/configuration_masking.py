@@ -53,7 +53,7 @@ def is_secret_name(name: str) -> bool:
     return _SECRET_NAME_PATTERN.search(name) is not None and _NON_SECRET_NAME_PATTERN.search(name) is None
 
 
-def is_base64_key_tail(name: str, value: str) -> bool:
+def is_last_line_of_base64_secret(name: str, value: str) -> bool:
     """Return whether `name=value` is probably the last line of a base64 key, and no real variable.
 
     The key's padding reads as the `=` of an assignment.
@@ -88,7 +88,9 @@ def _replace_secrets(text: str, hide: Callable[[str], str]) -> str:
         word = found[0]
         # An option such as `--no-auth` has no value, and the next option follows. A text may have masks already.
         is_hidden = is_value and not word.startswith(("--", SECRET_MASK))
-        masked_text += text[end : found.start()] + (hide(word) if is_hidden else _mask_secrets_in_word(word, hide))
+        masked_text += text[end : found.start()] + (
+            hide(word) if is_hidden else _mask_secrets_in_shell_word(word, hide)
+        )
         end, is_value = (
             found.end(),
             word in _AUTHORIZATION_SCHEMES if is_hidden else _precedes_secret(word.strip("'\"")),
@@ -96,7 +98,7 @@ def _replace_secrets(text: str, hide: Callable[[str], str]) -> str:
     return masked_text + text[end:]
 
 
-def _mask_secrets_in_word(word: str, hide: Callable[[str], str]) -> str:
+def _mask_secrets_in_shell_word(word: str, hide: Callable[[str], str]) -> str:
     for found in _NAME_BEFORE_VALUE_PATTERN.finditer(word):
         has_value = found["space"] is None or found["name"].startswith("-")
         if has_value and found.end() < len(word) and is_secret_name(found["name"]):

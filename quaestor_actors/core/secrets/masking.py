@@ -14,8 +14,8 @@ from quaestor_actors.core.secrets.configuration_masking import SECRET_MASK
 from quaestor_actors.core.secrets.escapes import Span, decode_escape_layers, encode_utf8, map_spans_to_escaped_text
 from quaestor_actors.core.secrets.secret_values import MIN_PASSWORD_LENGTH, MIN_SECRET_LENGTH, split_secret
 
-_INDEX_KEY_BYTES: Final = 4
-_SEARCH_STRIDE_BYTES: Final = MIN_SECRET_LENGTH - _INDEX_KEY_BYTES + 1
+_SECRET_LOOKUP_KEY_BYTES: Final = 4
+_SECRET_SEARCH_STEP_BYTES: Final = MIN_SECRET_LENGTH - _SECRET_LOOKUP_KEY_BYTES + 1
 """The step in bytes with which the masker moves through a text when it searches for secrets.
 
 It looks up four bytes at every third position. That is enough to find every secret of six bytes or more.
@@ -32,7 +32,7 @@ _MAX_ESCAPE_LENGTH: Final = 10
 _URL_SAFE_BASE64_TABLE: Final = bytes.maketrans(b"+/", b"-_")
 _BASE64_LINE_WIDTHS: Final = (64, 76)
 """The line widths at which `openssl base64` and `base64` wrap their output."""
-_BASE64_END_PATTERN: Final = re.compile(rb"[\w /-]={0,2}")
+_BASE64_CHAR_AND_PADDING_PATTERN: Final = re.compile(rb"[\w /-]={0,2}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,15 +42,18 @@ class _SecretForm:
     text: bytes
     must_match_whole_word: bool = False
     """Whether this form of the secret is so short that it is masked only as a whole word."""
-    has_mixed_base64_start: bool = False
-    has_mixed_base64_end: bool = False
+    should_mask_previous_character: bool = False
+    should_mask_next_character: bool = False
     """Whether the next character must be masked too, because in base64 it holds the secret's last bits."""
 
-    def compute_mask_span(self, text: bytes, start: int) -> Span:
+    def compute_range_to_mask(self, text: bytes, start: int) -> Span:
         """Return the span of `text` to mask when this form of the secret begins at `start`."""
         end = start + len(self.text)
-        last = _BASE64_END_PATTERN.match(text, end) if self.has_mixed_base64_end else None
-        has_first = self.has_mixed_base64_start and _BASE64_END_PATTERN.fullmatch(text[start - 1 : start]) is not None
+        last = _BASE64_CHAR_AND_PADDING_PATTERN.match(text, end) if self.should_mask_next_character else None
+        has_first = (
+            self.should_mask_previous_character
+            and _BASE64_CHAR_AND_PADDING_PATTERN.fullmatch(text[start - 1 : start]) is not None
+        )
         return start - has_first, end if last is None else last.end()
 
 
@@ -101,7 +104,7 @@ class SecretMasker:
     def _find_secret_spans(self, text: bytes) -> Iterator[Span]:
         for start, form in _find_possible_secret_starts(text, self._prefix_index):
             if text.startswith(form.text, start):
-                yield form.compute_mask_span(text, start)
+                yield form.compute_range_to_mask(text, start)
         for form in self._short_secret_forms:
             start = -1
             while (start := text.find(form.text, start + 1)) >= 0:
@@ -109,7 +112,7 @@ class SecretMasker:
                 if not (
                     form.must_match_whole_word and (text[start - 1 : start].isalnum() or text[end : end + 1].isalnum())
                 ):
-                    yield form.compute_mask_span(text, start)
+                    yield form.compute_range_to_mask(text, start)
         if b"..." in text or _ELLIPSIS in text:
             yield from _find_truncated_secrets(text, self._prefix_index)
             words = _TRUNCATED_WORD_PATTERN.finditer(text)
@@ -154,7 +157,7 @@ def _list_secret_forms(secret: str) -> Iterator[_SecretForm]:
         cleaned.encode(),
         re.sub("\ufffd+", "\ufffd", cleaned).encode(),
         *escaped,
-        *_list_lossy_secret_forms(secret),
+        *_list_forms_with_non_ascii_replaced(secret),
     }:
         for step in decode_escape_layers(written):
             yield _SecretForm(step, must_match_whole_word=len(step) < MIN_SECRET_LENGTH)
@@ -166,7 +169,7 @@ def _list_secret_forms(secret: str) -> Iterator[_SecretForm]:
     yield from _list_base64_forms(data)
 
 
-def _list_lossy_secret_forms(secret: str) -> Iterator[bytes]:
+def _list_forms_with_non_ascii_replaced(secret: str) -> Iterator[bytes]:
     """Yield the forms of a secret in which a lossy encoding has replaced the non-ASCII characters.
 
     A placeholder stands for each such byte, each such character, or each run of them.
@@ -191,21 +194,24 @@ def _list_base64_forms(data: bytes) -> Iterator[_SecretForm]:
         known = binascii.b2a_base64(bytes(before) + data)[before and before + 1 : bits // 6]
         for written in (
             {known.replace(b"+", b" "), known.translate(_URL_SAFE_BASE64_TABLE)}
-            if len(known) >= _INDEX_KEY_BYTES
+            if len(known) >= _SECRET_LOOKUP_KEY_BYTES
             else ()
         ):
-            yield _SecretForm(written, has_mixed_base64_start=before > 0, has_mixed_base64_end=bits % 6 != 0)
+            yield _SecretForm(
+                written, should_mask_previous_character=before > 0, should_mask_next_character=bits % 6 != 0
+            )
             for width in _BASE64_LINE_WIDTHS if before == 0 and len(known) > min(_BASE64_LINE_WIDTHS) else ():
                 yield from (
-                    _SecretForm(written[at : at + width]) for at in range(0, len(written) - _INDEX_KEY_BYTES, width)
+                    _SecretForm(written[at : at + width])
+                    for at in range(0, len(written) - _SECRET_LOOKUP_KEY_BYTES, width)
                 )
 
 
 def _build_secret_form_index(forms: Iterable[_SecretForm]) -> _SecretFormIndex:
     index: _SecretFormIndex = {}
     for form in forms:
-        for offset in range(_SEARCH_STRIDE_BYTES):
-            index.setdefault(form.text[offset : offset + _INDEX_KEY_BYTES], []).append((offset, form))
+        for offset in range(_SECRET_SEARCH_STEP_BYTES):
+            index.setdefault(form.text[offset : offset + _SECRET_LOOKUP_KEY_BYTES], []).append((offset, form))
     return index
 
 
@@ -213,8 +219,8 @@ def _find_possible_secret_starts(text: bytes, index: _SecretFormIndex) -> list[t
     """Return the offsets in a text at which a secret may begin, each with the form that may be there."""
     return [
         (at - offset, form)
-        for at in range(0, len(text), _SEARCH_STRIDE_BYTES)
-        if (key := text[at : at + _INDEX_KEY_BYTES]) in index
+        for at in range(0, len(text), _SECRET_SEARCH_STEP_BYTES)
+        if (key := text[at : at + _SECRET_LOOKUP_KEY_BYTES]) in index
         for offset, form in index[key]
         if offset <= at
     ]

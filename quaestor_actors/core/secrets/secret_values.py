@@ -33,14 +33,14 @@ _SECRET_VARIABLE_NAME_PATTERN: Final = re.compile(
 
 In configuration keys, these words have other meanings.
 """
-_PLAIN_SETTING_NAME_PATTERN: Final = re.compile(
+_NON_SECRET_VARIABLE_NAME_PATTERN: Final = re.compile(
     r"(?:^|[_.-]|^PG)(?:env|environment|stage|mode|profiles?|active|level|format|host|hostname|hosts|domain|server|addr"
     r"|address|region|zone|tz|timezone|lang|locale|user|username|name|db|database|schema|bucket|queue|version|driver"
     r"|adapter|engine|backend|module|file|path|dir|directory|home|root)$",
     re.IGNORECASE,
 )
 """The pattern of variable names for ordinary settings, whose values are not masked if they are words."""
-_PLAIN_SETTING_SUFFIX_PATTERN: Final = re.compile(
+_NON_SECRET_NAME_SUFFIX_PATTERN: Final = re.compile(
     r"[_.-](?:mode|type|class|method|algorithm|provider|realm|prefix|header|connection|disk|timeout|interval|lifetime"
     r"|expiry|expiration|ms|seconds|minutes|hours|days|bytes)$",
     re.IGNORECASE,
@@ -57,8 +57,10 @@ _COMMON_SETTING_VALUE_PATTERN: Final = re.compile(
     r"|(?:localhost|\d{1,3}(?:\.\d{1,3}){3}|\[::1?\])?(?::\d{1,5})?|\d{1,5}(?:\.\d{1,3})?(?:ms|[smhd]|[kmg]i?b?)?",
     re.IGNORECASE,
 )
-_PLAIN_WORD_REGEX: Final = r"(?:[A-Z]?[a-z]{1,15}+\d{0,4}+|[A-Z]{1,5}+|[a-z0-9]{1,5}+)(?![A-Za-z0-9])"
-_PLAIN_WORDS_PATTERN: Final = re.compile(rf"[./~]*+{_PLAIN_WORD_REGEX}(?:[-_.,:/ ]++{_PLAIN_WORD_REGEX})*+/?")
+_HUMAN_READABLE_WORD_REGEX: Final = r"(?:[A-Z]?[a-z]{1,15}+\d{0,4}+|[A-Z]{1,5}+|[a-z0-9]{1,5}+)(?![A-Za-z0-9])"
+_HUMAN_READABLE_VALUE_PATTERN: Final = re.compile(
+    rf"[./~]*+{_HUMAN_READABLE_WORD_REGEX}(?:[-_.,:/ ]++{_HUMAN_READABLE_WORD_REGEX})*+/?"
+)
 _FILE_PATH_PATTERN: Final = re.compile(
     r"(?:~|\.{1,2})?/|[\w./-]+\.(?:ya?ml|json|toml|ini|conf|log|pem|crt|db|sock|txt|py|js)$"
 )
@@ -83,9 +85,9 @@ _ASSIGNED_VALUE_PATTERN: Final = re.compile(r"""'((?:\\.|[^'\\])*+)'|"([^"]*+)"|
 _OPTION_WITH_VALUE_PATTERN: Final = re.compile(
     r"(?<!\S)(?P<name>--?[\w.-]++|Bearer|Basic|Token) ++(?P<value>[^\s-]\S*+)"
 )
-_LONG_WORD_CHARACTER: Final = r"""[^\s,;:&=/?#@"'()]"""
-_LONG_WORD_PATTERN: Final = re.compile(
-    rf"(?<!{_LONG_WORD_CHARACTER})(?![A-Za-z]++=[^\s=,;&]){_LONG_WORD_CHARACTER}{{8,}}"
+_CREDENTIAL_CHARACTER_REGEX: Final = r"""[^\s,;:&=/?#@"'()]"""
+_POSSIBLE_TOKEN_PATTERN: Final = re.compile(
+    rf"(?<!{_CREDENTIAL_CHARACTER_REGEX})(?![A-Za-z]++=[^\s=,;&]){_CREDENTIAL_CHARACTER_REGEX}{{8,}}"
 )
 """The pattern of a word of eight or more characters, which is long enough to be a secret token.
 
@@ -133,8 +135,8 @@ def _is_non_secret_value(name: str, value: str) -> bool:
     if len(value) < MIN_PASSWORD_LENGTH or _BOOLEAN_VALUE_PATTERN.fullmatch(value):
         return True
     if (
-        _PLAIN_SETTING_SUFFIX_PATTERN.search(name)
-        and (value.isdecimal() or _PLAIN_WORDS_PATTERN.fullmatch(value))
+        _NON_SECRET_NAME_SUFFIX_PATTERN.search(name)
+        and (value.isdecimal() or _HUMAN_READABLE_VALUE_PATTERN.fullmatch(value))
         and not _USER_AND_PASSWORD_PATTERN.fullmatch(value)
     ):
         return True
@@ -148,17 +150,19 @@ def _is_non_secret_value(name: str, value: str) -> bool:
         return True
     if all(addresses := [_URL_WITHOUT_LOGIN_PATTERN.fullmatch(each) for each in re.split(r", ?(?=[a-z]++://)", value)]):
         return all(_is_non_secret_url(each) for each in addresses if each)
-    is_setting = _PLAIN_SETTING_NAME_PATTERN.search(name) or _FILE_PATH_PATTERN.match(value)
+    is_setting = _NON_SECRET_VARIABLE_NAME_PATTERN.search(name) or _FILE_PATH_PATTERN.match(value)
     return bool(
-        is_setting and _PLAIN_WORDS_PATTERN.fullmatch(value) and not _USER_AND_PASSWORD_PATTERN.fullmatch(value)
+        is_setting
+        and _HUMAN_READABLE_VALUE_PATTERN.fullmatch(value)
+        and not _USER_AND_PASSWORD_PATTERN.fullmatch(value)
     )
 
 
 def _is_non_secret_url(address: re.Match[str]) -> bool:
     # The path of a webhook is its password, also if it is made of words.
-    usual = _COMMON_URL_PATH_PATTERN if address["scheme"].startswith(("http", "ws")) else _PLAIN_WORDS_PATTERN
+    usual = _COMMON_URL_PATH_PATTERN if address["scheme"].startswith(("http", "ws")) else _HUMAN_READABLE_VALUE_PATTERN
     host, path = address["host"], address["path"]
-    return bool((not host or _PLAIN_WORDS_PATTERN.fullmatch(host)) and (not path or usual.fullmatch(path)))
+    return bool((not host or _HUMAN_READABLE_VALUE_PATTERN.fullmatch(host)) and (not path or usual.fullmatch(path)))
 
 
 def _find_secret_parts(secret: str) -> Iterator[str]:
@@ -176,8 +180,8 @@ def _find_secret_parts(secret: str) -> Iterator[str]:
         # Tokens in a list, a path or a query. A host is no secret, and errors about it must stay readable.
         yield from (
             piece
-            for piece in _LONG_WORD_PATTERN.findall(_URL_LOGIN_AND_HOST_PATTERN.sub(" ", line))
-            if not _PLAIN_WORDS_PATTERN.fullmatch(piece.strip("-"))
+            for piece in _POSSIBLE_TOKEN_PATTERN.findall(_URL_LOGIN_AND_HOST_PATTERN.sub(" ", line))
+            if not _HUMAN_READABLE_VALUE_PATTERN.fullmatch(piece.strip("-"))
         )
 
 
@@ -229,5 +233,7 @@ def _find_secrets_in_json(secret: str) -> frozenset[str]:
             json.loads(secret, object_pairs_hook=fields.extend)
     texts = [(name, value) for name, value in fields if isinstance(value, str)]
     return select_secrets(
-        (name, value) for name, value in texts if _is_secret_name(name) or not _PLAIN_WORDS_PATTERN.fullmatch(value)
+        (name, value)
+        for name, value in texts
+        if _is_secret_name(name) or not _HUMAN_READABLE_VALUE_PATTERN.fullmatch(value)
     )

@@ -29,7 +29,7 @@ from typing import assert_never
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import hang_detection
-from quaestor_actors.core.tree.hang_detection import OverdueActorObservations, ProcessActivity
+from quaestor_actors.core.tree.hang_detection import ActorHangCheckState, ProcessActivity
 
 READY_DEADLINE_S = 10.0
 """The seconds in which a new actor must report `Ready`.
@@ -124,15 +124,15 @@ class ChildActor:
     since: float = 0.0
     created_at: float | None = None
     """The time at which the actor was created, or None once it has sent its first answer."""
-    missed_deadline: OverdueActorObservations | None = None
+    missed_deadline: ActorHangCheckState | None = None
     """The observations of the actor's process since it missed its deadline, which tell whether it hangs."""
-    reason: str = "not started yet"
+    state_reason: str = "not started yet"
     deadline: float | None = None
     consecutive_failures: int = 0
     """The number of times that the actor has ended in a row, without running stably in between."""
     unconfirmed_stop_count: int = 0
     """The number of times that the actor was asked to stop its processes, but has not confirmed doing so."""
-    is_removed: bool = False
+    is_removed_from_config: bool = False
     """Whether the actor is no longer configured, and so is not restarted after its end."""
     is_being_replaced: bool = False
     """Whether the actor was asked to end so that a new incarnation replaces it at once."""
@@ -143,7 +143,7 @@ class ChildActor:
     has_unanswered_ping: bool = False
     """Whether the actor was pinged and has not answered yet."""
     pinged_at: float = 0.0
-    answered_at: float = 0.0
+    last_response_at: float = 0.0
     """The time at which the actor last reported Ready, or answered a ping."""
     is_killed: bool = False
     """Whether the actor has missed a deadline, and was killed."""
@@ -151,7 +151,7 @@ class ChildActor:
     @property
     def was_ended_by_carrier_exit(self) -> bool:
         """Whether the actor's restart, done or pending, is only due to the end of the process that hosted it."""
-        return CARRIER_ENDED_REASON in {self.reason, self.creation_reason}
+        return CARRIER_ENDED_REASON in {self.state_reason, self.creation_reason}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -274,7 +274,7 @@ class ActorDeadlinePassed:
 
     An overdue actor that is missing here is killed.
     """
-    supervisor_awake_s: float = 0.0
+    supervisor_busy_time_s: float = 0.0
     """The seconds for which the supervisor's own process has run or waited for a CPU since its start."""
 
 
@@ -307,7 +307,7 @@ class StopChild:
 
     name: str
     force: bool = False
-    is_removed: bool = False
+    is_removed_from_config: bool = False
     """Whether the actor was removed from the configuration, and so will not be started again.
 
     Such an actor also stops the processes that are configured to keep running after the cluster stops.
@@ -330,7 +330,7 @@ class KillChild:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AbandonChild:
+class TreatKilledChildAsEnded:
     """Treat a killed actor as ended although its process still exists.
 
     The process never runs again, but stays while it waits for a file system.
@@ -355,8 +355,10 @@ class ReportAllStopped:
     """Report that every actor has stopped."""
 
 
-Effect = CreateChild | StopChild | PingChild | KillChild | AbandonChild | GiveUpSupervision | ReportAllStopped
-SupervisorStep = tuple[SupervisorState, tuple[Effect, ...]]
+Effect = (
+    CreateChild | StopChild | PingChild | KillChild | TreatKilledChildAsEnded | GiveUpSupervision | ReportAllStopped
+)
+SupervisorStateAndEffects = tuple[SupervisorState, tuple[Effect, ...]]
 
 
 def create_supervisor_state(
@@ -371,21 +373,22 @@ def create_supervisor_state(
             predecessors.
     """
     children = {
-        spec.name: ChildActor(spec=spec, is_removed=True, reason="no longer configured") for spec in removed_specs
+        spec.name: ChildActor(spec=spec, is_removed_from_config=True, state_reason="no longer configured")
+        for spec in removed_specs
     }
     children |= {spec.name: ChildActor(spec=spec) for spec in specs}
     state = SupervisorState(children=MappingProxyType(children))
     return state if intensity is None else replace(state, intensity=intensity)
 
 
-def decide(state: SupervisorState, event: Event, now: float) -> SupervisorStep:
+def decide(state: SupervisorState, event: Event, now: float) -> SupervisorStateAndEffects:
     """Apply one event to the supervisor, and return the new state and the effects to perform, in order."""
     state, effects = _handle_event(state, event, now)
     state, created = _create_waiting_children(state, now)
     return state, (*effects, *created)
 
 
-def _handle_event(state: SupervisorState, event: Event, now: float) -> SupervisorStep:  # noqa: C901, PLR0911 - a table
+def _handle_event(state: SupervisorState, event: Event, now: float) -> SupervisorStateAndEffects:  # noqa: C901, PLR0911 - a table
     match event:
         case StartChildren():
             pending = [c for c in state.children.values() if c.state is ActorState.PENDING]
@@ -433,10 +436,10 @@ def list_overdue_children(state: SupervisorState, now: float) -> list[str]:
     They will be killed, or abandoned, unless their processes are working.
     """
     late = (child for child in state.children.values() if _is_overdue(child, now))
-    return [child.spec.name for child in late if _can_get_deadline_extension(child) or child.is_killed]
+    return [child.spec.name for child in late if _may_extend_deadline_while_busy(child) or child.is_killed]
 
 
-def _can_get_deadline_extension(child: ChildActor) -> bool:
+def _may_extend_deadline_while_busy(child: ChildActor) -> bool:
     """Return whether an overdue actor gets more time for as long as its process is busy.
 
     This holds while it starts, stops or owes the answer to a ping, but not if it is only expected to exit.
@@ -483,7 +486,7 @@ def _list_children_awaiting_creation(state: SupervisorState) -> list[ChildActor]
     return [child for child in waiting if child.spec.stop_rank == rank or child.spec.name in carriers]
 
 
-def _create_waiting_children(state: SupervisorState, now: float) -> SupervisorStep:
+def _create_waiting_children(state: SupervisorState, now: float) -> SupervisorStateAndEffects:
     """Create as many waiting actors as the limit of concurrent starts and their carriers allow."""
     waiting = _list_children_awaiting_creation(state)
     if not waiting:
@@ -495,8 +498,8 @@ def _create_waiting_children(state: SupervisorState, now: float) -> SupervisorSt
     for child in (*alone[: max(0, state.max_concurrent_starts - taken)], *carried):
         if not _can_be_created(state, child):
             continue
-        if (state.is_stopping or child.is_removed) and not _is_hosting_live_actors(state, child.spec.name):
-            state, following = _restart_to_stop_orphans(state, child, now)
+        if (state.is_stopping or child.is_removed_from_config) and not _is_hosting_live_actors(state, child.spec.name):
+            state, following = _restart_actor_to_stop_its_members(state, child, now)
         else:
             state, following = _create_children(state, [child], child.creation_reason, now)
         effects.extend(following)
@@ -511,7 +514,7 @@ def _can_be_created(state: SupervisorState, child: ChildActor) -> bool:
     return carrier is not None and carrier.state in {ActorState.STARTING, ActorState.RUNNING}
 
 
-def _is_carrier_answer_pending(state: SupervisorState, child: ChildActor) -> bool:
+def _is_carrier_starting_or_being_pinged(state: SupervisorState, child: ChildActor) -> bool:
     """Return whether the actor that hosts this one is still starting, or has an unanswered ping."""
     carrier = state.children.get(child.spec.carrier_name)
     return carrier is not None and (carrier.has_unanswered_ping or carrier.state is ActorState.STARTING)
@@ -523,7 +526,9 @@ def _is_hosting_live_actors(state: SupervisorState, name: str) -> bool:
     return any(child.state not in FINAL_ACTOR_STATES for child in carried)
 
 
-def _create_children(state: SupervisorState, children: Iterable[ChildActor], reason: str, now: float) -> SupervisorStep:
+def _create_children(
+    state: SupervisorState, children: Iterable[ChildActor], reason: str, now: float
+) -> SupervisorStateAndEffects:
     effects: list[Effect] = []
     for child in children:
         if not _can_be_created(state, child):
@@ -543,7 +548,7 @@ def _create_children(state: SupervisorState, children: Iterable[ChildActor], rea
             since=now,
             created_at=now,
             missed_deadline=None,
-            reason=reason,
+            state_reason=reason,
             deadline=now + READY_DEADLINE_S,
             is_being_replaced=False,
             has_finished=False,
@@ -569,7 +574,7 @@ def _on_child_ready(state: SupervisorState, event: ChildReady, now: float) -> Su
         return _with_children(state, child)
     ask_at = now + PING_INTERVAL_S if child.spec.needs_pings else None
     return _with_children(
-        state, replace(child, state=ActorState.RUNNING, pid=event.pid, since=now, answered_at=now, deadline=ask_at)
+        state, replace(child, state=ActorState.RUNNING, pid=event.pid, since=now, last_response_at=now, deadline=ask_at)
     )
 
 
@@ -580,7 +585,7 @@ def _on_child_answered(state: SupervisorState, event: ChildAnswered, now: float)
     return _with_children(
         state,
         replace(
-            child, has_unanswered_ping=False, missed_deadline=None, answered_at=now, deadline=now + PING_INTERVAL_S
+            child, has_unanswered_ping=False, missed_deadline=None, last_response_at=now, deadline=now + PING_INTERVAL_S
         ),
     )
 
@@ -598,7 +603,7 @@ def _record_ping(child: ChildActor, now: float) -> ChildActor:
     return replace(child, has_unanswered_ping=True, pinged_at=now, deadline=now + PING_ANSWER_DEADLINE_S)
 
 
-def _ping_child(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStep:
+def _ping_child(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStateAndEffects:
     if not _may_be_pinged(child):
         return state, ()
     return _with_children(state, _record_ping(child, now)), (PingChild(name=child.spec.name),)
@@ -613,7 +618,7 @@ def _on_child_crashed(state: SupervisorState, event: ChildCrashed, now: float) -
     failures = 0 if _has_run_stably(state, child, now) else child.consecutive_failures
     deadline = now + EXIT_DEADLINE_S
     crashed = replace(
-        child, state=new_state, reason=event.reason, since=now, deadline=deadline, consecutive_failures=failures
+        child, state=new_state, state_reason=event.reason, since=now, deadline=deadline, consecutive_failures=failures
     )
     return _with_children(state, replace(crashed, has_unanswered_ping=False))
 
@@ -630,17 +635,18 @@ def _on_child_stopped(state: SupervisorState, event: ChildStopped, now: float) -
         and child.spec.restart_rule is not None
     ):
         return _with_children(
-            state, replace(child, has_finished=True, reason="it has done its work", deadline=now + EXIT_DEADLINE_S)
+            state,
+            replace(child, has_finished=True, state_reason="it has done its work", deadline=now + EXIT_DEADLINE_S),
         )
     if child is None or child.state is not ActorState.STOPPING:
         return state
-    reason = child.reason if child.is_being_replaced else "stopped in order"
+    reason = child.state_reason if child.is_being_replaced else "stopped in order"
     return _with_children(
-        state, replace(child, reason=reason, unconfirmed_stop_count=0, deadline=now + EXIT_DEADLINE_S)
+        state, replace(child, state_reason=reason, unconfirmed_stop_count=0, deadline=now + EXIT_DEADLINE_S)
     )
 
 
-def _on_child_ended(state: SupervisorState, event: ChildEnded, now: float) -> SupervisorStep:
+def _on_child_ended(state: SupervisorState, event: ChildEnded, now: float) -> SupervisorStateAndEffects:
     child = _find_child(state, event.name, event.incarnation)
     if child is None or child.state in STATES_WITHOUT_PROCESS or state.has_given_up:
         return state, ()
@@ -661,16 +667,16 @@ def _on_child_ended(state: SupervisorState, event: ChildEnded, now: float) -> Su
 
 def _decide_after_child_end(
     state: SupervisorState, child: ChildActor, now: float, *, has_lost_process: bool = False
-) -> SupervisorStep:
+) -> SupervisorStateAndEffects:
     """Decide whether an actor that has ended is restarted, replaced or removed.
 
     If only its carrier's process has ended, that is no failure of its own.
     """
     child = replace(child, has_unanswered_ping=False)
     is_stopping = child.state is ActorState.STOPPING
-    was_asked = child.is_removed or (state.is_stopping and is_stopping and not child.is_being_replaced)
+    was_asked = child.is_removed_from_config or (state.is_stopping and is_stopping and not child.is_being_replaced)
     if was_asked and 0 < child.unconfirmed_stop_count < child.spec.max_stop_attempts:
-        return _restart_to_stop_orphans(state, child, now)
+        return _restart_actor_to_stop_its_members(state, child, now)
     has_reported = is_stopping and child.unconfirmed_stop_count == 0
     may_try_again = child.unconfirmed_stop_count + 1 < child.spec.max_stop_attempts or _is_hosting_live_actors(
         state, child.spec.name
@@ -688,40 +694,46 @@ def _decide_after_child_end(
     if state.is_stopping:
         ended = replace(child, state=ActorState.STOPPED, pid=None, since=now, deadline=None)
         return _stop_next_rank_of_children(_with_children(state, ended), now)
-    if child.is_removed:
+    if child.is_removed_from_config:
         return _remove_child(state, child), ()
     if child.is_being_replaced:
-        return _create_children(state, [replace(child, unconfirmed_stop_count=0)], child.reason, now)
+        return _create_children(state, [replace(child, unconfirmed_stop_count=0)], child.state_reason, now)
     if has_lost_process and child.state is not ActorState.CRASHED:
         return _create_children(state, [child], CARRIER_ENDED_REASON, now)
     has_given_reason = child.has_finished or child.state is ActorState.CRASHED
     how = "it did not answer, and was killed" if child.is_killed else "its process ended unexpectedly"
-    reason = child.reason if has_given_reason else how
+    reason = child.state_reason if has_given_reason else how
     if child.spec.restart_rule is not None:
         return _apply_restart_rule(state, child, reason, now)
     return _restart_or_give_up(state, child, reason, now)
 
 
-def _apply_restart_rule(state: SupervisorState, child: ChildActor, reason: str, now: float) -> SupervisorStep:
+def _apply_restart_rule(
+    state: SupervisorState, child: ChildActor, reason: str, now: float
+) -> SupervisorStateAndEffects:
     rule = child.spec.restart_rule
     assert rule is not None  # noqa: S101 - checked by the caller
-    ended = replace(child, state=ActorState.DONE, pid=None, since=now, reason=reason, deadline=None)
+    ended = replace(child, state=ActorState.DONE, pid=None, since=now, state_reason=reason, deadline=None)
     if rule.restart is RestartType.TRANSIENT and child.has_finished:
         return _with_children(state, ended), ()
     if rule.restart is RestartType.TEMPORARY:
         why = reason if child.has_finished else f"{reason}; not started again, as it is temporary"
-        return _with_children(state, replace(ended, reason=why)), ()
+        return _with_children(state, replace(ended, state_reason=why)), ()
     if rule.intensity is not None:
         recent = (*rule.intensity.recent(child.restart_times, now), now)
         if len(recent) > rule.intensity.limit:
             limit, period_s = rule.intensity.limit, rule.intensity.period_s
             why = f"{reason}; {len(recent)} restarts within {period_s:g} s (limit {limit})"
-            return _with_children(state, replace(ended, state=ActorState.FAILED, reason=why, restart_times=recent)), ()
+            return _with_children(
+                state, replace(ended, state=ActorState.FAILED, state_reason=why, restart_times=recent)
+            ), ()
         child = replace(child, restart_times=recent)
     return _restart_or_back_off(state, child, reason, now)
 
 
-def _restart_or_give_up(state: SupervisorState, child: ChildActor, reason: str, now: float) -> SupervisorStep:
+def _restart_or_give_up(
+    state: SupervisorState, child: ChildActor, reason: str, now: float
+) -> SupervisorStateAndEffects:
     recent = (*(at for at in state.restart_times if at > now - state.intensity.period_s), now)
     state = replace(state, restart_times=recent)
     if len(recent) > state.intensity.limit:
@@ -733,7 +745,9 @@ def _restart_or_give_up(state: SupervisorState, child: ChildActor, reason: str, 
     return _restart_or_back_off(state, child, reason, now)
 
 
-def _restart_or_back_off(state: SupervisorState, child: ChildActor, reason: str, now: float) -> SupervisorStep:
+def _restart_or_back_off(
+    state: SupervisorState, child: ChildActor, reason: str, now: float
+) -> SupervisorStateAndEffects:
     failures = 1 if _has_run_stably(state, child, now) else child.consecutive_failures + 1
     child = replace(child, consecutive_failures=failures)
     delay_s = state.backoff.delay_s(failures)
@@ -741,12 +755,12 @@ def _restart_or_back_off(state: SupervisorState, child: ChildActor, reason: str,
         return _create_children(state, [child], f"{reason}; restarted", now)
     waiting = f"{reason}; failure {failures} in a row, next try after {delay_s:g} s"
     backing_off_child = replace(
-        child, state=ActorState.BACKING_OFF, pid=None, since=now, reason=waiting, deadline=now + delay_s
+        child, state=ActorState.BACKING_OFF, pid=None, since=now, state_reason=waiting, deadline=now + delay_s
     )
     return _with_children(state, backing_off_child), ()
 
 
-def _stop_children(state: SupervisorState, event: StopChildren, now: float) -> SupervisorStep:
+def _stop_children(state: SupervisorState, event: StopChildren, now: float) -> SupervisorStateAndEffects:
     force = event.force
     if not state.is_stopping:
         waiting = [c for c in state.children.values() if c.state is ActorState.PENDING]
@@ -754,7 +768,7 @@ def _stop_children(state: SupervisorState, event: StopChildren, now: float) -> S
         needed = {
             c.spec.name
             for c in waiting
-            if c.creation_reason and (c.spec.name in event.actors_with_orphans or c.is_removed)
+            if c.creation_reason and (c.spec.name in event.actors_with_orphans or c.is_removed_from_config)
         }
         needed |= {c.spec.name for c in pausing if _may_have_left_processes(c)}
         needed |= {c.spec.carrier_name for c in (*waiting, *pausing) if c.spec.name in needed}
@@ -774,7 +788,7 @@ def _stop_children(state: SupervisorState, event: StopChildren, now: float) -> S
     return replace(state, is_stop_forced=True), tuple(StopChild(name=name, force=True) for name in asked)
 
 
-def _stop_next_rank_of_children(state: SupervisorState, now: float) -> SupervisorStep:
+def _stop_next_rank_of_children(state: SupervisorState, now: float) -> SupervisorStateAndEffects:
     left = [c for c in state.children.values() if c.state not in FINAL_ACTOR_STATES]
     if not left:
         return state, (ReportAllStopped(),)
@@ -792,12 +806,19 @@ def _mark_stopping(child: ChildActor, reason: str, now: float) -> ChildActor:
         max(child.unconfirmed_stop_count, 1) if child.state is ActorState.STOPPING else child.unconfirmed_stop_count + 1
     )
     stopping = replace(
-        child, state=ActorState.STOPPING, since=now, reason=reason, deadline=deadline, unconfirmed_stop_count=stops
+        child,
+        state=ActorState.STOPPING,
+        since=now,
+        state_reason=reason,
+        deadline=deadline,
+        unconfirmed_stop_count=stops,
     )
     return replace(stopping, missed_deadline=None, has_unanswered_ping=False)
 
 
-def _restart_to_stop_orphans(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStep:
+def _restart_actor_to_stop_its_members(
+    state: SupervisorState, child: ChildActor, now: float
+) -> SupervisorStateAndEffects:
     """Start a new incarnation of an actor only to stop the processes that the previous one left.
 
     Otherwise they would outlive the cluster by accident.
@@ -807,7 +828,12 @@ def _restart_to_stop_orphans(state: SupervisorState, child: ChildActor, now: flo
         # It waits for its carrier, and is then asked at once.
         return state, ()
     state = _with_children(state, _mark_stopping(state.children[child.spec.name], "cluster stop", now))
-    return state, (*created, StopChild(name=child.spec.name, force=state.is_stop_forced, is_removed=child.is_removed))
+    return state, (
+        *created,
+        StopChild(
+            name=child.spec.name, force=state.is_stop_forced, is_removed_from_config=child.is_removed_from_config
+        ),
+    )
 
 
 def _may_have_left_processes(child: ChildActor) -> bool:
@@ -815,14 +841,16 @@ def _may_have_left_processes(child: ChildActor) -> bool:
 
 
 def _format_orphan_cleanup_reason(child: ChildActor) -> str:
-    return f"created to stop what is left: {child.reason}"
+    return f"created to stop what is left: {child.state_reason}"
 
 
 def _remove_child(state: SupervisorState, child: ChildActor) -> SupervisorState:
     return replace(state, children=MappingProxyType({n: c for n, c in state.children.items() if n != child.spec.name}))
 
 
-def _on_children_reconfigured(state: SupervisorState, event: ChildrenReconfigured, now: float) -> SupervisorStep:
+def _on_children_reconfigured(
+    state: SupervisorState, event: ChildrenReconfigured, now: float
+) -> SupervisorStateAndEffects:
     if state.is_stopping or state.has_given_up:
         return state, ()
     specs = {spec.name: spec for spec in event.specs}
@@ -830,33 +858,43 @@ def _on_children_reconfigured(state: SupervisorState, event: ChildrenReconfigure
     for name, child in state.children.items():
         if name in specs:
             moves = child.spec.carrier_name != specs[name].carrier_name and child.state not in STATES_WITHOUT_PROCESS
-            replacing = child.is_being_replaced or child.is_removed or moves
+            replacing = child.is_being_replaced or child.is_removed_from_config or moves
             state = _with_children(
-                state, replace(child, spec=specs[name], is_removed=False, is_being_replaced=replacing)
+                state, replace(child, spec=specs[name], is_removed_from_config=False, is_being_replaced=replacing)
             )
             if moves:
                 # Its successor in the other process continues with the state that it saved.
-                state = _with_children(state, replace(state.children[name], reason=ACTOR_MOVED_REASON))
+                state = _with_children(state, replace(state.children[name], state_reason=ACTOR_MOVED_REASON))
                 effects.append(KillChild(name=name, incarnation=child.incarnation))
         elif _may_have_left_processes(child):
-            state, following = _restart_to_stop_orphans(state, replace(child, is_removed=True), now)
+            state, following = _restart_actor_to_stop_its_members(
+                state, replace(child, is_removed_from_config=True), now
+            )
             effects.extend(following)
         elif child.creation_reason and child.spec.max_stop_attempts > 1:
             # Its predecessor, under an earlier supervisor, may have left processes.
-            state = _with_children(state, replace(child, is_removed=True))
+            state = _with_children(state, replace(child, is_removed_from_config=True))
         elif child.state in STATES_WITHOUT_PROCESS:
             state = _remove_child(state, child)
-        elif not child.is_removed:
-            state = _with_children(state, replace(_mark_stopping(child, "no longer configured", now), is_removed=True))
-            effects.append(StopChild(name=name, is_removed=True))
+        elif not child.is_removed_from_config:
+            state = _with_children(
+                state, replace(_mark_stopping(child, "no longer configured", now), is_removed_from_config=True)
+            )
+            effects.append(StopChild(name=name, is_removed_from_config=True))
     added = "added to the configuration"
     new = [ChildActor(spec=spec, creation_reason=added) for name, spec in specs.items() if name not in state.children]
     return _with_children(state, *new), tuple(effects)
 
 
-def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> SupervisorStep:
+def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> SupervisorStateAndEffects:
     child = state.children.get(event.name)
-    if child is None or state.is_stopping or state.has_given_up or child.is_removed or child.creation_reason:
+    if (
+        child is None
+        or state.is_stopping
+        or state.has_given_up
+        or child.is_removed_from_config
+        or child.creation_reason
+    ):
         return state, ()
     if child.state in STATES_WITHOUT_PROCESS:
         fresh = replace(child, restart_times=(), consecutive_failures=0) if child.state in FINAL_ACTOR_STATES else child
@@ -865,7 +903,7 @@ def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> S
         return _with_children(state, replace(child, is_being_replaced=True)), ()
     if child.state is not ActorState.RUNNING:
         # It starts with an outdated first message. It cannot be asked to stop yet, so it is killed.
-        ending = replace(child, is_being_replaced=True, reason=event.reason, deadline=now)
+        ending = replace(child, is_being_replaced=True, state_reason=event.reason, deadline=now)
         return _with_children(state, ending), (KillChild(name=event.name, incarnation=child.incarnation),)
     return _with_children(state, replace(_mark_stopping(child, event.reason, now), is_being_replaced=True)), (
         StopChild(name=event.name),
@@ -879,7 +917,7 @@ def _is_stuck_after_kill(child: ChildActor, activity: ProcessActivity | None) ->
     return activity.is_waiting_for_disk or not activity.is_waiting_for_cpu_or_disk
 
 
-def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: float) -> SupervisorStep:
+def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: float) -> SupervisorStateAndEffects:
     if state.has_given_up:
         return state, ()
     effects: list[Effect] = []
@@ -887,17 +925,17 @@ def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: fl
     for child in state.children.values():
         if not _is_overdue(child, now):
             continue
-        activity = event.activities.get(child.spec.name) if _can_get_deadline_extension(child) else None
+        activity = event.activities.get(child.spec.name) if _may_extend_deadline_while_busy(child) else None
         if _is_stuck_after_kill(child, event.activities.get(child.spec.name)):
             changed.append(replace(child, deadline=now + EXIT_DEADLINE_S))
-            effects.append(AbandonChild(name=child.spec.name, incarnation=child.incarnation))
+            effects.append(TreatKilledChildAsEnded(name=child.spec.name, incarnation=child.incarnation))
         elif _may_be_pinged(child):
             changed.append(_record_ping(child, now))
             effects.append(PingChild(name=child.spec.name))
         elif child.state is ActorState.BACKING_OFF:
-            state, created = _create_children(state, [child], f"{child.reason}; restarted", now)
+            state, created = _create_children(state, [child], f"{child.state_reason}; restarted", now)
             effects.extend(created)
-        elif _can_get_deadline_extension(child) and _is_carrier_answer_pending(state, child):
+        elif _may_extend_deadline_while_busy(child) and _is_carrier_starting_or_being_pinged(state, child):
             # It cannot act before its carrier does. If the carrier hangs, both get another process.
             changed.append(replace(child, missed_deadline=None, deadline=now + EXIT_DEADLINE_S))
         elif activity and (
@@ -906,7 +944,7 @@ def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: fl
                 activity,
                 members=child.spec.member_count,
                 now=now,
-                supervisor_awake_s=event.supervisor_awake_s,
+                supervisor_awake_s=event.supervisor_busy_time_s,
             )
         ):
             changed.append(replace(child, missed_deadline=missed, deadline=missed.next_check_at))

@@ -47,11 +47,11 @@ class AgentReport:
     is_one_off: bool = False
     has_processes: bool | None = None
     """Whether any member has a process or will get one automatically, or None if that is not known yet."""
-    halted_member_description: str = ""
+    member_needing_operator: str = ""
     """The name and reason of a member that needs an operator to run again, or empty if there is none."""
     missing_prerequisite: str = ""
     """The prerequisite that is missing on the machine, so that members cannot start."""
-    affected_member_count: int = 0
+    members_affected_by_change: int = 0
     """The number of members that the configuration change on trial affects."""
     changed: int = 0
     """The number of affected members that already run with the changed configuration."""
@@ -72,7 +72,7 @@ class TrackedAgent:
     report: AgentReport = field(default_factory=AgentReport)
     may_start: bool = False
     """Whether the agent's members may start, because all its dependencies have been met once."""
-    kind_label: str = "agent"
+    agent_or_actor_label: str = "agent"
     """The word that messages use for this entry: `agent` or `actor`."""
 
 
@@ -134,7 +134,7 @@ class StopWholeCluster:
 
 
 Effect = AllowAgentStart | RestartAgent | StopWholeCluster
-ClusterAgentsStep = tuple[ClusterAgents, tuple[Effect, ...]]
+ClusterAgentsAndEffects = tuple[ClusterAgents, tuple[Effect, ...]]
 
 
 def create_cluster_agents(spec: ClusterSpec) -> ClusterAgents:
@@ -163,12 +163,12 @@ def _configure_agent(spec: AgentSpec, known: TrackedAgent | None) -> TrackedAgen
 
 
 def _configure_user_actor(spec: ActorSpec, known: TrackedAgent | None) -> TrackedAgent:
-    return replace(known or TrackedAgent(), may_start=True, kind_label="actor", is_essential=spec.essential)
+    return replace(known or TrackedAgent(), may_start=True, agent_or_actor_label="actor", is_essential=spec.essential)
 
 
 def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentReport:
     """Return what an agent reports to the root about its members."""
-    report = _build_report_without_conditions(group, is_one_off=is_one_off)
+    report = _build_basic_agent_report(group, is_one_off=is_one_off)
     if group.phase is AgentPhase.WAITING or (not group.configured_fingerprints and group.trial.list_pending_members()):
         # Any members are left over from before, and the configured ones may not be known yet.
         return report
@@ -184,10 +184,10 @@ def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentR
     halted_member = next(
         (f"{m.member_id}: {m.reason}" for m in configured if m.state in TERMINAL_STATES and not m.completed), ""
     )
-    return replace(report, met_conditions=met, halted_member_description=halted_member)
+    return replace(report, met_conditions=met, member_needing_operator=halted_member)
 
 
-def _build_report_without_conditions(group: AgentState, *, is_one_off: bool) -> AgentReport:
+def _build_basic_agent_report(group: AgentState, *, is_one_off: bool) -> AgentReport:
     change = group.trial
     left = (
         change.list_pending_members()
@@ -198,32 +198,38 @@ def _build_report_without_conditions(group: AgentState, *, is_one_off: bool) -> 
     old = [] if is_one_off else list_outdated_members(group.members, group.configured_fingerprints)
     to_replace = {*group.rollout.remaining_members, *group.rollout.restarting_members, *old, *coming}
     if is_one_off:
-        finished = one_off.find_finished_trial_stage(change)
-    elif change.is_in_progress and any(map(change.changes_member, group.pending_offers.unconfirmed_members)):
+        finished = one_off.find_last_completed_change_stage(change)
+    elif change.is_in_progress and any(
+        map(change.is_member_new_or_changed, group.pending_balancer_offers.members_not_yet_offered)
+    ):
         finished = TrialStage.WAIT
     else:
-        finished = change.stage if group.phase is AgentPhase.DONE else trial.find_finished_stage(change, group.members)
+        finished = (
+            change.stage
+            if group.phase is AgentPhase.DONE
+            else trial.find_last_finished_trial_stage(change, group.members)
+        )
     return AgentReport(
         phase=group.phase,
         reason=group.reason,
         to_replace=tuple(name for name in group.members if name in to_replace),
         rollout_abort_reason=group.rollout.abort_reason,
-        rolling_restart_count=group.rollout.number,
+        rolling_restart_count=group.rollout.rolling_restart_count,
         change=change.change_number,
-        change_stopped=change.stop_reason,
+        change_stopped=change.change_stop_reason,
         finished=finished,
         canary_count=change.max_members,
         has_processes=any(
             each.state in LIVE_STATES or each.state is MemberState.BACKING_OFF for each in group.all_processes
         ),
-        affected_member_count=change.affected_member_count,
-        changed=sum(map(change.is_applied_to_member, group.members.values())),
+        members_affected_by_change=change.new_or_changed_member_count,
+        changed=sum(map(change.is_member_running_new_spec, group.members.values())),
         settles_at=None if is_one_off else group.settles_at,
         is_one_off=is_one_off,
     )
 
 
-def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsStep:
+def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsAndEffects:
     """Apply one event to the state of all agents, and return the new state and the effects, in order."""
     match event:
         case ClusterReconfigured():
@@ -232,7 +238,7 @@ def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsSte
             before = cluster.agents.get(event.agent)
             if before is None:
                 return cluster, ()
-            cluster = _with_agent(cluster, event.agent, replace(before, report=event.report))
+            cluster = _with_updated_agent(cluster, event.agent, replace(before, report=event.report))
             cluster, effects = _on_phase_changed(cluster, event.agent, before.report.phase, now)
             cluster, opened = _allow_unblocked_agents(cluster)
             return cluster, (*effects, *opened)
@@ -240,11 +246,11 @@ def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsSte
             assert_never(event)
 
 
-def _with_agent(cluster: ClusterAgents, name: str, agent: TrackedAgent) -> ClusterAgents:
+def _with_updated_agent(cluster: ClusterAgents, name: str, agent: TrackedAgent) -> ClusterAgents:
     return replace(cluster, agents=MappingProxyType({**cluster.agents, name: agent}))
 
 
-def _on_phase_changed(cluster: ClusterAgents, name: str, before: AgentPhase, now: float) -> ClusterAgentsStep:
+def _on_phase_changed(cluster: ClusterAgents, name: str, before: AgentPhase, now: float) -> ClusterAgentsAndEffects:
     agent = cluster.agents[name]
     if agent.report.phase is before or cluster.is_stopping:
         return cluster, ()
@@ -252,29 +258,31 @@ def _on_phase_changed(cluster: ClusterAgents, name: str, before: AgentPhase, now
         case AgentPhase.GAVE_UP:
             return _on_agent_gave_up(cluster, name, agent, now)
         case AgentPhase.DONE:
-            return _on_agent_done(cluster, name, agent)
+            return _shut_down_if_significant_agents_done(cluster, name, agent)
         case _:
             return cluster, ()
 
 
-def _on_agent_gave_up(cluster: ClusterAgents, name: str, agent: TrackedAgent, now: float) -> ClusterAgentsStep:
+def _on_agent_gave_up(cluster: ClusterAgents, name: str, agent: TrackedAgent, now: float) -> ClusterAgentsAndEffects:
     if agent.is_essential:
-        why = f"the essential {agent.kind_label} {name} {_describe_giving_up(agent)}: {agent.report.reason}"
+        why = f"the essential {agent.agent_or_actor_label} {name} {_describe_giving_up(agent)}: {agent.report.reason}"
         return replace(cluster, is_stopping=True), (StopWholeCluster(reason=why, is_failure=True),)
     recent = (*cluster.intensity.recent(cluster.restart_times, now), now)
     cluster = replace(cluster, restart_times=recent)
     if len(recent) > cluster.intensity.limit:
         return cluster, ()
-    reason = f"{agent.kind_label} {name} {_describe_giving_up(agent)} and is started afresh: {agent.report.reason}"
-    companions = _list_agents_to_restart_along(cluster, name)
+    reason = (
+        f"{agent.agent_or_actor_label} {name} {_describe_giving_up(agent)} and is started afresh: {agent.report.reason}"
+    )
+    companions = _list_other_agents_to_restart(cluster, name)
     return cluster, tuple(RestartAgent(agent=other, reason=reason) for other in (name, *companions))
 
 
 def _describe_giving_up(agent: TrackedAgent) -> str:
-    return "gave up" if agent.kind_label == "agent" else "was given up"
+    return "gave up" if agent.agent_or_actor_label == "agent" else "was given up"
 
 
-def _list_agents_to_restart_along(cluster: ClusterAgents, name: str) -> list[str]:
+def _list_other_agents_to_restart(cluster: ClusterAgents, name: str) -> list[str]:
     order = list(cluster.agents)
     match cluster.strategy:
         case Strategy.ONE_FOR_ONE:
@@ -287,7 +295,9 @@ def _list_agents_to_restart_along(cluster: ClusterAgents, name: str) -> list[str
             assert_never(cluster.strategy)
 
 
-def _on_agent_done(cluster: ClusterAgents, name: str, agent: TrackedAgent) -> ClusterAgentsStep:
+def _shut_down_if_significant_agents_done(
+    cluster: ClusterAgents, name: str, agent: TrackedAgent
+) -> ClusterAgentsAndEffects:
     significant = [other for other in cluster.agents.values() if other.is_significant]
     is_over = {
         AutoShutdown.NEVER: False,
@@ -301,13 +311,13 @@ def _on_agent_done(cluster: ClusterAgents, name: str, agent: TrackedAgent) -> Cl
     return replace(cluster, is_stopping=True), (StopWholeCluster(reason=why, is_failure=False),)
 
 
-def _allow_unblocked_agents(cluster: ClusterAgents) -> ClusterAgentsStep:
+def _allow_unblocked_agents(cluster: ClusterAgents) -> ClusterAgentsAndEffects:
     effects: list[Effect] = []
     for name, agent in cluster.agents.items():
         if cluster.is_stopping:
             break
         if not agent.may_start and not list_unmet_dependencies(cluster, name):
-            cluster = _with_agent(cluster, name, replace(agent, may_start=True))
+            cluster = _with_updated_agent(cluster, name, replace(agent, may_start=True))
             effects.append(AllowAgentStart(agent=name))
     return cluster, tuple(effects)
 

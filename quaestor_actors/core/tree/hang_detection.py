@@ -26,12 +26,12 @@ Such a supervisor may not have read an actor's answer yet, so it waits longer be
 """
 SUPERVISOR_OVERLOAD_CPU_FRACTION = 0.8
 """The fraction of time spent running or waiting for a CPU at which a supervisor counts as overloaded."""
-OVERLOAD_SLEEP_DISCOUNT_FACTOR = 0.1
+IDLE_TIME_WEIGHT_UNDER_OVERLOAD = 0.1
 """The factor on an overdue actor's idle time while its supervisor is overloaded.
 
 It makes the supervisor wait longer before it declares the actor hung.
 """
-MIN_RUNNABLE_TIME_FRACTION = 0.05
+MIN_CPU_FRACTION_TO_COUNT_AS_BUSY = 0.05
 """The minimum fraction of time that a process must run or wait for a CPU to count as working."""
 MAX_OVERDUE_CPU_S = 30.0
 """The CPU seconds that an actor may use after its deadline before it counts as hung."""
@@ -58,29 +58,29 @@ class ProcessActivity:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OverdueActorObservations:
+class ActorHangCheckState:
     """The observations of an actor's process since it missed its deadline, which tell whether it hangs."""
 
-    initial_cpu_s: float
+    cpu_time_at_first_check_s: float
     """The CPU seconds that the actor's process had used at the first check after its deadline."""
     runnable_s: float
-    supervisor_awake_s: float
+    supervisor_busy_time_s: float
     checked_at: float
     next_check_at: float
-    asleep_s: float = 0.0
+    continuous_idle_s: float = 0.0
     """The seconds for which the actor has slept without a break."""
     disk_wait_s: float = 0.0
     """The seconds for which the actor has waited for a disk without a break."""
 
 
 def extend_deadline_unless_hung(
-    before: OverdueActorObservations | None,
+    before: ActorHangCheckState | None,
     activity: ProcessActivity,
     *,
     members: int,
     now: float,
     supervisor_awake_s: float = 0.0,
-) -> OverdueActorObservations | None:
+) -> ActorHangCheckState | None:
     """Check an overdue actor, and return the updated observations, or None if the actor hangs.
 
     The observations include the time of the next check.
@@ -94,29 +94,32 @@ def extend_deadline_unless_hung(
     """
     initial_cpu_s, asleep_s, blocked_s = activity.cpu_s, 0.0, 0.0
     if before is not None:
-        initial_cpu_s = before.initial_cpu_s
+        initial_cpu_s = before.cpu_time_at_first_check_s
         passed_s = now - before.checked_at
         is_late = now > before.next_check_at + MAX_HANG_CHECK_LATENESS_S
         if not is_late and activity.cpu_s - initial_cpu_s > MAX_OVERDUE_CPU_S + members * MAX_OVERDUE_CPU_PER_MEMBER_S:
             return None
         if (
             not activity.is_waiting_for_cpu_or_disk
-            and activity.runnable_s - before.runnable_s < MIN_RUNNABLE_TIME_FRACTION * passed_s
+            and activity.runnable_s - before.runnable_s < MIN_CPU_FRACTION_TO_COUNT_AS_BUSY * passed_s
         ):
             is_held_up = (
-                is_late or supervisor_awake_s - before.supervisor_awake_s >= SUPERVISOR_OVERLOAD_CPU_FRACTION * passed_s
+                is_late
+                or supervisor_awake_s - before.supervisor_busy_time_s >= SUPERVISOR_OVERLOAD_CPU_FRACTION * passed_s
             )
-            asleep_s = before.asleep_s + HANG_CHECK_INTERVAL_S * (OVERLOAD_SLEEP_DISCOUNT_FACTOR if is_held_up else 1.0)
+            asleep_s = before.continuous_idle_s + HANG_CHECK_INTERVAL_S * (
+                IDLE_TIME_WEIGHT_UNDER_OVERLOAD if is_held_up else 1.0
+            )
         if activity.is_waiting_for_disk and activity.runnable_s == before.runnable_s:
             blocked_s = before.disk_wait_s + HANG_CHECK_INTERVAL_S
         if asleep_s >= MAX_OVERDUE_SLEEP_S or blocked_s >= MAX_DISK_WAIT_S:
             return None
-    return OverdueActorObservations(
-        initial_cpu_s=initial_cpu_s,
+    return ActorHangCheckState(
+        cpu_time_at_first_check_s=initial_cpu_s,
         runnable_s=activity.runnable_s,
-        supervisor_awake_s=supervisor_awake_s,
+        supervisor_busy_time_s=supervisor_awake_s,
         checked_at=now,
         next_check_at=now + HANG_CHECK_INTERVAL_S,
-        asleep_s=asleep_s,
+        continuous_idle_s=asleep_s,
         disk_wait_s=blocked_s,
     )

@@ -28,7 +28,7 @@ from quaestor_actors.core.states import MemberState
 TREE_START_ALLOWANCE_S = 5.0
 """The seconds that the supervision tree may take to start, before its members begin to start."""
 
-START_DELAY_PER_MEMBER_S = 0.2
+STARTUP_ALLOWANCE_PER_MEMBER_S = 0.2
 """The extra start-up seconds that are allowed for each member, because many of them wait for a CPU."""
 
 STOP_TIME_PER_AGENT_S = 0.1
@@ -54,7 +54,7 @@ class ReadinessState:
     completed_members: frozenset[str] = frozenset()
     """The names of the members that have finished their work."""
     agents: tuple[AgentSpec, ...] = ()
-    waiting_agents: frozenset[str] = frozenset()
+    agents_awaiting_dependencies: frozenset[str] = frozenset()
     """The agents that wait for their dependencies."""
     has_jobs: bool = False
     is_waiting_for_balancer: bool = False
@@ -67,7 +67,7 @@ class ReadinessState:
     This applies only while the supervision tree is running.
     """
     has_announced_ready: bool = False
-    sent_status: str = ""
+    last_sent_status_text: str = ""
     """The last status text that was sent to the service manager."""
     status_sent_at: float = 0.0
     watchdog_interval_s: float | None = None
@@ -90,10 +90,10 @@ class MemberStatesChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AgentWaitStatesChanged:
+class AgentDependencyWaitsChanged:
     """Some agents have begun or ceased to wait for their dependencies."""
 
-    is_waiting: Mapping[str, bool]
+    is_waiting_by_agent: Mapping[str, bool]
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +110,7 @@ class TreeLost:
 
 
 @dataclass(frozen=True, slots=True)
-class RootAnswered:
+class RootMessageReceived:
     """The root actor has sent a message of any kind, which shows that it is alive."""
 
 
@@ -131,10 +131,10 @@ class TimePassed:
 
 Event = (
     MemberStatesChanged
-    | AgentWaitStatesChanged
+    | AgentDependencyWaitsChanged
     | BalancerStarted
     | TreeLost
-    | RootAnswered
+    | RootMessageReceived
     | ReloadCompleted
     | TimePassed
 )
@@ -156,7 +156,7 @@ class NotifyStatus:
 
 @dataclass(frozen=True, slots=True)
 class PingRoot:
-    """Ping the root actor, whose answer arrives as `RootAnswered`."""
+    """Ping the root actor, whose answer arrives as `RootMessageReceived`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,9 +195,13 @@ def decide_readiness(state: ReadinessState, event: Event, now: float) -> Readine
                 member_states=MappingProxyType({**state.member_states, **known}),
                 completed_members=completed_members,
             )
-        case AgentWaitStatesChanged():
-            begun = {name for name, is_waiting in event.is_waiting.items() if is_waiting}
-            state = replace(state, waiting_agents=state.waiting_agents.difference(event.is_waiting) | begun)
+        case AgentDependencyWaitsChanged():
+            begun = {name for name, is_waiting in event.is_waiting_by_agent.items() if is_waiting}
+            state = replace(
+                state,
+                agents_awaiting_dependencies=state.agents_awaiting_dependencies.difference(event.is_waiting_by_agent)
+                | begun,
+            )
         case BalancerStarted():
             state = replace(state, is_waiting_for_balancer=False)
         case TreeLost():
@@ -207,7 +211,7 @@ def decide_readiness(state: ReadinessState, event: Event, now: float) -> Readine
                     f"the {event.component_name} {event.end_description}: starting the tree again"
                 ),
             )
-        case RootAnswered():
+        case RootMessageReceived():
             effects = (FeedWatchdog(),) if state.is_root_ping_pending else ()
             state = replace(state, is_root_ping_pending=False, status_while_tree_is_down="")
         case ReloadCompleted():
@@ -228,7 +232,7 @@ def find_next_deadline(state: ReadinessState) -> float | None:
     times = [] if state.has_announced_ready or state.status_while_tree_is_down else [state.startup_deadline]
     if state.watchdog_interval_s is not None:
         times.append(state.next_ping_at)
-    if format_status(state) != state.sent_status:
+    if format_status(state) != state.last_sent_status_text:
         times.append(state.status_sent_at + MIN_STATUS_INTERVAL_S)
     return min(times, default=None)
 
@@ -258,7 +262,7 @@ def _find_blocked_members(state: ReadinessState) -> dict[str, str]:
 
     Such a dependency is an agent that has ended for good.
     """
-    waiting = [agent for agent in state.agents if agent.agent_type in state.waiting_agents]
+    waiting = [agent for agent in state.agents if agent.agent_type in state.agents_awaiting_dependencies]
     by_type = {agent.agent_type: agent for agent in state.agents} if waiting else {}
     causes: dict[str, str] = {}
     count = -1
@@ -291,7 +295,7 @@ def compute_max_startup_s(spec: ClusterSpec) -> float:
     """Return the longest time that members may take to start, including the time that agents wait for others."""
     members = sum(len(agent.members) for agent in _list_agents_with_members(spec))
     return _compute_critical_path_s(spec, lambda agent: agent.startup_deadline_s) + math.floor(
-        START_DELAY_PER_MEMBER_S * members
+        STARTUP_ALLOWANCE_PER_MEMBER_S * members
     )
 
 
@@ -368,13 +372,13 @@ def _notify_service_manager(state: ReadinessState, now: float) -> ReadinessTrans
     ):
         return _announce_ready(state, now)
     status = format_status(state)
-    if status == state.sent_status or now < state.status_sent_at + MIN_STATUS_INTERVAL_S:
+    if status == state.last_sent_status_text or now < state.status_sent_at + MIN_STATUS_INTERVAL_S:
         return state, ()
-    return replace(state, sent_status=status, status_sent_at=now), (NotifyStatus(status=status),)
+    return replace(state, last_sent_status_text=status, status_sent_at=now), (NotifyStatus(status=status),)
 
 
 def _announce_ready(state: ReadinessState, now: float) -> ReadinessTransition:
     status = format_status(state)
-    return replace(state, has_announced_ready=True, sent_status=status, status_sent_at=now), (
+    return replace(state, has_announced_ready=True, last_sent_status_text=status, status_sent_at=now), (
         AnnounceReady(status=status),
     )

@@ -17,12 +17,12 @@ from dataclasses import dataclass, replace
 
 LIVENESS_CHECK_INTERVAL_S = 3.0
 ROOT_TIMEOUT_S = 15.0
-BUSY_TIME_WEIGHT = 0.1
+BUSY_TIME_FRACTION_COUNTED = 0.1
 """The fraction of the time in which the root actor is busy that counts towards its ping timeout.
 
 So a busy root gets more time to answer than an idle one. The fraction shrinks as the cluster has more agents.
 """
-AGENTS_TO_HALVE_BUSY_WEIGHT = 100
+AGENT_COUNT_THAT_DOUBLES_BUSY_TIMEOUT = 100
 ADMIN_TIMEOUT_S = 9.0
 ADMIN_PING_INTERVAL_S = 10.0
 """The seconds that the launcher waits before it pings the actor system's administrator again."""
@@ -35,7 +35,7 @@ class RootLiveness:
     Times are of the caller's monotonic clock.
     """
 
-    busy_time_weight: float
+    busy_time_fraction_counted: float
     """The fraction of the root's busy time that counts towards its ping timeout."""
     checked_at: float
     timeout_s: float = ROOT_TIMEOUT_S
@@ -46,19 +46,22 @@ class RootLiveness:
     """Whether the root has yet to answer the last ping."""
     unanswered_s: float = 0.0
     """The seconds for which the ping has been unanswered, with the root's busy time counted only in part."""
-    has_timed_out: bool = False
+    has_ping_timed_out: bool = False
     """Whether the ping has been unanswered for too long, so that the launcher replaces the root."""
 
 
-def create_root_liveness(agents: int, now: float) -> RootLiveness:
+def create_root_liveness_state(agents: int, now: float) -> RootLiveness:
     """Return the liveness state for a newly created root actor, whose first message is still awaited."""
-    return RootLiveness(busy_time_weight=BUSY_TIME_WEIGHT / (1 + agents / AGENTS_TO_HALVE_BUSY_WEIGHT), checked_at=now)
+    return RootLiveness(
+        busy_time_fraction_counted=BUSY_TIME_FRACTION_COUNTED / (1 + agents / AGENT_COUNT_THAT_DOUBLES_BUSY_TIMEOUT),
+        checked_at=now,
+    )
 
 
-def create_admin_liveness(now: float) -> RootLiveness:
+def create_admin_liveness_state(now: float) -> RootLiveness:
     """Return the liveness state for the actor system's administrator, which is known to work just now."""
     state = RootLiveness(
-        busy_time_weight=BUSY_TIME_WEIGHT,
+        busy_time_fraction_counted=BUSY_TIME_FRACTION_COUNTED,
         checked_at=now,
         timeout_s=ADMIN_TIMEOUT_S,
         ping_interval_s=ADMIN_PING_INTERVAL_S,
@@ -92,5 +95,5 @@ def check_liveness(liveness: RootLiveness, now: float, *, is_busy: bool) -> Root
             liveness, checked_at=now, is_answer_pending=is_due, pinged_at=now if is_due else liveness.pinged_at
         )
     passed_s = min(now - liveness.checked_at, 2 * LIVENESS_CHECK_INTERVAL_S)
-    silent_s = liveness.unanswered_s + passed_s * (liveness.busy_time_weight if is_busy else 1.0)
-    return replace(liveness, checked_at=now, unanswered_s=silent_s, has_timed_out=silent_s >= liveness.timeout_s)
+    silent_s = liveness.unanswered_s + passed_s * (liveness.busy_time_fraction_counted if is_busy else 1.0)
+    return replace(liveness, checked_at=now, unanswered_s=silent_s, has_ping_timed_out=silent_s >= liveness.timeout_s)

@@ -15,7 +15,7 @@ from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, ChildActor
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
-CARRIER_ANSWER_MAX_AGE_S: Final = 1.0
+CARRIER_PING_RESULT_VALID_S: Final = 1.0
 """The seconds for which a ping answer from the actor that hosts the supervisors stays valid.
 
 After that, a status request pings this carrier again.
@@ -35,15 +35,15 @@ They count from the end of the previous incarnation.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UnresponsiveSupervisors:
+class SupervisorResponsivenessState:
     """The supervisors whose last reports may be out of date, by name.
 
     Times are seconds of the caller's monotonic clock.
     """
 
-    ended_supervisors: Mapping[str, float] = field(default_factory=dict)
+    ended_at_by_supervisor: Mapping[str, float] = field(default_factory=dict)
     """The time at which each supervisor ended, by name, for those that have not reported again since."""
-    silent_supervisors: Mapping[str, float] = field(default_factory=dict)
+    unresponsive_since_by_supervisor: Mapping[str, float] = field(default_factory=dict)
     """The time since which each unresponsive supervisor's last report may be out of date, by name.
 
     The current states of these supervisors' members are unknown.
@@ -55,7 +55,7 @@ class UnresponsiveSupervisors:
     """
     next_check_at: float | None = None
     """The next time at which the set of unresponsive supervisors may change without an event."""
-    last_ping: tuple[float, float] | None = None
+    ping_time_and_carrier_busy_s: tuple[float, float] | None = None
     """The time of the last ping to the carrier, and the seconds that its process had been busy by then.
 
     If the busy time (`ProcessActivity.runnable_s`) has grown since, the carrier is working and does not hang.
@@ -64,29 +64,29 @@ class UnresponsiveSupervisors:
 
 def is_ping_due(carrier: ChildActor, now: float) -> bool:
     """Return whether the actor that hosts the supervisors must be pinged before a status is sent."""
-    return carrier.state is ActorState.RUNNING and now >= carrier.answered_at + CARRIER_ANSWER_MAX_AGE_S
+    return carrier.state is ActorState.RUNNING and now >= carrier.last_response_at + CARRIER_PING_RESULT_VALID_S
 
 
-def needs_carrier_cpu_sample(before: UnresponsiveSupervisors, carrier: ChildActor, now: float) -> bool:
+def needs_carrier_cpu_sample(before: SupervisorResponsivenessState, carrier: ChildActor, now: float) -> bool:
     """Return whether the caller must measure the CPU use of the process that hosts the supervisors.
 
     That tells a busy process from a hung one. It is needed after each new ping, and while the answer is overdue.
     """
-    is_new = before.last_ping is None or before.last_ping[0] != carrier.pinged_at
-    return _is_ping_answer_late(carrier, now) or (carrier.has_unanswered_ping and is_new)
+    is_new = before.ping_time_and_carrier_busy_s is None or before.ping_time_and_carrier_busy_s[0] != carrier.pinged_at
+    return _is_carrier_ping_overdue(carrier, now) or (carrier.has_unanswered_ping and is_new)
 
 
-def _is_ping_answer_late(carrier: ChildActor, now: float) -> bool:
+def _is_carrier_ping_overdue(carrier: ChildActor, now: float) -> bool:
     return carrier.has_unanswered_ping and now >= carrier.pinged_at + CARRIER_PING_TIMEOUT_S
 
 
-def find_silent_supervisors(
-    before: UnresponsiveSupervisors,
+def find_unresponsive_supervisors(
+    before: SupervisorResponsivenessState,
     carrier: ChildActor,
     supervisors: Iterable[tuple[ChildActor, int]],
     activity: ProcessActivity | None,
     now: float,
-) -> UnresponsiveSupervisors:
+) -> SupervisorResponsivenessState:
     """Return the supervisors that are unresponsive now, so that their last reports may be out of date.
 
     Args:
@@ -97,7 +97,7 @@ def find_silent_supervisors(
             ended.
         now: the time.
     """
-    late, asked = _is_ping_answer_late(carrier, now), before.last_ping
+    late, asked = _is_carrier_ping_overdue(carrier, now), before.ping_time_and_carrier_busy_s
     if activity is not None and (asked is None or asked[0] != carrier.pinged_at):
         asked = carrier.pinged_at, activity.runnable_s
     # A carrier that starts many members mostly sleeps, while other threads and processes work for it.
@@ -112,20 +112,22 @@ def find_silent_supervisors(
         if child.state in FINAL_ACTOR_STATES:
             continue
         if child.incarnation != incarnation or child.state not in _REPORTING_STATES:
-            ended[name] = before.ended_supervisors.get(name, before.silent_supervisors.get(name, now))
-            if name in before.silent_supervisors or now >= ended[name] + FIRST_REPORT_TIMEOUT_S:
+            ended[name] = before.ended_at_by_supervisor.get(
+                name, before.unresponsive_since_by_supervisor.get(name, now)
+            )
+            if name in before.unresponsive_since_by_supervisor or now >= ended[name] + FIRST_REPORT_TIMEOUT_S:
                 silent[name] = ended[name]
-        elif is_silent or (late and name in before.silent_supervisors):
-            silent[name] = before.silent_supervisors.get(name, carrier.answered_at)
+        elif is_silent or (late and name in before.unresponsive_since_by_supervisor):
+            silent[name] = before.unresponsive_since_by_supervisor.get(name, carrier.last_response_at)
     times = [at + FIRST_REPORT_TIMEOUT_S for name, at in ended.items() if name not in silent]
     if carrier.has_unanswered_ping and not is_silent:
         times.append(now + CARRIER_PING_TIMEOUT_S if late else carrier.pinged_at + CARRIER_PING_TIMEOUT_S)
-    return UnresponsiveSupervisors(
-        ended_supervisors=ended,
-        silent_supervisors=silent,
+    return SupervisorResponsivenessState(
+        ended_at_by_supervisor=ended,
+        unresponsive_since_by_supervisor=silent,
         is_carrier_ping_pending=carrier.has_unanswered_ping and not late,
         next_check_at=min(times, default=None),
-        last_ping=asked,
+        ping_time_and_carrier_busy_s=asked,
     )
 
 

@@ -51,7 +51,9 @@ class AbandonedCallDetector:
         were not reported as running either, and so may have been abandoned.
         """
 
-    def add_abandoned_calls(self, report: Mapping[str, Sequence[LocalityCalls]]) -> dict[str, list[LocalityCalls]]:
+    def count_abandoned_calls_as_failed(
+        self, report: Mapping[str, Sequence[LocalityCalls]]
+    ) -> dict[str, list[LocalityCalls]]:
         """Return a copy of a load report in which abandoned calls are added as failed calls."""
         completed = {name: list(localities) for name, localities in report.items()}
         growth, running = Counter[tuple[str, str]](), Counter[tuple[str, str]]()

@@ -83,7 +83,7 @@ class XdsEndpoint:
     counts_failures: bool = False
 
     @property
-    def exclusive_locality_name(self) -> str:
+    def single_member_locality_name(self) -> str:
         """The name that the member's locality has if the member is alone in it."""
         return join_address(self.address, self.location.port)
 
@@ -109,7 +109,7 @@ class XdsService:
     """Whether some members send ORCA load reports, and so may share one locality."""
     needs_call_reports: bool = False
     """Whether clients must report their calls, because some members do not count their own failures."""
-    hosts_preferring_local: frozenset[str] = frozenset()
+    hosts_calling_only_local_members: frozenset[str] = frozenset()
     """The hosts whose clients call only the members on the same host."""
     is_awaiting_addresses: bool = False
     """Whether the IP addresses of the service's members are not known yet."""
@@ -120,7 +120,7 @@ class Locality:
     """An xDS locality, which is a weighted set of members that a client picks as a unit."""
 
     name: str
-    weight: int
+    load_balancing_weight: int
     members: tuple[tuple[str, int], ...]
     """The addresses and ports of the members, sorted."""
     priority: int = 0
@@ -157,7 +157,7 @@ def build_localities(
         priority = int(preferred_host not in {None, member.host})
         # On a ring, gRPC gives each member the weight of its whole locality.
         if not member.counts_failures or member.share < 1 or service.spec.affinity_key is not None:
-            name = member.exclusive_locality_name
+            name = member.single_member_locality_name
         else:
             name = (
                 ORCA_LOCALITY_NAME if dialect.supports_client_side_wrr and member.reports_orca else f"weight-{weight}"
@@ -167,7 +167,7 @@ def build_localities(
     return tuple(
         Locality(
             name=name,
-            weight=sum(weight for _, weight in here),
+            load_balancing_weight=sum(weight for _, weight in here),
             members=tuple(sorted(place for place, _ in here)),
             priority=priority,
         )
@@ -180,7 +180,7 @@ def index_members_by_locality(service: XdsService) -> Mapping[str, XdsEndpoint]:
 
     Clients refuse an address that comes twice, so only the first member with an address counts.
     """
-    return {member.exclusive_locality_name: member for member in reversed(service.members)}
+    return {member.single_member_locality_name: member for member in reversed(service.members)}
 
 
 def _compute_weights(service: XdsService) -> dict[XdsEndpoint, int]:

@@ -44,7 +44,7 @@ class NewRejection:
     """An xDS client's rejection of a resource that has not been reported to the operator yet."""
 
     client: XdsClient
-    other_client_count: int
+    other_rejecting_client_count: int
     """The number of other clients that have sent the same rejection at the same time."""
     rejection: Rejection
 
@@ -71,7 +71,7 @@ def select_new_rejections(
             new.setdefault(each.rejection, []).append(each.client)
         last[key] = now
     new_rejections = [
-        NewRejection(client=clients[0], other_client_count=len(clients) - 1, rejection=rejection)
+        NewRejection(client=clients[0], other_rejecting_client_count=len(clients) - 1, rejection=rejection)
         for rejection, clients in new.items()
     ]
     kept = dict(islice(last.items(), max(0, len(last) - MAX_KNOWN_REJECTIONS), None))

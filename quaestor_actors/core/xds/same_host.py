@@ -24,7 +24,7 @@ overloaded again soon after it.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Spillover:
+class CrossHostSpilloverPeriod:
     """A period in which a host's clients also call other hosts, because the local members are overloaded."""
 
     until: float
@@ -55,9 +55,13 @@ def find_failing_members(members: Collection[XdsEndpoint], calls: Mapping[Locati
     }
 
 
-def update_spillovers(
-    before: Mapping[str, Spillover], members: Collection[XdsEndpoint], overloaded: Container[Location], *, now: float
-) -> dict[str, Spillover]:
+def update_cross_host_spillover_periods(
+    before: Mapping[str, CrossHostSpilloverPeriod],
+    members: Collection[XdsEndpoint],
+    overloaded: Container[Location],
+    *,
+    now: float,
+) -> dict[str, CrossHostSpilloverPeriod]:
     """Return, by host, the current and recent periods in which calls spill over to other hosts.
 
     Args:
@@ -68,24 +72,24 @@ def update_spillovers(
     """
     spills = {host: spill for host, spill in before.items() if now < spill.until + spill.duration_s}
     hosts_with_capacity = {
-        member.host for member in _select_largest_share_members(members) if member.location not in overloaded
+        member.host for member in _select_members_with_highest_share(members) if member.location not in overloaded
     }
-    for host in {member.host for member in _select_largest_share_members(members)} - hosts_with_capacity:
-        spill = spills.get(host, Spillover(until=now, duration_s=MIN_SPILLOVER_S / 2))
+    for host in {member.host for member in _select_members_with_highest_share(members)} - hosts_with_capacity:
+        spill = spills.get(host, CrossHostSpilloverPeriod(until=now, duration_s=MIN_SPILLOVER_S / 2))
         duration_s = spill.duration_s if now < spill.until else min(2 * spill.duration_s, MAX_SPILLOVER_S)
-        spills[host] = Spillover(until=now + duration_s, duration_s=duration_s)
+        spills[host] = CrossHostSpilloverPeriod(until=now + duration_s, duration_s=duration_s)
     return spills
 
 
-def find_hosts_preferring_local(
-    spills: Mapping[str, Spillover], members: Collection[XdsEndpoint], *, now: float
+def find_hosts_calling_only_local_members(
+    spills: Mapping[str, CrossHostSpilloverPeriod], members: Collection[XdsEndpoint], *, now: float
 ) -> frozenset[str]:
     """Return the hosts whose clients call only the members on the same host."""
     spilling = {host for host, spill in spills.items() if now < spill.until}
-    return frozenset(member.host for member in _select_largest_share_members(members)) - spilling
+    return frozenset(member.host for member in _select_members_with_highest_share(members)) - spilling
 
 
-def _select_largest_share_members(members: Collection[XdsEndpoint]) -> list[XdsEndpoint]:
+def _select_members_with_highest_share(members: Collection[XdsEndpoint]) -> list[XdsEndpoint]:
     """Return the members whose share of the calls is the highest, which leaves out those on probation.
 
     Only these may serve their host's clients alone. A member with a reduced share would otherwise get all their calls.

@@ -41,7 +41,7 @@ _RESOURCE_KINDS = tuple(ResourceKind)
 Each change iterates over them once per client.
 """
 
-_FULL_STATE_KINDS = frozenset({ResourceKind.CLUSTER, ResourceKind.LISTENER})
+_RESOURCE_KINDS_ALWAYS_SENT_IN_FULL = frozenset({ResourceKind.CLUSTER, ResourceKind.LISTENER})
 """The resource kinds for which a state-of-the-world response must contain every resource.
 
 The client drops the resources that are missing.
@@ -69,7 +69,7 @@ class StateOfWorldRequest:
     """An xDS state-of-the-world request, which names all resources that the client subscribes to."""
 
     kind: ResourceKind
-    names: Collection[str] = ()
+    resource_names: Collection[str] = ()
     nonce: str = ""
     """The nonce of the response to which the client refers."""
     error: str = ""
@@ -175,9 +175,11 @@ def asks_for_resources(before: XdsStreamState, after: XdsStreamState, kind: Reso
 
 
 def _update_subscription(before: Subscription | None, request: StateOfWorldRequest) -> Subscription:
-    names = frozenset(request.names)
+    names = frozenset(request.resource_names)
     if before is None:
-        return Subscription(names=names, is_implicit_wildcard=not names and request.kind in _FULL_STATE_KINDS)
+        return Subscription(
+            names=names, is_implicit_wildcard=not names and request.kind in _RESOURCE_KINDS_ALWAYS_SENT_IN_FULL
+        )
     if names == before.names:
         return before
     after = replace(before, names=names, is_implicit_wildcard=False)
@@ -187,7 +189,7 @@ def _update_subscription(before: Subscription | None, request: StateOfWorldReque
 def _update_delta_subscription(before: Subscription | None, request: DeltaRequest) -> Subscription:
     subscribed, unsubscribed = frozenset(request.subscribed_names), frozenset(request.unsubscribed_names)
     if before is None:
-        is_implicit = not subscribed and request.kind in _FULL_STATE_KINDS
+        is_implicit = not subscribed and request.kind in _RESOURCE_KINDS_ALWAYS_SENT_IN_FULL
         return Subscription(names=subscribed, is_implicit_wildcard=is_implicit, sent_versions=dict(request.versions))
     if not subscribed and not unsubscribed:
         return before
@@ -261,7 +263,7 @@ def plan_next_response(stream: XdsStreamState, catalog: ResourceCatalog) -> tupl
             continue
         names = _list_subscribed_names(kind, subscription, catalog)
         wanted = {name: version for name in names or () if (version := catalog.get_version(kind, name)) is not None}
-        if names is None or (kind in _FULL_STATE_KINDS and len(wanted) < len(names)):
+        if names is None or (kind in _RESOURCE_KINDS_ALWAYS_SENT_IN_FULL and len(wanted) < len(names)):
             # The client keeps what it has, until everything is known.
             continue
         if wanted == subscription.sent_versions and subscription.last_response is not None:
@@ -308,7 +310,7 @@ def _build_response(
     # A client that follows everything waits for an answer even if there is nothing.
     if not changed and not removed and (subscription.last_response is not None or not subscription.is_wildcard):
         return None
-    if kind in _FULL_STATE_KINDS and not is_delta:
+    if kind in _RESOURCE_KINDS_ALWAYS_SENT_IN_FULL and not is_delta:
         # The client drops what is missing here.
         changed = sorted(wanted)
     version = (

@@ -26,11 +26,11 @@ class ActorTree:
 
     def __init__(self, system: ActorSystem, admin_process: WatchedProcess) -> None:
         """Wrap an actor system that this process has started."""
-        self._system = system
+        self._actor_system = system
         self._admin_process = admin_process
         self._root_process: WatchedProcess | None = None
         self._root_address: ActorAddress | None = None
-        self.connection = ActorSystemConnection(system)
+        self.actor_system_connection = ActorSystemConnection(system)
 
     @property
     def admin_process(self) -> ProcessId:
@@ -60,10 +60,10 @@ class ActorTree:
             NotRunningError: the actor system has ended, or does not answer.
             OperationError: the root actor has ended already.
         """
-        self._root_address = self.connection.create_actor(RootSupervisor)
+        self._root_address = self.actor_system_connection.create_actor(RootSupervisor)
         self._root_process = _watch_new_root_process(self._admin_process)
         for message in messages:
-            self.connection.send(self._root_address, message)
+            self.actor_system_connection.send(self._root_address, message)
 
     def watch_reported_root_pid(self, pid: int) -> bool:
         """Watch the pid that the root actor has reported as its own, and return whether that process is alive."""
@@ -75,20 +75,20 @@ class ActorTree:
     def send(self, message: object) -> None:
         """Send a message to the root actor. If the actor has ended, its descriptor in `process_pidfds` is readable."""
         with contextlib.suppress(NotRunningError):
-            self.connection.send(self._root_address, message)
+            self.actor_system_connection.send(self._root_address, message)
 
     def send_without_waiting(self, message: object) -> None:
         """Send a message to the root actor without blocking, because the actor may hang."""
-        self.connection.start_send(self._root_address, message)
+        self.actor_system_connection.send_without_waiting(self._root_address, message)
 
     def ping_admin(self) -> None:
         """Send the actor system's administrator a ping without blocking."""
-        self.connection.start_admin_ping()
+        self.actor_system_connection.start_admin_ping()
 
     @property
     def is_admin_ping_pending(self) -> bool:
         """Whether the actor system's administrator has not yet accepted the last message to it."""
-        return self.connection.is_admin_send_pending
+        return self.actor_system_connection.is_admin_send_pending
 
     def find_ended_process(self, ready: tuple[int, ...]) -> str | None:
         """Return the name of the watched process that has ended, given the readable descriptors, or None."""
@@ -104,7 +104,7 @@ class ActorTree:
             processes.forget(self._root_process)
             self._root_process = None
         if graceful:
-            self._system.shutdown()
+            self._actor_system.shutdown()
         kill_and_wait(self._admin_process)
 
 
@@ -123,12 +123,12 @@ def start_tree(
     Raises:
         OperationError: the actor system did not start.
     """
-    record.expect_next_admin()
+    record.reset_before_admin_start()
     try:
         system = actor_system.start_system(port, peers=peers, host=host)
     except OperationError:
         # The administrator may have started all the same, and too late.
-        if (late := record.stop_expecting_admin()) is not None and (watched := processes.watch(late)) is not None:
+        if (late := record.abandon_admin_start()) is not None and (watched := processes.watch(late)) is not None:
             kill_and_wait(watched)
         raise
     process = record.registered_admin

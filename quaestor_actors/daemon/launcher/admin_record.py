@@ -21,7 +21,7 @@ from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
 from quaestor_actors.core.process_id import ProcessId
 
-_EXPECTED_START_NUMBER_STRUCT = struct.Struct("Q")
+_START_ATTEMPT_NUMBER_STRUCT = struct.Struct("Q")
 _ADMIN_PROCESS_ID_STRUCT = struct.Struct("QQ")
 _NO_ADMIN_EXPECTED = 0
 
@@ -39,36 +39,36 @@ class ActorSystemAdminPidRecord:
             directory: the cluster's runtime directory, which identifies the cluster's administrators.
         """
         self._directory = directory
-        self._process_lock: ProcessLock | None = None
-        self._page = mmap.mmap(-1, mmap.PAGESIZE)
-        self._start_number = _NO_ADMIN_EXPECTED
+        self._admin_process_lock: ProcessLock | None = None
+        self._shared_memory_page = mmap.mmap(-1, mmap.PAGESIZE)
+        self._admin_start_attempt_number = _NO_ADMIN_EXPECTED
 
-    def expect_next_admin(self) -> None:
+    def reset_before_admin_start(self) -> None:
         """Reset the record for the administrator process that the launcher is about to start."""
-        self._start_number += 1
-        _ADMIN_PROCESS_ID_STRUCT.pack_into(self._page, _EXPECTED_START_NUMBER_STRUCT.size, 0, 0)
-        _EXPECTED_START_NUMBER_STRUCT.pack_into(self._page, 0, self._start_number)
+        self._admin_start_attempt_number += 1
+        _ADMIN_PROCESS_ID_STRUCT.pack_into(self._shared_memory_page, _START_ATTEMPT_NUMBER_STRUCT.size, 0, 0)
+        _START_ATTEMPT_NUMBER_STRUCT.pack_into(self._shared_memory_page, 0, self._admin_start_attempt_number)
 
-    def stop_expecting_admin(self) -> ProcessId | None:
+    def abandon_admin_start(self) -> ProcessId | None:
         """Stop waiting for an administrator process, and return the one that has registered, if any.
 
         The caller must end that process.
         """
-        _EXPECTED_START_NUMBER_STRUCT.pack_into(self._page, 0, _NO_ADMIN_EXPECTED)
+        _START_ATTEMPT_NUMBER_STRUCT.pack_into(self._shared_memory_page, 0, _NO_ADMIN_EXPECTED)
         return self.registered_admin
 
     @property
     def registered_admin(self) -> ProcessId | None:
-        """The administrator process that has registered since the last `expect_next_admin`, or None."""
-        pid, ticks = _ADMIN_PROCESS_ID_STRUCT.unpack_from(self._page, _EXPECTED_START_NUMBER_STRUCT.size)
+        """The administrator process that has registered since the last `reset_before_admin_start`, or None."""
+        pid, ticks = _ADMIN_PROCESS_ID_STRUCT.unpack_from(self._shared_memory_page, _START_ATTEMPT_NUMBER_STRUCT.size)
         return ProcessId(pid=pid, start_ticks=ticks) if pid else None
 
     def register_as_admin(self) -> bool:
         """Register this process as the administrator, and return whether the launcher still waits for it."""
         _ADMIN_PROCESS_ID_STRUCT.pack_into(
-            self._page, _EXPECTED_START_NUMBER_STRUCT.size, os.getpid(), read_start_ticks(os.getpid()) or 0
+            self._shared_memory_page, _START_ATTEMPT_NUMBER_STRUCT.size, os.getpid(), read_start_ticks(os.getpid()) or 0
         )
-        expected: int = _EXPECTED_START_NUMBER_STRUCT.unpack_from(self._page, 0)[0]
+        expected: int = _START_ATTEMPT_NUMBER_STRUCT.unpack_from(self._shared_memory_page, 0)[0]
         # The lock exists for as long as this process does.
-        self._process_lock = ProcessLock(ProcessRole.ACTOR_SYSTEM, self._directory)
-        return expected == self._start_number
+        self._admin_process_lock = ProcessLock(ProcessRole.ACTOR_SYSTEM, self._directory)
+        return expected == self._admin_start_attempt_number

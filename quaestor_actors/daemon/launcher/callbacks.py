@@ -11,13 +11,13 @@ from quaestor_actors.core.spec import ClusterSpec
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LauncherCallbacks:
+class LauncherProgressCallbacks:
     """The callbacks through which the launcher reports progress to the command that runs it.
 
     The launcher calls them in its own thread.
     """
 
-    on_change: Callable[[TreeChanged], None]
+    on_tree_changed: Callable[[TreeChanged], None]
     print_line: Callable[[str], None]
     """The function that prints one line of the launcher's log."""
     on_reload: Callable[[ClusterSpec, ChangePlan], None]

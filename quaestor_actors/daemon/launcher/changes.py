@@ -13,11 +13,11 @@ from pathlib import Path
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
 from quaestor_actors.core.changes import plan, scaling
 from quaestor_actors.core.changes.conflicts import map_fixed_ports
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
-from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_steps
+from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_change_from_last_good_spec
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ChangeVerdict, ConfigurationChange
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.hosts.selector import format_member_list
@@ -42,11 +42,11 @@ class ChangeRequest:
     canary: Canary | None = None
     is_rollback: bool = False
     """Whether the configuration comes from the history instead of the files."""
-    has_passed_trial: bool = False
+    has_passed_earlier_trial: bool = False
     """Whether the configuration passed a trial earlier, so that its one-off steps have completed."""
 
 
-def _find_reverted_files_entry(past: ConfigurationHistory) -> HistoryEntry | None:
+def _find_entry_of_rolled_back_files(past: ConfigurationHistory) -> HistoryEntry | None:
     """Return the history entry of the configuration on disk if it was rolled back, or else None."""
     latest = past.entries[-1]
     if latest.rolled_back_from_number is not None:
@@ -54,7 +54,7 @@ def _find_reverted_files_entry(past: ConfigurationHistory) -> HistoryEntry | Non
     return None if latest is past.entry_in_force else latest
 
 
-def _plan_without_member_reports(
+def _plan_change_at_launch(
     previous: ClusterSpec | None, spec: ClusterSpec, unfinished: ClusterSpec | None = None
 ) -> PlannedChange:
     """Plan the change from `previous` to `spec` at launch, when the members' states are not known yet.
@@ -64,10 +64,12 @@ def _plan_without_member_reports(
     if previous is None:
         return PlannedChange(plan=plan.ChangePlan())
     ports = {} if unfinished is None else map_fixed_ports(unfinished.agents)
-    return plan_steps(previous, spec, {name: RunningMember(port=port) for name, port in ports.items()})
+    return plan_change_from_last_good_spec(
+        previous, spec, {name: RunningMember(port=port) for name, port in ports.items()}
+    )
 
 
-def _describe_actions(planned: PlannedChange) -> tuple[str, ...]:
+def _describe_planned_actions(planned: PlannedChange) -> tuple[str, ...]:
     return tuple(map(str, plan.summarize_actions(planned.plan.actions)))
 
 
@@ -93,21 +95,21 @@ class ConfigurationTracker(EventSource):
         self._runtime_directory = runtime
         self._persistent_directory = persistent_directory
         self._secret_files: kept_secrets.SecretFiles = {}
-        self._history = HistoryStore(logs / HISTORY_DIRECTORY_NAME, runtime=runtime)
+        self._history = ConfigurationHistoryStore(logs / HISTORY_DIRECTORY_NAME, runtime=runtime)
         self._print_line = print_line
         self._last_history_error = ""
         self._latest_entry: HistoryEntry | None = None
         """The history entry of the latest configuration, or None if the cluster has no configuration files."""
-        self._last_entry_number_before_launch = 0
+        self._last_history_number_before_launch = 0
         """The number of the last history entry that existed before this launcher started."""
         self._last_good_spec: ClusterSpec | None = None
         """The last good specification as its files define it, without manual scaling."""
         self._last_good_entry: HistoryEntry | None = None
-        self._reverted_files_entry: HistoryEntry | None = None
+        self._history_entry_of_rolled_back_files: HistoryEntry | None = None
         """The history entry of the configuration on disk if it failed or was rolled back, or else None."""
         self.change: ConfigurationChange | None = None
         """The configuration change that is on trial, or None if the specification in force is good."""
-        self.unapplied_files_reason = ""
+        self.why_config_files_are_not_applied = ""
         """The reason why the configuration files are not in force, or empty if they are."""
 
     @property
@@ -130,7 +132,7 @@ class ConfigurationTracker(EventSource):
         if runtime is None:
             return past
         entries = (
-            replace(each, configuration=kept_secrets.restore_secrets(each.configuration, runtime))
+            replace(each, configuration=kept_secrets.fill_in_saved_secrets(each.configuration, runtime))
             for each in past.entries
         )
         return replace(past, entries=tuple(entries))
@@ -152,7 +154,7 @@ class ConfigurationTracker(EventSource):
             and (self._runtime_directory / kept_secrets.SECRETS_DIRECTORY_NAME).is_dir()
         )
         before = self._history.read().find_entry(good.former or 0) if good is not None and is_needed else None
-        entries = (good, before, self._reverted_files_entry, previous)
+        entries = (good, before, self._history_entry_of_rolled_back_files, previous)
         needed = {each.configuration.secrets_digest for each in entries if each is not None}
         try:
             self._secret_files = kept_secrets.save_secrets(
@@ -192,33 +194,34 @@ class ConfigurationTracker(EventSource):
         for problem in past.unreadable_files:
             self._print_line(f"a part of the history cannot be read: {problem}")
         latest, in_force = past.entries[-1] if past.entries else None, past.entry_in_force
-        self._last_entry_number_before_launch = 0 if latest is None else latest.number
+        self._last_history_number_before_launch = 0 if latest is None else latest.number
         if latest is None or in_force is None:
             return self._start_first_configuration(spec)
         previous_entry = past.find_entry(in_force.former or 0)
         if in_force.configuration.is_equivalent_to(spec.origin):
             return self._resume_configuration(in_force, spec, read_previous, previous_entry)
-        self._reverted_files_entry = _find_reverted_files_entry(past)
-        if self._reverted_files_entry is not None and self._reverted_files_entry.configuration.is_equivalent_to(
-            spec.origin
+        self._history_entry_of_rolled_back_files = _find_entry_of_rolled_back_files(past)
+        if (
+            self._history_entry_of_rolled_back_files is not None
+            and self._history_entry_of_rolled_back_files.configuration.is_equivalent_to(spec.origin)
         ):
             if (previous := read_previous(in_force.configuration)) is not None:
                 self._resume_configuration(in_force, previous, read_previous, previous_entry)
                 self._latest_entry = latest
                 self._update_unapplied_files_reason(latest)
-                self._add_entry_if_secrets_differ(in_force, previous)
-                if self.unapplied_files_reason:
-                    self._print_line(self.unapplied_files_reason)
+                self._add_history_entry_for_new_secrets(in_force, previous)
+                if self.why_config_files_are_not_applied:
+                    self._print_line(self.why_config_files_are_not_applied)
                 return previous
             return self._start_first_configuration(spec)
-        return self._start_with_changed_files(spec, past, in_force, read_previous, has_members=has_members)
+        return self._choose_start_spec_for_edited_files(spec, past, in_force, read_previous, has_members=has_members)
 
-    def discard_launch_history_entry(self) -> None:
+    def remove_history_entry_of_failed_launch(self) -> None:
         """Remove the history entry that this launch has added, if any, because the cluster never started.
 
         `choose_start_spec` may have added such an entry.
         """
-        if self._latest_entry is not None and self._latest_entry.number > self._last_entry_number_before_launch:
+        if self._latest_entry is not None and self._latest_entry.number > self._last_history_number_before_launch:
             try:
                 self._history.remove_entry(self._latest_entry)
             except OSError as error:
@@ -253,16 +256,14 @@ class ConfigurationTracker(EventSource):
                 number=entry.number,
                 previous_spec=None if is_untried else self._last_good_spec,
                 canary=entry.canary,
-                steps=_plan_without_member_reports(self._last_good_spec, spec).steps
-                if entry.steps is None
-                else entry.steps,
+                steps=_plan_change_at_launch(self._last_good_spec, spec).steps if entry.steps is None else entry.steps,
                 failure_reason=entry.reason if entry.result is ConfigurationOutcome.PAUSED else "",
             )
             self._update_unapplied_files_reason(entry)
         self._store_secrets(spec)
         return spec
 
-    def _add_entry_if_secrets_differ(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
+    def _add_history_entry_for_new_secrets(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
         """Add a history entry if a restored configuration now runs with other secrets than it originally had.
 
         That happens when its saved secrets are lost, so that it is loaded with the current ones.
@@ -271,26 +272,27 @@ class ConfigurationTracker(EventSource):
             return
         what = f"configuration {entry.number} with the current secrets, because its own are gone"
         self._print_line(f"starting {what}")
-        if self._reverted_files_entry is not None and self._reverted_files_entry.configuration.is_equivalent_to(
-            spec.origin
+        if (
+            self._history_entry_of_rolled_back_files is not None
+            and self._history_entry_of_rolled_back_files.configuration.is_equivalent_to(spec.origin)
         ):
-            self._reverted_files_entry = None
+            self._history_entry_of_rolled_back_files = None
         trial = self.change or ConfigurationChange(number=entry.number, previous_spec=None)
         request = ChangeRequest(
             requested_by=find_user_name(),
             origin_description=LAUNCH_ORIGIN,
             canary=trial.canary,
-            is_rollback=self._reverted_files_entry is not None,
+            is_rollback=self._history_entry_of_rolled_back_files is not None,
         )
         self._add_history_entry(
             spec,
             request,
             previous_configuration=trial.previous_spec,
             actions=(what,),
-            steps=_plan_without_member_reports(trial.previous_spec, spec).steps,
+            steps=_plan_change_at_launch(trial.previous_spec, spec).steps,
         )
 
-    def _start_with_changed_files(
+    def _choose_start_spec_for_edited_files(
         self,
         spec: ClusterSpec,
         past: ConfigurationHistory,
@@ -308,23 +310,27 @@ class ConfigurationTracker(EventSource):
             previous = read_previous(in_force.configuration)
             if previous is not None and plan.build_plan(previous, spec).refusal is None:
                 self._resume_configuration(in_force, previous, read_previous, past.find_entry(in_force.former or 0))
-                self._add_entry_if_secrets_differ(in_force, previous)
-                if spec.origin is not None and not self._is_in_force(spec.origin):
+                self._add_history_entry_for_new_secrets(in_force, previous)
+                if spec.origin is not None and not self._is_configuration_in_force(spec.origin):
                     self.record_unapplied_files()
-                    self._print_line(self.unapplied_files_reason)
+                    self._print_line(self.why_config_files_are_not_applied)
                 return previous
         is_trial = has_members()
         best = past.last_good_entry or (in_force if is_trial else None)
         good = None if best is None else read_previous(best.configuration)
         # Even without a trial, the last good configuration stays the rollback target until this one has proven itself.
         if best is not None and good is not None and (is_trial or plan.build_plan(spec, good).refusal is None):
-            self._last_good_spec, self._last_good_entry = good, self._mark_entry_as_good(best)
+            self._last_good_spec, self._last_good_entry = good, self._accept_untested_config_as_good(best)
         previous = self._last_good_spec if is_trial else None
         unfinished = read_previous(in_force.configuration) if previous is not None and in_force is not best else None
-        planned = _plan_without_member_reports(previous, spec, unfinished)
+        planned = _plan_change_at_launch(previous, spec, unfinished)
         request = ChangeRequest(requested_by=find_user_name(), origin_description=LAUNCH_ORIGIN)
         self._add_history_entry(
-            spec, request, previous_configuration=previous, actions=_describe_actions(planned), steps=planned.steps
+            spec,
+            request,
+            previous_configuration=previous,
+            actions=_describe_planned_actions(planned),
+            steps=planned.steps,
         )
         return spec
 
@@ -339,7 +345,7 @@ class ConfigurationTracker(EventSource):
             if entry.number in numbers and (spec := read_previous(entry.configuration)) is not None:
                 yield spec
 
-    def _mark_entry_as_good(self, entry: HistoryEntry) -> HistoryEntry:
+    def _accept_untested_config_as_good(self, entry: HistoryEntry) -> HistoryEntry:
         """Mark a history entry as good although it has not passed a trial, and return it.
 
         This gives a new change something to roll back to when no configuration has passed a trial yet.
@@ -360,7 +366,7 @@ class ConfigurationTracker(EventSource):
         past = self._read_history()
         return past.find_entry(number) if number else past.previous_good_entry
 
-    def must_wait_for_operator(self, spec: ClusterSpec, *, is_requested: bool) -> bool:
+    def needs_manual_apply(self, spec: ClusterSpec, *, is_requested: bool) -> bool:
         """Return whether changed configuration files have to wait until an operator applies them.
 
         Args:
@@ -372,7 +378,7 @@ class ConfigurationTracker(EventSource):
         failed = (
             self._latest_entry
             if self._latest_entry.result is ConfigurationOutcome.PAUSED
-            else self._reverted_files_entry
+            else self._history_entry_of_rolled_back_files
         )
         if failed is not None and failed.configuration.is_equivalent_to(spec.origin):
             # Only comments have changed.
@@ -381,11 +387,11 @@ class ConfigurationTracker(EventSource):
             self._latest_entry.configuration
         ):
             return False
-        if not self._is_in_force(spec.origin):
+        if not self._is_configuration_in_force(spec.origin):
             self.record_unapplied_files()
         return True
 
-    def _is_in_force(self, origin: Configuration, *, is_previous: bool = False) -> bool:
+    def _is_configuration_in_force(self, origin: Configuration, *, is_previous: bool = False) -> bool:
         """Return whether a configuration is the one in force.
 
         As a side effect, a match for the configuration files clears the record that they are unapplied.
@@ -398,7 +404,11 @@ class ConfigurationTracker(EventSource):
         if in_force is None or not in_force.configuration.is_equivalent_to(origin):
             return False
         if not is_previous:
-            self._latest_entry, self._reverted_files_entry, self.unapplied_files_reason = in_force, None, ""
+            self._latest_entry, self._history_entry_of_rolled_back_files, self.why_config_files_are_not_applied = (
+                in_force,
+                None,
+                "",
+            )
         return True
 
     def choose_rollback_target(self, *, is_any_serving: bool) -> ConfigurationChange | None:
@@ -429,7 +439,7 @@ class ConfigurationTracker(EventSource):
             planned: its plan.
             is_any_serving: whether any member serves.
         """
-        if spec.origin is not None and self._is_in_force(spec.origin, is_previous=request.is_rollback):
+        if spec.origin is not None and self._is_configuration_in_force(spec.origin, is_previous=request.is_rollback):
             if (
                 self.change is not None
                 and self._latest_entry is not None
@@ -443,11 +453,15 @@ class ConfigurationTracker(EventSource):
         if current is not None and current.previous_spec is None and self._latest_entry is not None:
             self._last_good_spec, self._last_good_entry = (
                 scaling.undo_scaling(running),
-                self._mark_entry_as_good(self._latest_entry),
+                self._accept_untested_config_as_good(self._latest_entry),
             )
         previous = running if current is None or current.previous_spec is None else current.previous_spec
         self._add_history_entry(
-            spec, request, previous_configuration=previous, actions=_describe_actions(planned), steps=planned.steps
+            spec,
+            request,
+            previous_configuration=previous,
+            actions=_describe_planned_actions(planned),
+            steps=planned.steps,
         )
         return True
 
@@ -462,7 +476,7 @@ class ConfigurationTracker(EventSource):
     ) -> None:
         if spec.origin is None:
             return
-        previous, before = self._latest_entry, self._reverted_files_entry or self._latest_entry
+        previous, before = self._latest_entry, self._history_entry_of_rolled_back_files or self._latest_entry
         is_set_aside = (
             request.is_rollback and before is not None and not before.configuration.is_equivalent_to(spec.origin)
         )
@@ -481,7 +495,7 @@ class ConfigurationTracker(EventSource):
         self.change = ConfigurationChange(
             number=self._latest_entry.number, previous_spec=previous_configuration, canary=request.canary, steps=steps
         )
-        self._reverted_files_entry = aside
+        self._history_entry_of_rolled_back_files = aside
         self._update_unapplied_files_reason(self._latest_entry)
 
     def apply_verdict(self, verdict: ChangeVerdict, running: ClusterSpec) -> ClusterSpec | None:
@@ -535,16 +549,16 @@ class ConfigurationTracker(EventSource):
         """Record that the configuration files have changed and are waiting for an operator to apply them."""
         if (entry := self._entry_in_force or self._latest_entry) is not None:
             stays = ", which stays in force" if entry.result is ConfigurationOutcome.GOOD or self.change is None else ""
-            self.unapplied_files_reason = f"the files have changed since configuration {entry.number}{stays}"
+            self.why_config_files_are_not_applied = f"the files have changed since configuration {entry.number}{stays}"
 
     def _roll_back(self, result: ConfigurationOutcome, reason: str) -> ClusterSpec | None:
         scaled = None if self.change is None else self.change.previous_spec
         self._end_change(result, reason)
         if self._latest_entry is not None:
-            self._reverted_files_entry = self._reverted_files_entry or self._latest_entry
+            self._history_entry_of_rolled_back_files = self._history_entry_of_rolled_back_files or self._latest_entry
             self._update_unapplied_files_reason(self._latest_entry)
         if self._last_good_spec is not None and self._last_good_entry is not None:
-            self._add_entry_if_secrets_differ(self._last_good_entry, self._last_good_spec)
+            self._add_history_entry_for_new_secrets(self._last_good_entry, self._last_good_spec)
         return scaled or self._last_good_spec
 
     def _end_change(self, result: ConfigurationOutcome, reason: str = "") -> None:
@@ -560,23 +574,30 @@ class ConfigurationTracker(EventSource):
         stays = f"; going back does not undo what {format_member_list(ran)} may have done" if ran else ""
         match entry.result:
             case ConfigurationOutcome.ROLLED_BACK:
-                self.unapplied_files_reason = f"configuration {entry.number} failed{good}: {entry.reason}{stays}"
-            case ConfigurationOutcome.ABORTED:
-                self.unapplied_files_reason = f"configuration {entry.number} was {entry.reason}{good}{stays}"
-            case ConfigurationOutcome.PAUSED:
-                self.unapplied_files_reason = f"configuration {entry.number} failed, and waits for you: {entry.reason}"
-            case _ if (
-                self._reverted_files_entry is not None
-                and self._reverted_files_entry.result is ConfigurationOutcome.ROLLED_BACK
-            ):
-                self.unapplied_files_reason = (
-                    f"the files still have configuration {self._reverted_files_entry.number}, which failed"
+                self.why_config_files_are_not_applied = (
+                    f"configuration {entry.number} failed{good}: {entry.reason}{stays}"
                 )
-            case _ if self._reverted_files_entry is not None:
-                back = f"{self._reverted_files_entry.number}, but {entry.by} has gone back to an earlier one"
-                self.unapplied_files_reason = f"the files still have configuration {back}"
+            case ConfigurationOutcome.ABORTED:
+                self.why_config_files_are_not_applied = f"configuration {entry.number} was {entry.reason}{good}{stays}"
+            case ConfigurationOutcome.PAUSED:
+                self.why_config_files_are_not_applied = (
+                    f"configuration {entry.number} failed, and waits for you: {entry.reason}"
+                )
+            case _ if (
+                self._history_entry_of_rolled_back_files is not None
+                and self._history_entry_of_rolled_back_files.result is ConfigurationOutcome.ROLLED_BACK
+            ):
+                self.why_config_files_are_not_applied = (
+                    f"the files still have configuration {self._history_entry_of_rolled_back_files.number}, "
+                    "which failed"
+                )
+            case _ if self._history_entry_of_rolled_back_files is not None:
+                back = (
+                    f"{self._history_entry_of_rolled_back_files.number}, but {entry.by} has gone back to an earlier one"
+                )
+                self.why_config_files_are_not_applied = f"the files still have configuration {back}"
             case _:
-                self.unapplied_files_reason = ""
+                self.why_config_files_are_not_applied = ""
 
     def tick(self) -> None:
         """Retry failed writes of the configuration history, and rewrite deleted files of saved secrets."""
@@ -606,5 +627,5 @@ class ConfigurationTracker(EventSource):
             how=self._latest_entry.how,
             former=None if self._last_good_entry is None else self._last_good_entry.number,
             canary="" if canary is None else str(canary),
-            differs=self.unapplied_files_reason,
+            differs=self.why_config_files_are_not_applied,
         )

@@ -41,7 +41,7 @@ class CommandSocket(EventSource):
             serve: called in the forked process.
         """
         self._path = path
-        self._serve = serve
+        self._serve_commands_after_fork = serve
         self._listener: socket.socket | None = None
         self._socket_file_id: tuple[int, int] | None = None
         """The device and inode numbers of the socket's file, to detect that it was removed or replaced."""
@@ -105,12 +105,12 @@ class CommandSocket(EventSource):
 
     def _fork_command_server(self, listener: socket.socket, connection: socket.socket) -> int:
         pid = os.fork()
-        if pid or self._serve is None:
+        if pid or self._serve_commands_after_fork is None:
             return pid
         try:
             # Objects of the launcher are not finalized here: their descriptors get other meanings.
             gc.freeze()
-            self._serve(listener, connection)
+            self._serve_commands_after_fork(listener, connection)
         finally:
             os._exit(0)
 

@@ -12,7 +12,7 @@ from typing import Protocol
 from quaestor_actors.adapters.machine.file_watch import FileChangeDetector
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.core.changes import unfinished_files
-from quaestor_actors.core.changes.plan import has_no_new_missing_prerequisite
+from quaestor_actors.core.changes.plan import are_added_prerequisites_available
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher.listening_ports import check_new_balancer_ports
@@ -26,7 +26,7 @@ A read takes under a second, but hangs on a pipe or an unresponsive file system.
 """
 
 
-class PendingSpec(Protocol):
+class ClusterSpecFuture(Protocol):
     """A future for a cluster specification that another process is reading from the configuration."""
 
     def fileno(self) -> int:
@@ -54,7 +54,7 @@ class ConfigurationSource:
 
     files: tuple[Path, ...]
     """The configuration files to watch for changes, including their creation."""
-    begin_reading: Callable[[Configuration | None], PendingSpec]
+    begin_reading: Callable[[Configuration | None], ClusterSpecFuture]
     """The function that starts reading a configuration in the background, and returns a future.
 
     Its argument is a configuration from the history, or None to read the files on disk. It raises OperationError if the
@@ -78,11 +78,11 @@ class ConfigurationSource:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PendingRead:
-    pending_spec: PendingSpec
+    cluster_spec_future: ClusterSpecFuture
     why: str
     give_up_at: float
-    is_requested: bool
-    is_from_files: bool
+    is_requested_by_operator: bool
+    reads_files_instead_of_history: bool
     """Whether the configuration files are being read, instead of a configuration from the history."""
 
 
@@ -94,7 +94,7 @@ class _PostponedRead:
     or earlier if the files change.
     """
 
-    pending_read: _PendingRead
+    read_to_repeat: _PendingRead
     open_file: str | None = None
     until: float = 0.0
 
@@ -115,10 +115,10 @@ class ConfigurationWatcher:
         """
         self._source = source
         self._print_line = print_line
-        self._files = FileChangeDetector(source.files if source else ())
+        self._file_change_detector = FileChangeDetector(source.files if source else ())
         self._patterns_in_force: tuple[str, ...] = ()
         """The patterns of the additional files that the last usable configuration wants watched."""
-        self._read_at_ns = source.read_at_ns if source else 0
+        self._last_read_started_at_ns = source.read_at_ns if source else 0
         self.watch_patterns(source.watched_patterns if source else ())
         self._next_poll_at = time.monotonic() + FILE_POLL_INTERVAL_S if source else None
         self._pending_read: _PendingRead | None = None
@@ -129,7 +129,7 @@ class ConfigurationWatcher:
         """The reason why the cluster does not use its current configuration files, or empty if it does."""
         if self.refusal:
             # Its cause may pass without a further change of the files, as that of an open file does.
-            self._files.mark_files_changed()
+            self._file_change_detector.mark_files_changed()
 
     @property
     def wake_at(self) -> float | None:
@@ -141,9 +141,9 @@ class ConfigurationWatcher:
         return min((at for at in times if at is not None), default=None)
 
     @property
-    def fds(self) -> tuple[int, ...]:
+    def fds_to_watch(self) -> tuple[int, ...]:
         """The descriptors that become readable when the pending read of the configuration has finished."""
-        return (self._pending_read.pending_spec.fileno(),) if self._pending_read else ()
+        return (self._pending_read.cluster_spec_future.fileno(),) if self._pending_read else ()
 
     @property
     def main_config_file(self) -> str | None:
@@ -156,7 +156,7 @@ class ConfigurationWatcher:
     def watch_patterns(self, patterns: tuple[str, ...]) -> None:
         """Also watch the files that match these patterns, which come from the configuration just read."""
         self._patterns_in_force = patterns
-        self._files.watch_patterns(patterns, read_at_ns=self._read_at_ns)
+        self._file_change_detector.watch_patterns(patterns, read_at_ns=self._last_read_started_at_ns)
 
     def have_files_changed(self) -> bool:
         """Poll the configuration files if a poll is due, and return whether they have changed.
@@ -168,12 +168,14 @@ class ConfigurationWatcher:
             return False
         self._next_poll_at = now + FILE_POLL_INTERVAL_S
         self._source.writers.read_events()
-        has_changed, postponed = self._files.has_changed(), self._postponed_read
+        has_changed, postponed = self._file_change_detector.has_changed(), self._postponed_read
         if postponed is None:
             return has_changed
         is_open = postponed.open_file is not None and self._source.writers.is_open_for_writing(postponed.open_file)
-        if self._files.is_stable and not is_open and (has_changed or now >= postponed.until):
-            self.begin_read(postponed.pending_read.why, is_requested=postponed.pending_read.is_requested)
+        if self._file_change_detector.is_stable and not is_open and (has_changed or now >= postponed.until):
+            self.begin_read(
+                postponed.read_to_repeat.why, is_requested=postponed.read_to_repeat.is_requested_by_operator
+            )
         return False
 
     def read_spec_from_history(self, configuration: Configuration) -> ClusterSpec | None:
@@ -183,7 +185,7 @@ class ConfigurationWatcher:
         """
         watch = ConfigurationWatcher(self._source, lambda _: None)
         if watch.begin_read("", configuration):
-            select.select(watch.fds, [], [], CONFIG_READ_TIMEOUT_S)
+            select.select(watch.fds_to_watch, [], [], CONFIG_READ_TIMEOUT_S)
         if (spec := watch.finish_read(None)) is None:
             self._print_line(f"a configuration of the history cannot be used any more:\n{watch.refusal}")
         return spec
@@ -208,11 +210,11 @@ class ConfigurationWatcher:
             return False
         give_up_at = time.monotonic() + CONFIG_READ_TIMEOUT_S
         self._pending_read = _PendingRead(
-            pending_spec=pending,
+            cluster_spec_future=pending,
             why=why,
             give_up_at=give_up_at,
-            is_requested=is_requested,
-            is_from_files=previous is None,
+            is_requested_by_operator=is_requested,
+            reads_files_instead_of_history=previous is None,
         )
         return True
 
@@ -223,14 +225,14 @@ class ConfigurationWatcher:
         reload would undo any manual scaling since the first.
         """
         self.cancel()
-        self._files.reset_baseline()
-        self._read_at_ns = time.time_ns()
+        self._file_change_detector.reset_baseline()
+        self._last_read_started_at_ns = time.time_ns()
 
     def is_read_finished(self) -> bool:
         """Return whether the pending read has ended or timed out, so that `finish_read` must be called."""
         if self._pending_read is None:
             return False
-        return bool(_select_readable(self.fds)) or time.monotonic() >= self._pending_read.give_up_at
+        return bool(_select_readable(self.fds_to_watch)) or time.monotonic() >= self._pending_read.give_up_at
 
     def finish_read(self, running: ClusterSpec | None) -> ClusterSpec | None:
         """Finish the pending read, and return the new specification, or None if the cluster cannot use it.
@@ -243,7 +245,7 @@ class ConfigurationWatcher:
         if self._pending_read is None:
             return None
         why = self._pending_read.why
-        if not _select_readable(self.fds):
+        if not _select_readable(self.fds_to_watch):
             self.cancel()
             self.refusal = f"could not be read within {CONFIG_READ_TIMEOUT_S:g} s"
             self._print_line(f"{why}, and {self.refusal}; everything continues as before")
@@ -277,11 +279,11 @@ class ConfigurationWatcher:
         The specification is None if the files have errors or are still being edited.
         """
         try:
-            spec = reading.pending_spec.wait_for_result()
+            spec = reading.cluster_spec_future.wait_for_result()
         except ConfigError as error:
             if self._postpone_if_being_edited(reading, error.read, error.spec, running):
                 return None, ""
-            if error.spec is None or not (running is None or has_no_new_missing_prerequisite(running, error.spec)):
+            if error.spec is None or not (running is None or are_added_prerequisites_available(running, error.spec)):
                 self._report_refusal(reading.why, error)
                 return None, ""
             why = f"{reading.why}; this machine still lacks something:\n{error}"
@@ -304,16 +306,23 @@ class ConfigurationWatcher:
             spec: the resulting specification; None: the files have errors.
             running: the current specification.
         """
-        if self._source is None or read is None or not reading.is_from_files:
+        if self._source is None or read is None or not reading.reads_files_instead_of_history:
             return False
         # The remedy may be a change of a file that only the refused configuration names.
-        self._files.watch_patterns((*self._patterns_in_force, *read.watched), read_at_ns=self._read_at_ns)
+        self._file_change_detector.watch_patterns(
+            (*self._patterns_in_force, *read.watched), read_at_ns=self._last_read_started_at_ns
+        )
         self._source.writers.watch_files(
             (*map(str, self._source.files), *read.contents_with_env_files, *read.watched, *self._patterns_in_force)
         )
         emptied: str | None = None
         removed: tuple[str, ...] = ()
-        if not reading.is_requested and spec is not None and running is not None and running.origin is not None:
+        if (
+            not reading.is_requested_by_operator
+            and spec is not None
+            and running is not None
+            and running.origin is not None
+        ):
             emptied = unfinished_files.find_emptied_file(running.origin, read)
             removed = unfinished_files.find_removed_files(running.origin, read, has_balancer=spec.balancer is not None)
         now = time.monotonic()
@@ -321,14 +330,14 @@ class ConfigurationWatcher:
         last = max(self._missing_since_by_file, key=self._missing_since_by_file.__getitem__, default=None)
         if (file := self._source.writers.find_file_being_written(read.contents_with_env_files)) is not None:
             self.refusal = unfinished_files.describe_open_file(file)
-            self._postponed_read = _PostponedRead(pending_read=reading, open_file=file)
+            self._postponed_read = _PostponedRead(read_to_repeat=reading, open_file=file)
         elif emptied is not None:
             self.refusal = unfinished_files.describe_emptied_file(emptied)
         elif last is not None and now < (
             until := self._missing_since_by_file[last] + unfinished_files.FILE_REMOVAL_GRACE_S
         ):
             self.refusal = unfinished_files.describe_removed_file(last)
-            self._postponed_read = _PostponedRead(pending_read=reading, until=until)
+            self._postponed_read = _PostponedRead(read_to_repeat=reading, until=until)
         else:
             return False
         self._print_line(f"{reading.why}; everything continues as before: {self.refusal}")
@@ -339,7 +348,7 @@ class ConfigurationWatcher:
         self._postponed_read = None
         if self._pending_read is not None:
             reading, self._pending_read = self._pending_read, None
-            reading.pending_spec.cancel()
+            reading.cluster_spec_future.cancel()
 
     def _report_refusal(self, why: str, error: Exception) -> None:
         self.refusal = str(error)

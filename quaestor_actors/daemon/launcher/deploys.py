@@ -18,20 +18,20 @@ from quaestor_actors.actors.messages.configuration import (
 )
 from quaestor_actors.actors.messages.launcher import (
     AgentScaled,
+    ApplyClusterSpec,
     ConfigurationAction,
+    ConfigurationTrialEnded,
     ReloadRequested,
-    ReloadSpec,
     TreeChanged,
-    TrialVerdictReached,
     UpdateConfigurationView,
 )
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.machine.user_name import find_owner_name, find_user_name
 from quaestor_actors.core.changes import interim, plan, scaling
 from quaestor_actors.core.changes.confirmation import explain_digest_mismatch
-from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN, HistoryEntry
+from quaestor_actors.core.changes.history import APPLIED_BY_FILE_WATCHER_TEXT, HistoryEntry
 from quaestor_actors.core.changes.planning import PlannedChange, plan_change, plan_rollback
-from quaestor_actors.core.changes.verdict import edit_previous_spec, try_parse_canary
+from quaestor_actors.core.changes.verdict import apply_edit_to_last_good_spec, try_parse_canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.member.state import HEALTHY_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
@@ -53,13 +53,13 @@ OUTDATED_PLAN_REASON = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DeployCallbacks:
+class DeployManagerCallbacks:
     """The callbacks through which the deploy manager acts on the launcher."""
 
     send_to_root: Callable[[object], None]
     """The function that sends a message to the root, if there is one."""
     print_line: Callable[[str], None]
-    prepare_host_for_spec: Callable[[], None]
+    prepare_host_for_new_config: Callable[[], None]
     """The function that prepares the host for a changed specification, before the root gets it."""
     record_refusal: Callable[[str], None]
     """The function that records why the configuration files are refused. An empty text clears that."""
@@ -76,7 +76,7 @@ def _build_rollback_request(entry: HistoryEntry, by: str) -> ChangeRequest:
         requested_by=by,
         origin_description=f"rollback to {entry.number}",
         is_rollback=True,
-        has_passed_trial=entry.result is ConfigurationOutcome.GOOD,
+        has_passed_earlier_trial=entry.result is ConfigurationOutcome.GOOD,
     )
 
 
@@ -88,7 +88,7 @@ class DeployManager(EventSource):
         spec: ClusterSpec,
         source: ConfigurationSource | None,
         changes: ConfigurationTracker,
-        callbacks: DeployCallbacks,
+        callbacks: DeployManagerCallbacks,
         *,
         ports: PortOperations = machine_ports,
     ) -> None:
@@ -108,21 +108,23 @@ class DeployManager(EventSource):
         """The agents that are no longer configured."""
         self.changes = changes
         self.config_watcher = ConfigurationWatcher(source, callbacks.print_line)
-        self._requested_changes = ConfigurationRequestReader(source, callbacks.print_line)
-        self._callbacks = callbacks
-        self._ports = ports
-        self._change_request = ChangeRequest(requested_by=find_user_name(), origin_description=FILES_SAVED_ORIGIN)
+        self._config_request_reader = ConfigurationRequestReader(source, callbacks.print_line)
+        self._launcher_callbacks = callbacks
+        self._port_operations = ports
+        self._change_request = ChangeRequest(
+            requested_by=find_user_name(), origin_description=APPLIED_BY_FILE_WATCHER_TEXT
+        )
         """Who requested the configuration that is currently being read, and by what means."""
-        self._members: dict[str, MemberView] = {}
-        self._completed_agents: set[str] = set()
+        self._member_views_by_name: dict[str, MemberView] = {}
+        self._completed_agent_names: set[str] = set()
         self._reloads_sent = 0
-        """The number of `ReloadSpec` messages sent to the current root."""
+        """The number of `ApplyClusterSpec` messages sent to the current root."""
         self._is_stopping = False
 
     @property
     def fds(self) -> tuple[int, ...]:
         """The descriptors that become readable when a background read of a configuration has finished."""
-        return (*self.config_watcher.fds, *self._requested_changes.fds)
+        return (*self.config_watcher.fds_to_watch, *self._config_request_reader.fds_to_watch)
 
     @property
     def wake_at(self) -> float | None:
@@ -150,30 +152,30 @@ class DeployManager(EventSource):
         self.spec = self.changes.choose_start_spec(
             self.spec, self.config_watcher.read_spec_from_history, has_members=lambda: bool(running_agents)
         )
-        self.running_spec = interim.build_interim_spec(self.spec, self.changes.change)
+        self.running_spec = interim.build_spec_to_run_during_change(self.spec, self.changes.change)
         # The last launcher may have been killed between a verdict and the stops that follow from it.
         if unknown := set(running_agents) - {agent.agent_type for agent in self.running_spec.agents}:
             for other in self.changes.read_recent_specs(self.config_watcher.read_spec_from_history):
                 removed_agents = plan.list_removed_agents(other, self.running_spec, self.removed_agents)
                 self.removed_agents = tuple(agent for agent in removed_agents if agent.agent_type in unknown)
 
-    def transform_specs(self, transform: Callable[[ClusterSpec], ClusterSpec]) -> None:
+    def edit_current_and_rollback_specs(self, transform: Callable[[ClusterSpec], ClusterSpec]) -> None:
         """Apply a function, such as a scaling, to the current configuration and to the one for a rollback.
 
         The launcher uses this to mirror an edit that the root has made, or to restore one before it starts a root.
         """
-        self.changes.change = edit_previous_spec(self.changes.change, transform)
+        self.changes.change = apply_edit_to_last_good_spec(self.changes.change, transform)
         self._set_spec(transform(self.spec))
 
     def reset_for_new_root(self) -> None:
         """Forget the member and agent states that the previous root actor reported."""
-        self._members, self._completed_agents, self._reloads_sent = {}, set(), 0
+        self._member_views_by_name, self._completed_agent_names, self._reloads_sent = {}, set(), 0
 
     def stop(self) -> None:
         """Cancel all reads of configurations, and refuse to start new ones."""
         self._is_stopping = True
         self.config_watcher.cancel()
-        self._requested_changes.cancel_reads()
+        self._config_request_reader.cancel_reads()
 
     def handle(self, message: object) -> None:
         """Handle a message from the root if it concerns configuration changes, and ignore it otherwise."""
@@ -184,25 +186,29 @@ class DeployManager(EventSource):
                 self._handle_reload_request(message)
             case ForwardConfigurationRequest():
                 self._handle_configuration_request(message)
-            case TrialVerdictReached():
+            case ConfigurationTrialEnded():
                 self._apply_trial_decision(lambda: self.changes.apply_verdict(message.verdict, self.spec))
             case AgentScaled():
                 self._handle_agent_scaled(message)
 
     def _track_members(self, changed: TreeChanged) -> None:
-        self._members.update((member.member, member) for member in changed.members)
+        self._member_views_by_name.update((member.member, member) for member in changed.members)
         for name in changed.gone:
-            self._members.pop(name, None)
+            self._member_views_by_name.pop(name, None)
         for agent in changed.agents:
-            (self._completed_agents.add if agent.phase == AgentPhase.DONE else self._completed_agents.discard)(
-                agent.agent
-            )
+            (
+                self._completed_agent_names.add
+                if agent.phase == AgentPhase.DONE
+                else self._completed_agent_names.discard
+            )(agent.agent)
 
     def _handle_agent_scaled(self, message: AgentScaled) -> None:
         # With another `before`, a new configuration is on its way to the root. It comes after this, and counts.
         if message.previous_spec == self.spec:
-            self.transform_specs(lambda spec: scaling.scale_if_possible(spec, message.agent, message.count))
-            if message.reloads_received < self._reloads_sent:
+            self.edit_current_and_rollback_specs(
+                lambda spec: scaling.scale_agent_if_possible(spec, message.agent, message.count)
+            )
+            if message.received_config_count < self._reloads_sent:
                 self._send_spec_to_root(is_same=True)
 
     # Reading configurations
@@ -214,7 +220,7 @@ class DeployManager(EventSource):
                 "the configuration changed",
                 ChangeRequest(
                     requested_by=find_owner_name(self.config_watcher.main_config_file or ""),
-                    origin_description=FILES_SAVED_ORIGIN,
+                    origin_description=APPLIED_BY_FILE_WATCHER_TEXT,
                 ),
             )
 
@@ -226,9 +232,9 @@ class DeployManager(EventSource):
         if self._is_stopping:
             return
         self._change_request = change_request
-        self._callbacks.on_reload_begun()
+        self._launcher_callbacks.on_reload_begun()
         if not self.config_watcher.begin_read(
-            why, previous, is_requested=change_request.origin_description != FILES_SAVED_ORIGIN
+            why, previous, is_requested=change_request.origin_description != APPLIED_BY_FILE_WATCHER_TEXT
         ):
             self._report_refusal(self.config_watcher.refusal)
 
@@ -243,7 +249,9 @@ class DeployManager(EventSource):
                 self.begin_read("asked to read the configuration again", change_request)
             case ConfigurationAction.ROLL_BACK:
                 if (entry := self.changes.find_earlier_entry(message.history_entry_number)) is None:
-                    self._callbacks.print_line(f"the history has no configuration {message.history_entry_number}")
+                    self._launcher_callbacks.print_line(
+                        f"the history has no configuration {message.history_entry_number}"
+                    )
                 else:
                     change_request = replace(
                         _build_rollback_request(entry, message.requested_by), canary=message.canary
@@ -259,9 +267,11 @@ class DeployManager(EventSource):
                     f"it is for configuration {message.history_entry_number}, "
                     f"and the last one is {self._latest_config_number}"
                 )
-                self._callbacks.print_line(f"{message.step.value} by {message.requested_by} is refused: {meant}")
+                self._launcher_callbacks.print_line(
+                    f"{message.step.value} by {message.requested_by} is refused: {meant}"
+                )
             case ConfigurationAction.PROMOTE:
-                self._callbacks.print_line(
+                self._launcher_callbacks.print_line(
                     f"all members get the configuration of the canaries, as {message.requested_by} has decided"
                 )
                 self._apply_trial_decision(lambda: self.changes.promote(message.requested_by))
@@ -286,7 +296,7 @@ class DeployManager(EventSource):
                 return
             change_request, previous = _build_rollback_request(entry, request.by), entry.configuration
         try:
-            self._requested_changes.begin_read(wanted, change_request, previous)
+            self._config_request_reader.begin_read(wanted, change_request, previous)
         except OperationError as error:
             self._send_reply(wanted, refusal=str(error))
 
@@ -299,24 +309,24 @@ class DeployManager(EventSource):
                 self._report_refusal(self.config_watcher.refusal)
             else:
                 self._apply_new_spec(spec, self._change_request)
-        for loaded in self._requested_changes.collect_loaded_requests(lambda: self.spec):
+        for loaded in self._config_request_reader.collect_loaded_requests(lambda: self.spec):
             if loaded.spec is None:
-                self._send_reply(loaded.request_message, refusal=loaded.refusal)
+                self._send_reply(loaded.operator_request, refusal=loaded.refusal)
                 continue
-            request, planned = loaded.request_message.request, self._plan_change(loaded.spec, loaded.change_request)
+            request, planned = loaded.operator_request.request, self._plan_change(loaded.spec, loaded.change_request)
             if planned.plan.refusal is not None:
-                self._send_reply(loaded.request_message, refusal=planned.plan.refusal)
+                self._send_reply(loaded.operator_request, refusal=planned.plan.refusal)
             elif request.only_plans:
-                self._send_reply(loaded.request_message, found=planned.plan)
+                self._send_reply(loaded.operator_request, found=planned.plan)
             elif request.digest and explain_digest_mismatch(planned.plan, request.digest):
-                self._send_reply(loaded.request_message, refusal=OUTDATED_PLAN_REASON, found=planned.plan)
+                self._send_reply(loaded.operator_request, refusal=OUTDATED_PLAN_REASON, found=planned.plan)
             elif refusal := loaded.write_files():
-                self._send_reply(loaded.request_message, refusal=refusal)
+                self._send_reply(loaded.operator_request, refusal=refusal)
             else:
                 self.config_watcher.mark_files_as_read()
-                self._callbacks.on_reload_begun()
+                self._launcher_callbacks.on_reload_begun()
                 self._apply_new_spec(loaded.spec, loaded.change_request, planned)
-                self._send_reply(loaded.request_message)
+                self._send_reply(loaded.operator_request)
 
     def _send_reply(
         self, wanted: ForwardConfigurationRequest, *, refusal: str = "", found: plan.ChangePlan | None = None
@@ -328,11 +338,11 @@ class DeployManager(EventSource):
             number=0 if refusal or found is not None else self._latest_config_number,
             is_outdated=refusal == OUTDATED_PLAN_REASON,
         )
-        self._callbacks.send_to_root(ForwardConfigurationReply(reply=reply, reply_to=wanted.reply_to))
+        self._launcher_callbacks.send_to_root(ForwardConfigurationReply(reply=reply, reply_to=wanted.reply_to))
 
     def _report_refusal(self, reason: str) -> None:
-        self._callbacks.record_refusal(reason)
-        self._callbacks.on_reload_without_change()
+        self._launcher_callbacks.record_refusal(reason)
+        self._launcher_callbacks.on_reload_without_change()
 
     # The change
 
@@ -343,37 +353,45 @@ class DeployManager(EventSource):
 
     @property
     def _is_any_member_serving(self) -> bool:
-        return any(member.state in HEALTHY_STATES for member in self._members.values())
+        return any(member.state in HEALTHY_STATES for member in self._member_views_by_name.values())
 
     def _plan_change(self, spec: ClusterSpec, change_request: ChangeRequest) -> PlannedChange:
-        members = describe_members(self._members.values(), self._completed_agents, spec, self._ports)
+        members = describe_members(
+            self._member_views_by_name.values(), self._completed_agent_names, spec, self._port_operations
+        )
         change = self.changes.choose_rollback_target(is_any_serving=self._is_any_member_serving)
         return plan_change(
-            self.spec, change, spec, members, is_rollback=change_request.has_passed_trial, canary=change_request.canary
+            self.spec,
+            change,
+            spec,
+            members,
+            is_rollback=change_request.has_passed_earlier_trial,
+            canary=change_request.canary,
         )
 
     def _apply_new_spec(
         self, spec: ClusterSpec, change_request: ChangeRequest, planned: PlannedChange | None = None
     ) -> None:
         """Apply a newly read configuration, unless it is refused or must be applied manually."""
-        spec = plan.with_previous_env_order(self.spec, spec)
+        spec = plan.restore_env_variable_order(self.spec, spec)
         if spec.origin is not None and not change_request.is_rollback:
             self.config_watcher.watch_patterns(spec.origin.watched)
-        is_saved_again = change_request.origin_description == FILES_SAVED_ORIGIN and spec == scaling.undo_scaling(
-            self.spec
+        is_saved_again = (
+            change_request.origin_description == APPLIED_BY_FILE_WATCHER_TEXT
+            and spec == scaling.undo_scaling(self.spec)
         )
         if is_saved_again:
             spec = replace(self.spec, origin=spec.origin, digest=spec.digest, lacks=spec.lacks)
         planned = planned or self._plan_change(spec, change_request)
-        self._callbacks.record_refusal(planned.plan.refusal or "")
+        self._launcher_callbacks.record_refusal(planned.plan.refusal or "")
         if planned.plan.refusal is not None:
             # The root reports the consequences, also a refusal.
             self._send_spec_to_root(planned.plan)
-        elif self.changes.must_wait_for_operator(
-            spec, is_requested=change_request.origin_description != FILES_SAVED_ORIGIN
+        elif self.changes.needs_manual_apply(
+            spec, is_requested=change_request.origin_description != APPLIED_BY_FILE_WATCHER_TEXT
         ):
             self._send_configuration_view()
-            self._callbacks.on_reload_without_change()
+            self._launcher_callbacks.on_reload_without_change()
         else:
             if (
                 not self.changes.put_on_trial(
@@ -381,7 +399,7 @@ class DeployManager(EventSource):
                 )
                 and not is_saved_again
             ):
-                self.changes.change = edit_previous_spec(self.changes.change, scaling.undo_scaling)
+                self.changes.change = apply_edit_to_last_good_spec(self.changes.change, scaling.undo_scaling)
             self._set_spec(spec)
             self._send_spec_to_root(planned.plan)
 
@@ -390,10 +408,10 @@ class DeployManager(EventSource):
 
         `decide` records the decision, and returns the specification to roll back to, if any.
         """
-        before, differed = self.changes.change, self.changes.unapplied_files_reason
+        before, differed = self.changes.change, self.changes.why_config_files_are_not_applied
         back = decide()
-        if self.changes.unapplied_files_reason not in {"", differed}:
-            self._callbacks.print_line(self.changes.unapplied_files_reason)
+        if self.changes.why_config_files_are_not_applied not in {"", differed}:
+            self._launcher_callbacks.print_line(self.changes.why_config_files_are_not_applied)
         if back is not None:
             found = plan_rollback(self.running_spec, self.spec, back)
             self._set_spec(back)
@@ -406,21 +424,21 @@ class DeployManager(EventSource):
 
     def _set_spec(self, spec: ClusterSpec) -> None:
         # If the tree is lost now, the next one ends the agents that only the previous specification has.
-        running_spec = interim.build_interim_spec(spec, self.changes.change)
+        running_spec = interim.build_spec_to_run_during_change(spec, self.changes.change)
         self.spec, self.running_spec, self.removed_agents = (
             spec,
             running_spec,
             plan.list_removed_agents(self.running_spec, running_spec, self.removed_agents),
         )
-        self._callbacks.prepare_host_for_spec()
+        self._launcher_callbacks.prepare_host_for_new_config()
 
     def _send_spec_to_root(self, found: plan.ChangePlan | None = None, *, is_same: bool = False) -> None:
         self._reloads_sent += 1
-        self._callbacks.send_to_root(
-            ReloadSpec(spec=self.spec, change=self.changes.change, plan=found, is_same_spec=is_same)
+        self._launcher_callbacks.send_to_root(
+            ApplyClusterSpec(spec=self.spec, change=self.changes.change, plan=found, is_spec_already_running=is_same)
         )
         self._send_configuration_view()
 
     def _send_configuration_view(self) -> None:
         if (view := self.changes.view) is not None:
-            self._callbacks.send_to_root(UpdateConfigurationView(view=view))
+            self._launcher_callbacks.send_to_root(UpdateConfigurationView(view=view))

@@ -28,12 +28,12 @@ class LauncherDirectories:
         self.required_directories = (base, self.runtime, self.agents)
         """The directories that must exist for the cluster to start, with parents before their children."""
         self.logs = runtime_directory.find_default_log_directory(environ, cluster)
-        self.system_log = self.logs / f"system{environ.get('QUAESTOR_LOGFILE_SUFFIX', '')}.log"
+        self.actor_system_log_path = self.logs / f"system{environ.get('QUAESTOR_LOGFILE_SUFFIX', '')}.log"
         self.persistent_secrets: Path | None = kept_secrets.find_persistent_directory(environ, self.logs)
         """The directory that keeps secrets across a reboot, or None if there is none."""
         self._cluster = cluster
-        self._other_runtime_directories = [
-            each / cluster for each in runtime_directory.list_other_runtime_base_dirs(environ)
+        self._alternative_runtime_directories = [
+            each / cluster for each in runtime_directory.list_alternative_runtime_base_dirs(environ)
         ]
         """The runtime directories that this cluster would get if it were started with other environment variables.
 
@@ -48,7 +48,7 @@ class LauncherDirectories:
         Raises:
             ConflictError: another launcher runs this cluster in another runtime directory.
         """
-        for directory in self._other_runtime_directories:
+        for directory in self._alternative_runtime_directories:
             if (launcher := runtime_directory.find_launcher_pid(directory)) is not None:
                 raise ConflictError(
                     f"the cluster {self._cluster!r} is running already (launcher pid {launcher}, {directory}): stop "

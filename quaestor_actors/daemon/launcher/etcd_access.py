@@ -26,7 +26,7 @@ from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import OperationError, SpawnError
-from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, describe_read_error, load_secret
+from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, describe_read_error, load_secret
 
 
 class EtcdAccessServer(EventSource):
@@ -50,7 +50,7 @@ class EtcdAccessServer(EventSource):
         self._print_line = print_line
         self._spec = ClusterSpec(name="")
         self._agents: tuple[AgentSpec, ...] = ()
-        self._known_uids: set[int] = set()
+        self._authorized_uids: set[int] = set()
         self._tls_identity = b""
         self._listener: socket.socket | None = None
         self._has_bind_failed = False
@@ -64,7 +64,7 @@ class EtcdAccessServer(EventSource):
 
     def configure(self, spec: ClusterSpec, agents: Iterable[AgentSpec]) -> None:
         """Set which etcd's credentials are handed out, and the agents whose Unix users may get them."""
-        self._spec, self._known_uids = spec, set()
+        self._spec, self._authorized_uids = spec, set()
         self._agents = tuple(agent for agent in agents if agent.user is not None and os.geteuid() == 0)
         self.ensure_listening()
 
@@ -109,9 +109,9 @@ class EtcdAccessServer(EventSource):
             self._listener = None
 
     def _authorize_uid(self, uid: int) -> None:
-        if uid not in self._known_uids and not any(_runs_as(agent, uid) for agent in self._agents):
+        if uid not in self._authorized_uids and not any(_is_agent_run_as_uid(agent, uid) for agent in self._agents):
             raise OperationError(f"no agent of this host has uid {uid} as its `user`")
-        self._known_uids.add(uid)
+        self._authorized_uids.add(uid)
 
     def _collect_credential_files(self) -> dict[str, bytes]:
         files: dict[str, bytes] = {}
@@ -120,7 +120,7 @@ class EtcdAccessServer(EventSource):
             if path is None:
                 return None
             try:
-                files[name] = load_secret(path, UNCHECKED_FILE_RULES)
+                files[name] = load_secret(path, ALLOW_ALL_FLAWS_RULES)
             except OSError as error:
                 raise OperationError(describe_read_error(path, error)) from error
             return name
@@ -136,13 +136,13 @@ class EtcdAccessServer(EventSource):
         # This one comes last, so that a reader finds all that it names.
         return {
             **files,
-            store_file.STORES_FILE_NAME: store_file.serialize_stores(
+            store_file.STORES_FILE_NAME: store_file.serialize_cluster_etcd_settings(
                 replace(self._spec, stores=tuple(stores)), self._environ
             ),
         }
 
 
-def _runs_as(agent: AgentSpec, uid: int) -> bool:
+def _is_agent_run_as_uid(agent: AgentSpec, uid: int) -> bool:
     try:
         account = look_up_account(build_launch_spec(agent, 1))
     except SpawnError:

@@ -8,7 +8,7 @@ from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_
 from quaestor_actors.core.etcd.agent import find_certificate_directory, find_etcd_agent
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.paths import require_responsive
+from quaestor_actors.util.paths import require_responsive_file_system
 
 
 def write_etcd_certificates(spec: ClusterSpec, runtime_directory: Path) -> str:
@@ -24,7 +24,7 @@ def write_etcd_certificates(spec: ClusterSpec, runtime_directory: Path) -> str:
 
     cookie_file = runtime_directory / COOKIE_COPY_FILE_NAME if spec.has_other_hosts else None
     try:
-        require_responsive(Path(directory))
+        require_responsive_file_system(Path(directory))
         write_certificates(Path(directory), host_name=agent.host_name, cookie_file=cookie_file)
     except (OSError, OperationError) as error:
         return f"cannot write the certificates for etcd, so this host cannot use it: {error}"

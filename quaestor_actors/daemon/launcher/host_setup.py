@@ -28,7 +28,7 @@ from quaestor_actors.daemon.launcher.leftover_members import (
     stop_leftover_members,
 )
 from quaestor_actors.daemon.launcher.listening_ports import check_ports
-from quaestor_actors.daemon.launcher.member_limits import CgroupLimitSetup
+from quaestor_actors.daemon.launcher.member_limits import LauncherCgroupPreparer
 from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.transport import settings
@@ -50,7 +50,7 @@ class HostSetup:
 
         `environ` is the launcher's environment, and `print_line` gets lines for the user.
         """
-        self.endpoint = build_host_endpoint(spec)
+        self.actor_system_endpoint = build_host_endpoint(spec)
         self.directories = directories = LauncherDirectories(environ, spec.name)
         self.runtime_files = RuntimeFiles(
             directories.runtime, print_line, directories=directories.required_directories, logs=directories.logs
@@ -59,7 +59,7 @@ class HostSetup:
         """The environment that the members inherit."""
         self.etcd_access = EtcdAccessServer(directories.runtime, self.member_environ, print_line)
         self.admin_record = ActorSystemAdminPidRecord(directories.runtime)
-        self._limits = CgroupLimitSetup(directories.agents, print_line)
+        self._cgroup_setup = LauncherCgroupPreparer(directories.agents, print_line)
         self._print_line = print_line
 
     def remove_systemd_notify_variables(self) -> None:
@@ -69,7 +69,7 @@ class HostSetup:
             # Actors inherit this process's own environment, and run commands that check members.
             os.environ.pop(name, None)
 
-    def lock_cluster(self, cluster: str) -> None:
+    def acquire_launcher_lock(self, cluster: str) -> None:
         """Create the cluster's directories, and acquire the lock that keeps a second launcher out.
 
         `RuntimeFiles.close` releases it.
@@ -93,29 +93,29 @@ class HostSetup:
             self._configure_transport(deploys.running_spec)
             self._recover_from_previous_launcher(deploys.running_spec, deploys.removed_agents)
         except (ConflictError, OperationError):
-            deploys.changes.discard_launch_history_entry()
+            deploys.changes.remove_history_entry_of_failed_launch()
             raise
-        deploys.transform_specs(scale_file.load_scaling(self.directories.runtime))
+        deploys.edit_current_and_rollback_specs(scale_file.load_saved_manual_scaling(self.directories.runtime))
         self.record_config_refusal(deploys.config_watcher.refusal)
 
     def _configure_transport(self, spec: ClusterSpec) -> None:
-        makes_cookie = self.endpoint.creates_cookie
-        cookie = self.endpoint.obtain_cookie(self.directories.runtime)
+        makes_cookie = self.actor_system_endpoint.should_create_cookie
+        cookie = self.actor_system_endpoint.obtain_cookie(self.directories.runtime)
         self.member_environ.pop(COOKIE_VARIABLE, None)
         self.etcd_access.cookie = cookie
         if makes_cookie:
             self.runtime_files.write_and_maintain(COOKIE_FILE_NAME, cookie, is_damaged=is_cookie_incomplete)
-        if self.endpoint.peer_admin_addresses:
+        if self.actor_system_endpoint.peer_admin_addresses:
             self.runtime_files.write_and_maintain(runtime_directory.COOKIE_COPY_FILE_NAME, cookie)
-        settings.configure(
+        settings.configure_transport(
             cookie=cookie,
             title=f"quaestor: {spec.name}",
-            log_path=self.directories.system_log,
+            log_path=self.directories.actor_system_log_path,
             pid_path=self.directories.runtime / runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME,
             # The supervisors of members must survive a killed launcher. Without members, nothing may be left of it.
             outlives_launcher=any(not agent.is_builtin_balancer for agent in spec.agents) or bool(spec.actors),
             sign_in=self.admin_record.register_as_admin,
-            interface=self.endpoint.interface,
+            interface=self.actor_system_endpoint.interface,
         )
 
     def _recover_from_previous_launcher(self, spec: ClusterSpec, removed_agents: tuple[AgentSpec, ...]) -> None:
@@ -129,7 +129,7 @@ class HostSetup:
         for name, pid in find_unconfigured_members(configured, self.directories.agents).items():
             to_end = build_kill_command([pid])
             self._print_line(f"{name} keeps running, but its agent is no longer configured; to stop it: {to_end}")
-        check_ports(spec, self.endpoint, timeout_s)
+        check_ports(spec, self.actor_system_endpoint, timeout_s)
 
     def _kill_leftover_actor_system(self) -> bool:
         """Kill the actor system that a killed launcher left behind, and return whether there was one."""
@@ -153,12 +153,12 @@ class HostSetup:
         Those files tell CLI commands and the next launcher the scaling, the etcd connection and how to stop members.
         """
         spec = deploys.running_spec
-        self._limits.prepare(spec)
+        self._cgroup_setup.enable_needed_controllers(spec)
         if error := write_etcd_certificates(spec, self.directories.runtime):
             self._print_line(error)
         scale_file.save_scaling(deploys.spec, deploys.changes.change, self.runtime_files)
         self.runtime_files.write_and_maintain(
-            store_file.STORES_FILE_NAME, store_file.serialize_stores(spec, self.member_environ)
+            store_file.STORES_FILE_NAME, store_file.serialize_cluster_etcd_settings(spec, self.member_environ)
         )
         agents = (*deploys.removed_agents, *spec.agents)
         self.etcd_access.configure(spec, agents)
@@ -183,7 +183,7 @@ class HostSetup:
         self.runtime_files.remove(runtime_directory.LOG_DIRECTORY_ERROR_FILE_NAME)
         ending = replace(spec, agents=(*spec.agents, *deploys.removed_agents))
         is_any_left = stop_leftover_members(ending, self.directories.agents, print_line=self._print_line)
-        self._limits.clean_up()
+        self._cgroup_setup.clean_up()
         survivors = find_live_members(self.directories.agents)
         if not survivors:
             self.runtime_files.remove(stop_file.STOP_FILE_NAME)

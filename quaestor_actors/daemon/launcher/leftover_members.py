@@ -24,13 +24,13 @@ from quaestor_actors.daemon.launcher import stop_file
 from quaestor_actors.daemon.launcher.stop_file import StopRecord
 from quaestor_actors.transport.running_clusters import is_cluster_alive
 
-LEFTOVER_STOP_TIMEOUT_S = 5.0
+LEFTOVER_MEMBER_SIGKILL_DELAY_S = 5.0
 """The seconds between the stop signal and SIGKILL for a member that still runs after the actors have ended.
 
 It is short, because the member has already had its normal time to stop.
 """
 
-KILL_TIMEOUT_S = 2.0
+WAIT_AFTER_SIGKILL_S = 2.0
 
 ORPHAN_STOP_TIMEOUT_S = 3.0
 """The seconds that the orphans of members get to exit before SIGKILL, the same as under a supervisor."""
@@ -56,10 +56,10 @@ def stop_leftover_members(spec: ClusterSpec, agents_directory: Path, *, print_li
     print_line(f"stopping members that the tree has left: {_format_members(left)}")
     for each in left:
         processes.signal_group(each.watched_process, signal.Signals[agents[each.agent].stop.signal])
-    left = _wait_for_exits(left, LEFTOVER_STOP_TIMEOUT_S)
+    left = _wait_for_exits(left, LEFTOVER_MEMBER_SIGKILL_DELAY_S)
     for each in left:
         processes.signal_group(each.watched_process, signal.SIGKILL)
-    left = _wait_for_exits(left, KILL_TIMEOUT_S)
+    left = _wait_for_exits(left, WAIT_AFTER_SIGKILL_S)
     if left:
         print_line(f"cannot be ended: {_format_members(left)}")
     return bool(left)
@@ -129,7 +129,7 @@ def _wait_and_kill_at_deadlines(
             if at <= now and each not in killed:
                 processes.signal_group(each.watched_process, signal.SIGKILL)
                 killed.add(each)
-        if all(each in killed and at + KILL_TIMEOUT_S <= now for each, at in left.items()):
+        if all(each in killed and at + WAIT_AFTER_SIGKILL_S <= now for each, at in left.items()):
             break
         on_waiting([each.name for each in left], max(0.0, max(left.values()) - now))
         # select(2) would take no descriptor above 1023.
@@ -153,7 +153,7 @@ def _end_orphans(directory: Path, members: Container[str]) -> None:
         if (name := parse_agent_and_member(tag)[1]) in members
         and (watched_process := processes.watch(process)) is not None
     ]
-    for number, timeout_s in ((signal.SIGTERM, ORPHAN_STOP_TIMEOUT_S), (signal.SIGKILL, KILL_TIMEOUT_S)):
+    for number, timeout_s in ((signal.SIGTERM, ORPHAN_STOP_TIMEOUT_S), (signal.SIGKILL, WAIT_AFTER_SIGKILL_S)):
         for each in orphans:
             processes.kill(each.watched_process, number)
             processes.kill(each.watched_process, signal.SIGCONT)

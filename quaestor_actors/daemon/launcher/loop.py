@@ -14,12 +14,12 @@ from enum import StrEnum
 from quaestor_actors.actors.messages.launcher import AgentScaled, ClusterEnding, Ping, Pong, SpecReloaded, TreeChanged
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.core.tree.readiness import RootAnswered, TreeLost
-from quaestor_actors.daemon.launcher.callbacks import LauncherCallbacks
+from quaestor_actors.core.tree.readiness import RootMessageReceived, TreeLost
+from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
-from quaestor_actors.daemon.launcher.deploys import DeployCallbacks, DeployManager
+from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.host_setup import HostSetup
 from quaestor_actors.daemon.launcher.root_watch import TreeWatch
@@ -28,7 +28,7 @@ from quaestor_actors.daemon.launcher.signals import SignalPipe
 from quaestor_actors.daemon.launcher.stop_state import ClusterShutdownState, SignalDispatcher
 from quaestor_actors.daemon.launcher.tree_run import TreeRun, TreeRunner
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.transport.actor_system import ReadyFds
+from quaestor_actors.transport.actor_system import ReadableDescriptors
 
 
 class TreeEndReason(StrEnum):
@@ -49,7 +49,7 @@ class LauncherLoop:
         spec: ClusterSpec,
         *,
         environ: Mapping[str, str],
-        callbacks: LauncherCallbacks,
+        callbacks: LauncherProgressCallbacks,
         source: ConfigurationSource | None = None,
         command_socket: CommandSocket | None = None,
     ) -> None:
@@ -74,10 +74,10 @@ class LauncherLoop:
         changes = ConfigurationTracker(
             places.logs, callbacks.print_line, runtime=places.runtime, persistent_directory=places.persistent_secrets
         )
-        deploy_callbacks = DeployCallbacks(
+        deploy_callbacks = DeployManagerCallbacks(
             send_to_root=trees.send_to_root,
             print_line=callbacks.print_line,
-            prepare_host_for_spec=lambda: host.prepare_host_for_spec(deploys),
+            prepare_host_for_new_config=lambda: host.prepare_host_for_spec(deploys),
             record_refusal=host.record_config_refusal,
             on_reload_begun=manager.notify_reloading,
             on_reload_without_change=lambda: manager.notify_reloaded(deploys.spec),
@@ -104,7 +104,7 @@ class LauncherLoop:
             ConflictError: another launcher runs this cluster.
             OperationError: the actor system cannot be started.
         """
-        self._host_setup.lock_cluster(self._deploys.spec.name)
+        self._host_setup.acquire_launcher_lock(self._deploys.spec.name)
         try:
             # A signal that stops this process from now on must also end the members of a killed launcher.
             with SignalPipe() as pipe:
@@ -152,8 +152,8 @@ class LauncherLoop:
                         return TreeEndReason.LOST
                     run.publish_root_address(self._deploys.config_watcher.main_config_file)
                     self._command_socket.ensure_listening()
-                    self._service_manager.handle_event(RootAnswered())
-                case ReadyFds(fds=ready):
+                    self._service_manager.handle_event(RootMessageReceived())
+                case ReadableDescriptors(fds=ready):
                     self._handle_readable(ready, pipe)
                 case None if self._stop_state.is_overdue:
                     self._callbacks.print_line("the tree did not stop in time and is killed")
@@ -176,7 +176,7 @@ class LauncherLoop:
         self._deploys.handle(message)
         match message:
             case TreeChanged():
-                self._callbacks.on_change(message)
+                self._callbacks.on_tree_changed(message)
                 self._service_manager.handle_tree_change(message)
             case ClusterEnding():
                 self._stop_state.handle_cluster_ending(message)
@@ -188,4 +188,4 @@ class LauncherLoop:
                 self._callbacks.on_reload(message.after, message.plan)
                 self._service_manager.notify_reloaded(message.after)
             case Pong():
-                self._service_manager.handle_event(RootAnswered())
+                self._service_manager.handle_event(RootMessageReceived())

@@ -20,7 +20,7 @@ from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.core.diagnosis.limit_rights import (
     CgroupLimitProblem,
     build_limit_warning,
-    find_cgroup_limit_problem,
+    find_why_limit_cannot_be_enforced,
     list_configured_limits,
 )
 from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME, CgroupController
@@ -33,7 +33,7 @@ One attempt may not be enough, because a process can start another one before it
 """
 
 
-class CgroupLimitSetup:
+class LauncherCgroupPreparer:
     """Prepares the launcher's cgroup so that members can be given CPU and memory limits.
 
     Supervisors create the cgroups of the members themselves.
@@ -52,7 +52,7 @@ class CgroupLimitSetup:
         """The last warnings about limits, which are not printed again for the next configuration."""
         self._has_prepared_once = False
 
-    def prepare(self, spec: ClusterSpec) -> None:
+    def enable_needed_controllers(self, spec: ClusterSpec) -> None:
         """Enable the cgroup controllers that a specification's resource limits need.
 
         Call this before supervisors get that specification.
@@ -68,9 +68,11 @@ class CgroupLimitSetup:
         # Most clusters have no limits.
         from quaestor_actors.adapters.members import limit_rights  # noqa: PLC0415
 
-        rights = limit_rights.detect_cgroup_rights(os.getpid(), self._agents_directory)
+        rights = limit_rights.detect_launcher_cgroup_permissions(os.getpid(), self._agents_directory)
         yield from map(str, limit_rights.find_unenforceable_limits(spec, rights, is_running=True))
-        possible = [each for each in list_configured_limits(spec) if find_cgroup_limit_problem(rights, each[1]) is None]
+        possible = [
+            each for each in list_configured_limits(spec) if find_why_limit_cannot_be_enforced(rights, each[1]) is None
+        ]
         if not possible or rights.home is None:
             return
         home = Path(rights.home)

@@ -40,7 +40,7 @@ class Narrator:
         """Create a narrator that prints a cluster's changes to a console."""
         self._console = console
         self._terminal = console.terminal if isinstance(console, TextConsole) else None
-        self._name = spec.name
+        self._cluster_name = spec.name
         self._printed_states: dict[str, tuple[str, int]] = {}
         """The last printed state and incarnation of each member."""
         self._registry_state = ""
@@ -54,7 +54,7 @@ class Narrator:
 
     def say(self, text: str) -> None:
         """Print a line about the cluster as a whole."""
-        self._print(EventKind.CLUSTER, self._name, "", text)
+        self._print(EventKind.CLUSTER, self._cluster_name, "", text)
 
     def changed(self, change: TreeChanged) -> None:
         """Print the changes of members, agents and actors that matter to an operator."""
@@ -216,9 +216,11 @@ class Narrator:
         if complete and not self._are_all_serving:
             base = runtime_directory.find_runtime_base_directory(os.environ)
             end = (
-                "Ctrl+C stops" if self._terminal is not None else f"`{format_command('down', base, self._name)}` stops"
+                "Ctrl+C stops"
+                if self._terminal is not None
+                else f"`{format_command('down', base, self._cluster_name)}` stops"
             )
-            hint = f"; `{format_command('status', base, self._name)}` shows them, {end} them"
+            hint = f"; `{format_command('status', base, self._cluster_name)}` shows them, {end} them"
             hint = "" if self._has_printed_all_serving else hint
             self._has_printed_all_serving = True
             all_of_them = f"{serving} of {len(states)} members serve, the work of the others is done"
@@ -227,7 +229,7 @@ class Narrator:
 
     def _print(self, kind: EventKind, who: str, state: str, text: str, **facts: object) -> None:
         self._replace_progress_line("")
-        facts = {"cluster": self._name, "kind": kind.value, **facts}
+        facts = {"cluster": self._cluster_name, "kind": kind.value, **facts}
         self._console(ConsoleLine(subject=who, state=state, text=text, json_fields=facts))
 
 

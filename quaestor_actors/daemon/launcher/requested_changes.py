@@ -24,10 +24,10 @@ from quaestor_actors.util.directory_names import read_symlinks
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadedConfigurationRequest:
+class RequestedConfigurationReadResult:
     """An operator's configuration request, with the specification that was read for it or the error."""
 
-    request_message: ForwardConfigurationRequest
+    operator_request: ForwardConfigurationRequest
     change_request: ChangeRequest
     spec: ClusterSpec | None = None
     """The specification that was read, or None if the configuration cannot be used."""
@@ -55,7 +55,7 @@ class LoadedConfigurationRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PendingRequestRead:
-    request_message: ForwardConfigurationRequest
+    operator_request: ForwardConfigurationRequest
     change_request: ChangeRequest
     watch: ConfigurationWatcher
     files: Mapping[Path, bytes] = field(default_factory=dict)
@@ -75,14 +75,14 @@ class ConfigurationRequestReader:
             source: the cluster's files; None: there are none.
             print_line: gets a line for the user.
         """
-        self._source = source
+        self._configuration_source = source
         self._print_line = print_line
         self._pending_reads: list[_PendingRequestRead] = []
 
     @property
-    def fds(self) -> tuple[int, ...]:
+    def fds_to_watch(self) -> tuple[int, ...]:
         """The descriptors that become readable when the read of a requested configuration has finished."""
-        return tuple(fd for reading in self._pending_reads for fd in reading.watch.fds)
+        return tuple(fd for reading in self._pending_reads for fd in reading.watch.fds_to_watch)
 
     def begin_read(
         self,
@@ -100,27 +100,29 @@ class ConfigurationRequestReader:
         Raises:
             OperationError: it cannot be read.
         """
-        if self._source is None:
+        if self._configuration_source is None:
             raise OperationError("this cluster was started from Python, and has no configuration files")
         request = request_message.request
-        own = self._source.files
+        own = self._configuration_source.files
         files = bounded.read_with_timeout(own[0], _merge_received_files, request.files, own) if request.files else {}
         if files:
-            directory = self._source.files[0].parent
+            directory = self._configuration_source.files[0].parent
             contents = {str(file): content for file, content in files.items()}
             previous = Configuration(files=contents, folder=str(directory), links=read_symlinks(directory))
-        watch = ConfigurationWatcher(self._source, _discard_line if request.only_plans else self._print_line)
+        watch = ConfigurationWatcher(
+            self._configuration_source, _discard_log_line if request.only_plans else self._print_line
+        )
         if not watch.begin_read(f"{change_request.origin_description} by {change_request.requested_by}", previous):
             raise OperationError(watch.refusal)
         self._pending_reads.append(
             _PendingRequestRead(
-                request_message=request_message, change_request=change_request, watch=watch, files=files
+                operator_request=request_message, change_request=change_request, watch=watch, files=files
             )
         )
 
     def collect_loaded_requests(
         self, get_running_spec: Callable[[], ClusterSpec]
-    ) -> Iterator[LoadedConfigurationRequest]:
+    ) -> Iterator[RequestedConfigurationReadResult]:
         """Yield the operators' requests whose configurations have finished being read.
 
         Args:
@@ -133,8 +135,8 @@ class ConfigurationRequestReader:
             if reading.files and spec is not None and spec.origin is not None:
                 refusal = _check_received_files(reading.files, spec.origin)
             spec = None if refusal else spec
-            yield LoadedConfigurationRequest(
-                request_message=reading.request_message,
+            yield RequestedConfigurationReadResult(
+                operator_request=reading.operator_request,
                 change_request=reading.change_request,
                 spec=spec,
                 refusal=refusal,
@@ -205,5 +207,5 @@ def _describe_unsupported_file(name: str) -> str:
 _TRANSFERABLE_FILES = (CLUSTER_FILE, LOAD_BALANCER_FILE)
 
 
-def _discard_line(_line: str) -> None:
+def _discard_log_line(_line: str) -> None:
     """Discard a log line, for requests that only ask for a plan and so change nothing."""

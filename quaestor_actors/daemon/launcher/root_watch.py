@@ -13,11 +13,11 @@ from quaestor_actors.actors.messages.supervision import ActorCrashed
 from quaestor_actors.adapters.members.processes import read_activity
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree import root_liveness
-from quaestor_actors.core.tree.hang_detection import MIN_RUNNABLE_TIME_FRACTION
+from quaestor_actors.core.tree.hang_detection import MIN_CPU_FRACTION_TO_COUNT_AS_BUSY
 from quaestor_actors.core.tree.readiness import TreeLost
 from quaestor_actors.daemon.launcher.actor_tree import ActorTree
 from quaestor_actors.daemon.launcher.event_source import EventSource
-from quaestor_actors.transport.actor_system import ReadyFds
+from quaestor_actors.transport.actor_system import ReadableDescriptors
 
 
 class RootLivenessWatch:
@@ -34,17 +34,17 @@ class RootLivenessWatch:
         self._process = process
         self._last_busy_time_s = 0.0
         self._send_ping = send_ping
-        self._liveness = root_liveness.create_root_liveness(agents, time.monotonic())
+        self._liveness_state = root_liveness.create_root_liveness_state(agents, time.monotonic())
         self._crash_reason: str | None = None
 
     @property
     def wake_at(self) -> float:
         """The monotonic time at which `check_for_failure` must be called next."""
-        return root_liveness.compute_next_check_time(self._liveness)
+        return root_liveness.compute_next_check_time(self._liveness_state)
 
     def record_message(self) -> None:
         """Record that a message of the root has arrived."""
-        self._liveness = root_liveness.record_answer(self._liveness)
+        self._liveness_state = root_liveness.record_answer(self._liveness_state)
 
     def record_crash(self, reason: str) -> None:
         """Record that the root actor has crashed, so that the launcher restarts the actor tree.
@@ -57,13 +57,13 @@ class RootLivenessWatch:
         """Check the root's liveness if that is due, and return why it must be replaced, or None if it works."""
         now = time.monotonic()
         if self._crash_reason is None and now >= self.wake_at:
-            was_asked = self._liveness.is_answer_pending
-            self._liveness = root_liveness.check_liveness(
-                self._liveness, now, is_busy=self._is_process_busy(now - self._liveness.checked_at)
+            was_asked = self._liveness_state.is_answer_pending
+            self._liveness_state = root_liveness.check_liveness(
+                self._liveness_state, now, is_busy=self._is_process_busy(now - self._liveness_state.checked_at)
             )
-            if self._liveness.is_answer_pending and not was_asked:
+            if self._liveness_state.is_answer_pending and not was_asked:
                 self._send_ping()
-        return "does not answer any more" if self._liveness.has_timed_out else self._crash_reason
+        return "does not answer any more" if self._liveness_state.has_ping_timed_out else self._crash_reason
 
     def _is_process_busy(self, passed_s: float) -> bool:
         """Return whether the watched process has run since the last check, or is waiting for a CPU or a disk."""
@@ -75,7 +75,7 @@ class RootLivenessWatch:
         is_stuck = activity.is_waiting_for_disk and self._last_busy_time_s == before_s
         return (
             activity.is_waiting_for_cpu_or_disk and not is_stuck
-        ) or self._last_busy_time_s - before_s >= MIN_RUNNABLE_TIME_FRACTION * passed_s
+        ) or self._last_busy_time_s - before_s >= MIN_CPU_FRACTION_TO_COUNT_AS_BUSY * passed_s
 
 
 class AdminLivenessWatch(RootLivenessWatch):
@@ -87,7 +87,7 @@ class AdminLivenessWatch(RootLivenessWatch):
     def __init__(self, tree: ActorTree) -> None:
         """Start watching an administrator process that has just responded."""
         super().__init__(tree.admin_process, agents=0, send_ping=tree.ping_admin)
-        self._liveness = root_liveness.create_admin_liveness(time.monotonic())
+        self._liveness_state = root_liveness.create_admin_liveness_state(time.monotonic())
         self._tree = tree
 
     def check_for_failure(self) -> str | None:
@@ -105,29 +105,31 @@ class TreeWatch:
 
         `agents` is the number of agents that the root supervises.
         """
-        self._tree = tree
-        self._root = RootLivenessWatch(
+        self._actor_tree = tree
+        self._root_liveness_watch = RootLivenessWatch(
             tree.root_process, agents=agents, send_ping=lambda: tree.send_without_waiting(Ping())
         )
-        self._admin = AdminLivenessWatch(tree)
+        self._admin_liveness_watch = AdminLivenessWatch(tree)
 
     def wait_for_event(self, sources: Sequence[EventSource], *, signal_fd: int) -> object:
         """Wait for the launcher's next event, and return it.
 
-        The event is `TreeLost`, `ReadyFds`, a message of the root, or None for a due timer.
+        The event is `TreeLost`, `ReadableDescriptors`, a message of the root, or None for a due timer.
         """
-        for name, watch in (("root actor", self._root), ("actor system", self._admin)):
+        for name, watch in (("root actor", self._root_liveness_watch), ("actor system", self._admin_liveness_watch)):
             if (failure := watch.check_for_failure()) is not None:
                 return TreeLost(component_name=name, end_description=failure)
-        fds = (signal_fd, *self._tree.process_pidfds, *(fd for source in sources for fd in source.fds))
-        wake_at = min([self._root.wake_at, *(at for source in sources if (at := source.wake_at) is not None)])
-        event = self._tree.connection.receive(max(0.0, wake_at - time.monotonic()), watch_fds=fds)
+        fds = (signal_fd, *self._actor_tree.process_pidfds, *(fd for source in sources for fd in source.fds))
+        wake_at = min(
+            [self._root_liveness_watch.wake_at, *(at for source in sources if (at := source.wake_at) is not None)]
+        )
+        event = self._actor_tree.actor_system_connection.receive(max(0.0, wake_at - time.monotonic()), watch_fds=fds)
         match event:
-            case ReadyFds(fds=ready):
-                if (process := self._tree.find_ended_process(ready)) is not None:
+            case ReadableDescriptors(fds=ready):
+                if (process := self._actor_tree.find_ended_process(ready)) is not None:
                     return TreeLost(component_name=process)
             case ActorCrashed(reason=reason):
-                self._root.record_crash(reason)
+                self._root_liveness_watch.record_crash(reason)
             case _ if event is not None:
-                self._root.record_message()
+                self._root_liveness_watch.record_message()
         return event

@@ -63,26 +63,26 @@ class RuntimeFiles(EventSource):
             logs: the directory of the cluster's logs. The cluster also runs without it.
             lock: the launcher's lock; None: `acquire_lock` takes it later.
         """
-        self._directory = directory
+        self._runtime_directory = directory
         self._print_line = print_line
         self._directories = tuple(directories)
         self._log_directory = logs
-        self._has_log_directory = True
+        self._is_log_directory_available = True
         self._lock = lock
         self._contents_by_name: dict[str, bytes] = {}
-        self._damage_checks: dict[str, Callable[[bytes], bool]] = {}
-        self._verified_stats: dict[str, tuple[int, int, int]] = {}
+        self._is_damaged_callbacks_by_file: dict[str, Callable[[bytes], bool]] = {}
+        self._stat_at_last_check_by_file: dict[str, tuple[int, int, int]] = {}
         """The inode, size and change time of each file when its content was last verified."""
         self._next_check_at = time.monotonic() + FILE_CHECK_INTERVAL_S
         self._next_disk_check_at = 0.0
         self._disk_errors: list[str] = []
-        self.retry_at: float | None = None
+        self.next_write_retry_at: float | None = None
         """The monotonic time at which a failed write of the files is retried, or None if all are written."""
 
     @property
     def wake_at(self) -> float:
         """The monotonic time at which the runtime files are next checked."""
-        return self._next_check_at if self.retry_at is None else self.retry_at
+        return self._next_check_at if self.next_write_retry_at is None else self.next_write_retry_at
 
     def acquire_lock(self, cluster: str) -> None:
         """Acquire the launcher's lock file, and recreate it from now on whenever it is lost.
@@ -91,7 +91,7 @@ class RuntimeFiles(EventSource):
             ConflictError: another launcher runs the cluster.
             OperationError: the lock's file cannot be written.
         """
-        self._lock = LauncherLock(self._directory, cluster)
+        self._lock = LauncherLock(self._runtime_directory, cluster)
         self._next_check_at = time.monotonic() + FILE_CHECK_INTERVAL_S
 
     def tick(self) -> None:
@@ -120,13 +120,13 @@ class RuntimeFiles(EventSource):
             is_damaged: returns whether to replace other content; a user may have put it there on purpose.
         """
         self._contents_by_name[name] = content
-        self._damage_checks[name] = is_damaged
-        self._verified_stats.pop(name, None)
+        self._is_damaged_callbacks_by_file[name] = is_damaged
+        self._stat_at_last_check_by_file.pop(name, None)
         self._try_write_missing_files()
 
     def remove(self, name: str) -> None:
         """Remove a runtime file, unless another launcher has overwritten it."""
-        path, content = self._directory / name, self._contents_by_name.pop(name, None)
+        path, content = self._runtime_directory / name, self._contents_by_name.pop(name, None)
         if content is None or _read_content(path) != content:
             return
         try:
@@ -144,16 +144,16 @@ class RuntimeFiles(EventSource):
         if now < self.wake_at:
             return
         self._next_check_at = now + FILE_CHECK_INTERVAL_S
-        missing, was_written = self._list_missing_paths(), self.retry_at is None
+        missing, was_written = self._list_missing_paths(), self.next_write_retry_at is None
         if missing or not was_written:
             self._try_write_missing_files()
-        if missing and was_written and self.retry_at is None:
+        if missing and was_written and self.next_write_retry_at is None:
             self._print_line(f"restored after it was removed or changed: {', '.join(map(str, missing))}")
         # `_check_disks` reports a directory that does not answer.
         with suppress(UnresponsiveError):
             # The history may have created it again first.
             if self._log_directory is not None and not (
-                self._has_log_directory and paths.is_directory(self._log_directory)
+                self._is_log_directory_available and paths.is_directory(self._log_directory)
             ):
                 self._create_log_directory(self._log_directory)
         if now >= self._next_disk_check_at:
@@ -164,11 +164,11 @@ class RuntimeFiles(EventSource):
         try:
             bounded.write_with_timeout(logs, runtime_directory.make_private_directory, logs)
         except OperationError as error:
-            if self._has_log_directory:
+            if self._is_log_directory_available:
                 self._print_line(f"{error}; members are kept, and their output waits in memory")
-            self._has_log_directory = False
+            self._is_log_directory_available = False
         else:
-            self._has_log_directory = True
+            self._is_log_directory_available = True
             self._print_line(f"restored after it was missing: {logs}")
 
     def _check_disks(self) -> None:
@@ -190,23 +190,23 @@ class RuntimeFiles(EventSource):
     def _list_missing_paths(self) -> list[Path]:
         directories = [directory for directory in self._directories if not directory.is_dir()]
         if directories or self._is_lock_lost():
-            return directories[:1] or [self._directory / LOCK_FILE_NAME]
-        return [self._directory / name for name in self._contents_by_name if not self._is_file_intact(name)]
+            return directories[:1] or [self._runtime_directory / LOCK_FILE_NAME]
+        return [self._runtime_directory / name for name in self._contents_by_name if not self._is_file_intact(name)]
 
     def _is_lock_lost(self) -> bool:
         return self._lock is not None and self._lock.is_lock_file_gone()
 
     def _is_file_intact(self, name: str) -> bool:
-        path = self._directory / name
+        path = self._runtime_directory / name
         status = _read_stat_signature(path)
-        if status is not None and status == self._verified_stats.get(name):
+        if status is not None and status == self._stat_at_last_check_by_file.get(name):
             return True
         found = _read_content(path)
         is_intact = found == self._contents_by_name[name] or (
-            found is not None and not self._damage_checks[name](found)
+            found is not None and not self._is_damaged_callbacks_by_file[name](found)
         )
         if is_intact and status is not None:
-            self._verified_stats[name] = status
+            self._stat_at_last_check_by_file[name] = status
         return is_intact
 
     def _try_write_missing_files(self) -> None:
@@ -214,16 +214,18 @@ class RuntimeFiles(EventSource):
             self._write_missing_files()
         except (OSError, OperationError, ConflictError) as error:
             self._check_for_other_launcher()
-            if self.retry_at is None:
-                reason = f"cannot write {self._directory}: {error.strerror}" if isinstance(error, OSError) else error
+            if self.next_write_retry_at is None:
+                reason = (
+                    f"cannot write {self._runtime_directory}: {error.strerror}" if isinstance(error, OSError) else error
+                )
                 self._print_line(
                     f"{reason}; members are kept, but commands do not find this cluster until this is corrected"
                 )
-            self.retry_at = time.monotonic() + WRITE_RETRY_INTERVAL_S
+            self.next_write_retry_at = time.monotonic() + WRITE_RETRY_INTERVAL_S
             return
-        if self.retry_at is not None:
+        if self.next_write_retry_at is not None:
             self._print_line("commands find this cluster again")
-        self.retry_at = None
+        self.next_write_retry_at = None
 
     def _write_missing_files(self) -> None:
         for directory in self._directories:
@@ -233,20 +235,20 @@ class RuntimeFiles(EventSource):
         # The pid comes last: a command that finds it finds the other files, too.
         for name in sorted(self._contents_by_name, key=ACTOR_SYSTEM_PID_FILE_NAME.__eq__):
             if not self._is_file_intact(name):
-                write_atomically(self._directory / name, self._contents_by_name[name])
+                write_atomically(self._runtime_directory / name, self._contents_by_name[name])
 
     def _check_for_other_launcher(self) -> None:
         """Raise a ConflictError if another launcher has taken the runtime directory and runs the cluster."""
         if not self._is_lock_lost():
             return
-        is_alive = runtime_directory.find_running_actor_system(self._directory) is not None
-        if is_alive and _read_content(self._directory / ACTOR_SYSTEM_PID_FILE_NAME) != self._contents_by_name.get(
-            ACTOR_SYSTEM_PID_FILE_NAME
-        ):
+        is_alive = runtime_directory.find_running_actor_system(self._runtime_directory) is not None
+        if is_alive and _read_content(
+            self._runtime_directory / ACTOR_SYSTEM_PID_FILE_NAME
+        ) != self._contents_by_name.get(ACTOR_SYSTEM_PID_FILE_NAME):
             raise ConflictError(
-                f"another launcher (pid {runtime_directory.find_launcher_pid(self._directory)}) runs this "
+                f"another launcher (pid {runtime_directory.find_launcher_pid(self._runtime_directory)}) runs this "
                 "cluster since "
-                f"{self._directory} was removed: this launcher ends, and leaves all members to the other one"
+                f"{self._runtime_directory} was removed: this launcher ends, and leaves all members to the other one"
             )
 
 

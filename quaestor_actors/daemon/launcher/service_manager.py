@@ -42,17 +42,17 @@ class ServiceManagerNotifier(EventSource):
             on_ready: gets the status once, at the moment when systemd gets the message that the start is complete.
         """
         self._notifier = SystemdNotifier(environ)
-        self._ping_root = ping_root
-        self._on_ready = on_ready
+        self._send_ping_to_root_actor = ping_root
+        self._on_cluster_ready = on_ready
         self._is_enabled = "NOTIFY_SOCKET" in environ or on_ready is not None
-        self._state = readiness.create_readiness(
+        self._readiness_state = readiness.create_readiness(
             spec, now=time.monotonic(), watchdog_interval_s=self._notifier.watchdog_interval_s
         )
 
     @property
     def wake_at(self) -> float | None:
         """The monotonic time at which the next notification to systemd may be due, or None if none is."""
-        return readiness.find_next_deadline(self._state) if self._is_enabled else None
+        return readiness.find_next_deadline(self._readiness_state) if self._is_enabled else None
 
     def tick(self) -> None:
         """Send the notifications to systemd that are due."""
@@ -62,18 +62,18 @@ class ServiceManagerNotifier(EventSource):
         """Update the cluster's readiness with an event, and send systemd the resulting notifications."""
         if not self._is_enabled:
             return
-        self._state, effects = readiness.decide_readiness(self._state, event, time.monotonic())
+        self._readiness_state, effects = readiness.decide_readiness(self._readiness_state, event, time.monotonic())
         for effect in effects:
             match effect:
                 case readiness.AnnounceReady(status=status):
                     self._notifier.notify_ready(status)
-                    if self._on_ready is not None:
-                        self._on_ready(status)
-                        self._on_ready = None
+                    if self._on_cluster_ready is not None:
+                        self._on_cluster_ready(status)
+                        self._on_cluster_ready = None
                 case readiness.NotifyStatus(status=status):
                     self._notifier.notify_status(status)
                 case readiness.PingRoot():
-                    self._ping_root()
+                    self._send_ping_to_root_actor()
                 case readiness.FeedWatchdog():
                     self._notifier.ping_watchdog()
                 case _:
@@ -81,13 +81,13 @@ class ServiceManagerNotifier(EventSource):
 
     def handle_tree_change(self, change: TreeChanged) -> None:
         """Update the cluster's readiness with a change of members, agents or actors that the root reported."""
-        self.handle_event(readiness.RootAnswered())
+        self.handle_event(readiness.RootMessageReceived())
         if any(actor.name == BALANCER_ACTOR_NAME and actor.state == ActorState.RUNNING for actor in change.actors):
             self.handle_event(readiness.BalancerStarted())
         if change.agents:
             self.handle_event(
-                readiness.AgentWaitStatesChanged(
-                    is_waiting={each.agent: bool(each.waits_for) for each in change.agents}
+                readiness.AgentDependencyWaitsChanged(
+                    is_waiting_by_agent={each.agent: bool(each.waits_for) for each in change.agents}
                 )
             )
         if change.members:

@@ -16,29 +16,29 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
-from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_PATTERN
+from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAME_PATTERN
 from quaestor_actors.core.changes import unfinished_files
-from quaestor_actors.core.changes.plan import has_no_new_missing_prerequisite
+from quaestor_actors.core.changes.plan import are_added_prerequisites_available
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, normalize_file_name
 from quaestor_actors.daemon.launcher.listening_ports import check_new_balancer_ports
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
-from quaestor_actors.operations.queries.configuration import ConfigurationReader, ConfigurationReading
+from quaestor_actors.operations.queries.configuration import ConfigurationReader, ConfigurationReadResult
 from quaestor_actors.util import bounded, paths
-from quaestor_actors.util.directory_names import build_stable_path, find_current_directory
+from quaestor_actors.util.directory_names import find_current_directory, make_absolute_keeping_symlinks
 
 OPEN_CONFIG_FILE_TIMEOUT_S = 30.0
 """The seconds that a starting launcher waits for a configuration file that is still being written.
 
 It waits only if there is no earlier configuration that it could start with instead.
 """
-_POLL_INTERVAL_S = 0.2
+_CONFIG_FILE_POLL_INTERVAL_S = 0.2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartConfiguration:
     """The configuration with which a launcher starts."""
 
-    loaded_configuration: ConfigurationReading
+    loaded_configuration: ConfigurationReadResult
     refusal: str = ""
     """The reason why the configuration files were refused, or empty if they are used."""
 
@@ -47,14 +47,14 @@ class StartConfiguration:
 class LaunchCommand:
     """The settings of the CLI command that launches a cluster, from which its configuration is chosen."""
 
-    read_configuration: Callable[..., ConfigurationReading]
+    read_configuration: Callable[..., ConfigurationReadResult]
     """The function that reads the configuration, with the signature of `read_cluster_config`."""
     directory: Path | None
     """The configuration directory that the user named, or None for the default locations."""
-    is_balancer: bool
+    runs_only_a_balancer: bool
     """Whether the command runs only a balancer."""
     writers: FileWriteDetector
-    warn: Callable[[str], None]
+    print_warning: Callable[[str], None]
 
     def choose_start_configuration(self, reader: ConfigurationReader) -> StartConfiguration:
         """Return the configuration to start with.
@@ -93,14 +93,14 @@ class LaunchCommand:
 
     def _read_configuration(
         self, *, is_tolerant: bool, previous: Configuration | None = None
-    ) -> ConfigurationReading | ConfigError:
+    ) -> ConfigurationReadResult | ConfigError:
         return _wait_for_config_or_error(
             ConfigurationReader(
                 partial(self.read_configuration, is_tolerant=is_tolerant, previous=previous), self.directory
             )
         )
 
-    def _find_unfinished_file(self, files: ConfigurationReading | ConfigError) -> str | None:
+    def _find_unfinished_file(self, files: ConfigurationReadResult | ConfigError) -> str | None:
         read: Configuration | None = files.read if isinstance(files, ConfigError) else files.configuration
         if read is None:
             return None
@@ -108,8 +108,8 @@ class LaunchCommand:
         return self.writers.find_file_being_written(read.contents_with_env_files)
 
     def _read_configuration_in_force(
-        self, files: ConfigurationReading | ConfigError, *, is_unfinished: bool
-    ) -> ConfigurationReading | None:
+        self, files: ConfigurationReadResult | ConfigError, *, is_unfinished: bool
+    ) -> ConfigurationReadResult | None:
         """Load the configuration that last ran from this directory, as a fallback for unusable files.
 
         The result is None if there is no such configuration, or if the files are equivalent to it.
@@ -119,24 +119,30 @@ class LaunchCommand:
         """
         place = self._find_config_directory()
         is_complete = (
-            isinstance(files, ConfigurationReading) and not is_unfinished and files.configuration.folder == str(place)
+            isinstance(files, ConfigurationReadResult)
+            and not is_unfinished
+            and files.configuration.folder == str(place)
         )
         for name in (
-            [files.spec.name] if isinstance(files, ConfigurationReading) and is_complete else self._list_clusters()
+            [files.spec.name] if isinstance(files, ConfigurationReadResult) and is_complete else self._list_clusters()
         ):
-            known = _find_configuration_in_force(name)
+            known = _find_last_config_of_stopped_cluster(name)
             if known is None or not _is_same_directory(known.folder, place):
                 continue
-            if isinstance(files, ConfigurationReading) and is_complete and known.is_equivalent_to(files.configuration):
+            if (
+                isinstance(files, ConfigurationReadResult)
+                and is_complete
+                and known.is_equivalent_to(files.configuration)
+            ):
                 return None
             in_force = self._read_configuration(is_tolerant=True, previous=known)
-            if isinstance(in_force, ConfigurationReading) and in_force.spec.name == name:
+            if isinstance(in_force, ConfigurationReadResult) and in_force.spec.name == name:
                 return in_force
             if isinstance(in_force, ConfigError) and isinstance(files, ConfigError) and str(in_force) != str(files):
                 if in_force.may_pass:
-                    self.warn(str(files))
+                    self.print_warning(str(files))
                     raise in_force
-                self.warn(f"the configuration in force of {name} cannot be used either:\n{in_force}")
+                self.print_warning(f"the configuration in force of {name} cannot be used either:\n{in_force}")
         return None
 
     def _find_config_directory(self) -> Path:
@@ -144,7 +150,7 @@ class LaunchCommand:
         if self.directory is None:
             return find_current_directory()
         is_file = normalize_file_name(self.directory.name).endswith(".yml") and not paths.is_directory(self.directory)
-        return build_stable_path(self.directory.parent if is_file else self.directory)
+        return make_absolute_keeping_symlinks(self.directory.parent if is_file else self.directory)
 
     def _list_clusters(self) -> list[str]:
         """Return the names of the clusters that this command may have launched before, most recent first.
@@ -157,9 +163,13 @@ class LaunchCommand:
         except OSError:
             # Then there is no history, and the command reports the errors of the files.
             return []
-        return [name for name in names if bool(STANDALONE_BALANCER_PATTERN.fullmatch(name)) == self.is_balancer]
+        return [
+            name
+            for name in names
+            if bool(BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(name)) == self.runs_only_a_balancer
+        ]
 
-    def _find_reason_to_refuse_files(self, files: ConfigurationReading, in_force: ConfigurationReading) -> str:
+    def _find_reason_to_refuse_files(self, files: ConfigurationReadResult, in_force: ConfigurationReadResult) -> str:
         """Return why files without errors must still not replace the configuration in force, or an empty string.
 
         The reasons are those for which a running cluster refuses a reload, such as an emptied file or a taken port.
@@ -167,14 +177,15 @@ class LaunchCommand:
         if self.directory is None and not _is_same_directory(files.configuration.folder, find_current_directory()):
             # These are the files of the sample.
             return (
-                f"{LOAD_BALANCER_FILE if self.is_balancer else CLUSTER_FILE}: not found in {find_current_directory()}"
+                f"{LOAD_BALANCER_FILE if self.runs_only_a_balancer else CLUSTER_FILE}: "
+                f"not found in {find_current_directory()}"
             )
         if (emptied := unfinished_files.find_emptied_file(in_force.configuration, files.configuration)) is not None:
             return unfinished_files.describe_emptied_file(emptied)
         # A tolerant reading has a remark for each thing that this machine lacks.
-        strict = self._read_configuration(is_tolerant=False) if files.remarks else files
+        strict = self._read_configuration(is_tolerant=False) if files.warnings else files
         if isinstance(strict, ConfigError) and not (
-            strict.spec and has_no_new_missing_prerequisite(in_force.spec, strict.spec)
+            strict.spec and are_added_prerequisites_available(in_force.spec, strict.spec)
         ):
             return str(strict)
         try:
@@ -184,51 +195,53 @@ class LaunchCommand:
         return ""
 
     def _wait_for_writer(self, file: str, give_up_at: float) -> None:
-        self.warn(f"{file} is being written; waiting for its writer to close it")
+        self.print_warning(f"{file} is being written; waiting for its writer to close it")
         while time.monotonic() < give_up_at:
-            time.sleep(_POLL_INTERVAL_S)
+            time.sleep(_CONFIG_FILE_POLL_INTERVAL_S)
             if not self.writers.is_open_for_writing(file):
                 return
         raise OperationError(
             f"{file} is still being written after {OPEN_CONFIG_FILE_TIMEOUT_S:g} s; start again when it is closed"
         )
 
-    def _wait_for_removed_files(self, files: ConfigurationReading, in_force: ConfigurationReading) -> bool:
+    def _wait_for_removed_files(self, files: ConfigurationReadResult, in_force: ConfigurationReadResult) -> bool:
         """Wait for configuration files that were just removed to reappear, and return whether it had to wait."""
         has_balancer = files.spec.balancer is not None
         removed = unfinished_files.find_removed_files(
             in_force.configuration, files.configuration, has_balancer=has_balancer
         )
         wait_s = unfinished_files.FILE_REMOVAL_GRACE_S - min(
-            map(_estimate_missing_duration_s, removed), default=float("inf")
+            map(_estimate_seconds_since_file_removal, removed), default=float("inf")
         )
         if wait_s <= 0:
             return False
-        self.warn(f"{removed[0]} was removed; waiting {wait_s:.0f} s in case it is written again")
+        self.print_warning(f"{removed[0]} was removed; waiting {wait_s:.0f} s in case it is written again")
         until = time.monotonic() + wait_s
-        while time.monotonic() < until and not all(map(paths.seems_to_exist, removed)):
-            time.sleep(_POLL_INTERVAL_S)
+        while time.monotonic() < until and not all(map(paths.exists_or_is_unresponsive, removed)):
+            time.sleep(_CONFIG_FILE_POLL_INTERVAL_S)
         return True
 
 
-def _wait_for_config_or_error(reader: ConfigurationReader) -> ConfigurationReading | ConfigError:
+def _wait_for_config_or_error(reader: ConfigurationReader) -> ConfigurationReadResult | ConfigError:
     try:
         return reader.wait_for_result()
     except ConfigError as error:
         return error
 
 
-def _find_configuration_in_force(cluster: str) -> Configuration | None:
+def _find_last_config_of_stopped_cluster(cluster: str) -> Configuration | None:
     """Return the configuration that a stopped cluster last ran, with its secrets.
 
     Return None if the cluster's history has none, or if the cluster is running.
     """
     runtime = runtime_directory.find_runtime_base_directory(os.environ) / cluster
     logs = runtime_directory.find_default_log_directory(os.environ, cluster)
-    entry = history.HistoryStore(logs / history.HISTORY_DIRECTORY_NAME, runtime=runtime).read().entry_in_force
+    entry = (
+        history.ConfigurationHistoryStore(logs / history.HISTORY_DIRECTORY_NAME, runtime=runtime).read().entry_in_force
+    )
     if entry is None or runtime_directory.find_launcher_pid(runtime) is not None:
         return None
-    return kept_secrets.restore_secrets(
+    return kept_secrets.fill_in_saved_secrets(
         entry.configuration, runtime, kept_secrets.find_persistent_directory(os.environ, logs)
     )
 
@@ -249,7 +262,7 @@ def _is_same_directory(known: str, place: Path) -> bool:
         return False
 
 
-def _estimate_missing_duration_s(file: str) -> float:
+def _estimate_seconds_since_file_removal(file: str) -> float:
     """Return a lower bound for the seconds that a file has been missing.
 
     It is the time since the last change of the file's directory.

@@ -12,7 +12,7 @@ from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.core.changes import plan
 from quaestor_actors.core.tree import readiness
-from quaestor_actors.daemon.launcher.callbacks import LauncherCallbacks
+from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.changes import ChangeRequest
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
@@ -34,13 +34,13 @@ class ClusterShutdownState(EventSource):
         self,
         deploys: DeployManager,
         service_manager: ServiceManagerNotifier,
-        callbacks: LauncherCallbacks,
+        callbacks: LauncherProgressCallbacks,
         send_to_root: Callable[[object], None],
     ) -> None:
         """Create the state of a cluster that is not stopping."""
         self.has_failed = False
         """Whether the cluster is stopping because its root has given up."""
-        self._deploys = deploys
+        self._deploy_manager = deploys
         self._service_manager = service_manager
         self._callbacks = callbacks
         self._send_to_root = send_to_root
@@ -87,7 +87,7 @@ class ClusterShutdownState(EventSource):
         """Start the launcher's side of a cluster shutdown that the root actor has announced."""
         self.has_failed = self.has_failed or message.has_failed
         if message.stops_all_members:
-            self._deploys.transform_specs(plan.with_all_members_killed)
+            self._deploy_manager.edit_current_and_rollback_specs(plan.with_members_killed_at_shutdown)
         self._begin_shutdown(message.reason)
         if message.force:
             self._shorten_deadline()
@@ -95,15 +95,15 @@ class ClusterShutdownState(EventSource):
     def _begin_shutdown(self, reason: str) -> None:
         self._callbacks.print_line(reason)
         self._shutdown_deadline = (
-            time.monotonic() + SHUTDOWN_MARGIN_S + readiness.compute_max_shutdown_s(self._deploys.running_spec)
+            time.monotonic() + SHUTDOWN_MARGIN_S + readiness.compute_max_shutdown_s(self._deploy_manager.running_spec)
         )
-        self._deploys.stop()
+        self._deploy_manager.stop()
         self._service_manager.notify_stopping(reason)
 
     def _shorten_deadline(self) -> None:
         """Shorten the shutdown deadline to what the actors need, because the members are killed at once."""
         self._shutdown_deadline = (
-            time.monotonic() + SHUTDOWN_MARGIN_S + readiness.compute_tree_stop_s(self._deploys.running_spec)
+            time.monotonic() + SHUTDOWN_MARGIN_S + readiness.compute_tree_stop_s(self._deploy_manager.running_spec)
         )
 
 
@@ -116,18 +116,18 @@ class SignalDispatcher:
         The meaning of SIGHUP depends on that.
         """
         self._stop_state = stop_state
-        self._deploys = deploys
-        self._terminal = LauncherTerminal()
+        self._deploy_manager = deploys
+        self._launcher_terminal = LauncherTerminal()
 
     def handle_pending_signals(self, pipe: SignalPipe) -> None:
         """Handle the signals that have arrived, and reap the orphaned processes that have ended."""
         numbers = pipe.read()
         reap_orphans()
         stop_signals = numbers & STOP_SIGNALS
-        if signal.SIGHUP in numbers and self._terminal.is_closed():
+        if signal.SIGHUP in numbers and self._launcher_terminal.is_closed():
             stop_signals = stop_signals | {signal.SIGHUP}
         elif signal.SIGHUP in numbers:
-            self._deploys.begin_read(
+            self._deploy_manager.begin_read(
                 "SIGHUP", ChangeRequest(requested_by=find_user_name(), origin_description="SIGHUP")
             )
         if stop_signals:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.disk_errors import find_write_error
-from quaestor_actors.adapters.output.output_file import LOG_IN_MEMORY_LABEL, MemberLogFile
+from quaestor_actors.adapters.output.output_file import LOG_IN_MEMORY_PROBLEM_LABEL, MemberLogFile
 from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.core.process_id import ProcessId
 
@@ -33,7 +33,7 @@ class SystemLog:
         self._file = MemberLogFile(path, admin)
         self._print_line = report
         self._next_check_at = self._next_rotation_at = 0.0
-        self._has_failed = False
+        self._has_last_rotation_failed = False
 
     def maintain(self) -> None:
         """Recreate or rotate the log file as needed, if the next check is due."""
@@ -43,17 +43,17 @@ class SystemLog:
         self._next_check_at = now + CHECK_INTERVAL_S
         try:
             problem = self._file.check_file()
-            if problem is not None and problem.label != LOG_IN_MEMORY_LABEL:
+            if problem is not None and problem.label != LOG_IN_MEMORY_PROBLEM_LABEL:
                 self._print_line(f"{self._path} was removed or renamed, and is written again")
             if now >= self._next_rotation_at:
                 self._next_rotation_at = now + ROTATION_RETRY_S
                 self._file.rotate(max_bytes=MAX_SYSTEM_LOG_BYTES, files=1)
-                self._next_rotation_at, self._has_failed = now, False
+                self._next_rotation_at, self._has_last_rotation_failed = now, False
         except LogRotationError as error:
             # For a full or broken disk, `RuntimeFiles` reports one error for all files.
-            if not self._has_failed and not find_write_error(self._path.parent):
+            if not self._has_last_rotation_failed and not find_write_error(self._path.parent):
                 self._print_line(str(error))
-            self._has_failed = True
+            self._has_last_rotation_failed = True
 
     def close(self) -> None:
         """Check and rotate the log file one last time after the actors have ended, and close it."""

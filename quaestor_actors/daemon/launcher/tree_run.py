@@ -11,7 +11,7 @@ from quaestor_actors.actors.messages.supervision import ActorIdentity, StopActor
 from quaestor_actors.adapters.records.runtime_directory import (
     ACTOR_SYSTEM_FILE_NAME,
     ACTOR_SYSTEM_PID_FILE_NAME,
-    serialize_actor_system_process,
+    format_actor_system_pid_file,
 )
 from quaestor_actors.core.restart import Backoff
 from quaestor_actors.core.spec import ClusterSpec
@@ -43,13 +43,13 @@ class TreeRun:
         Raises:
             OperationError: the actor system did not start.
         """
-        endpoint, logs = host.endpoint, host.directories.logs
-        self._host = host
-        self._port = endpoint.choose_admin_port()
+        endpoint, logs = host.actor_system_endpoint, host.directories.logs
+        self._host_setup = host
+        self._admin_port = endpoint.choose_thespian_admin_port()
         self.tree = start_tree(
-            host.admin_record, self._port, peers=endpoint.peer_admin_addresses, host=endpoint.name, logs=logs
+            host.admin_record, self._admin_port, peers=endpoint.peer_admin_addresses, host=endpoint.name, logs=logs
         )
-        self.log = SystemLog(host.directories.system_log, self.tree.admin_process, print_line)
+        self.log = SystemLog(host.directories.actor_system_log_path, self.tree.admin_process, print_line)
 
     def start_root(self, start: StartRoot, *, agents: int, is_stopping: bool) -> TreeWatch:
         """Create the root actor, and return the object that watches the tree.
@@ -59,27 +59,30 @@ class TreeRun:
             agents: the number of agents that the root supervises.
             is_stopping: whether the root only has to stop the cluster.
         """
-        self._host.runtime_files.write_and_maintain(
-            ACTOR_SYSTEM_PID_FILE_NAME, serialize_actor_system_process(self.tree.admin_process)
+        self._host_setup.runtime_files.write_and_maintain(
+            ACTOR_SYSTEM_PID_FILE_NAME, format_actor_system_pid_file(self.tree.admin_process)
         )
         self.tree.start_root(start, *([StopActor()] if is_stopping else []))
         return TreeWatch(self.tree, agents=agents)
 
     def publish_root_address(self, configuration_file: str | None) -> None:
         """Write the file that tells commands how to reach the root actor, once the root is ready."""
-        record = self._host.endpoint.build_system_record(
-            self._port, self.tree.root_address, configuration=configuration_file, logs=self._host.directories.logs
+        record = self._host_setup.actor_system_endpoint.build_system_record(
+            self._admin_port,
+            self.tree.root_address,
+            configuration=configuration_file,
+            logs=self._host_setup.directories.logs,
         )
-        self._host.runtime_files.publish_system_record(record)
+        self._host_setup.runtime_files.publish_system_record(record)
 
-    def end(self, *, graceful: bool) -> None:
+    def end_actor_tree(self, *, graceful: bool) -> None:
         """End the actor tree and remove its runtime files, but leave the members running."""
-        self._host.runtime_files.remove(ACTOR_SYSTEM_FILE_NAME)
+        self._host_setup.runtime_files.remove(ACTOR_SYSTEM_FILE_NAME)
         self.tree.end(graceful=graceful)
-        self._host.runtime_files.remove(ACTOR_SYSTEM_PID_FILE_NAME)
+        self._host_setup.runtime_files.remove(ACTOR_SYSTEM_PID_FILE_NAME)
         reap_orphans()
         self.log.close()
-        self.tree.connection.close()
+        self.tree.actor_system_connection.close()
 
 
 class TreeRunner(EventSource):
@@ -87,10 +90,10 @@ class TreeRunner(EventSource):
 
     def __init__(self, host: HostSetup, print_line: Callable[[str], None]) -> None:
         """Create the runner without starting an actor tree."""
-        self._host = host
+        self._host_setup = host
         self._print_line = print_line
         self._current_run: TreeRun | None = None
-        self._incarnation = 0
+        self._root_incarnation = 0
         self._tree_failure_times: list[float] = []
         """The monotonic times at which the actor tree failed within the last `TREE_FAILURE_WINDOW_S`."""
 
@@ -100,26 +103,26 @@ class TreeRunner(EventSource):
         Raises:
             OperationError: the actor system did not start.
         """
-        self._incarnation += 1
+        self._root_incarnation += 1
         gc.disable()
         preload_actor_modules(spec)
         # Every actor shares the objects that exist now. In the actors the collector need not touch them.
         gc.collect()
         gc.freeze()
         gc.enable()
-        self._host.runtime_files.restore_if_due()
-        self._current_run = TreeRun(self._host, self._print_line)
+        self._host_setup.runtime_files.restore_if_due()
+        self._current_run = TreeRun(self._host_setup, self._print_line)
         return self._current_run
 
     def build_start_message(self, deploys: DeployManager) -> StartRoot:
         """Return the first message for the root of the current run."""
         return StartRoot(
-            identity=ActorIdentity(cluster=deploys.running_spec.name, name="root", incarnation=self._incarnation),
+            identity=ActorIdentity(cluster=deploys.running_spec.name, name="root", incarnation=self._root_incarnation),
             spec=deploys.spec,
-            environment=tuple(sorted(self._host.member_environ.items())),
-            state_directory=self._host.directories.agents,
-            log_directory=self._host.directories.logs,
-            removed_agents=deploys.removed_agents,
+            environment=tuple(sorted(self._host_setup.member_environ.items())),
+            state_directory=self._host_setup.directories.agents,
+            log_directory=self._host_setup.directories.logs,
+            removed_agents_to_stop=deploys.removed_agents,
             change=deploys.changes.change,
             configuration=deploys.changes.view,
         )
@@ -138,7 +141,7 @@ class TreeRunner(EventSource):
         """End the current tree."""
         run, self._current_run = self._current_run, None
         if run is not None:
-            run.end(graceful=graceful)
+            run.end_actor_tree(graceful=graceful)
 
     def record_tree_failure(self) -> float:
         """Record that the actor tree has failed, and return the seconds to wait before restarting it."""

@@ -10,7 +10,7 @@ from typing import assert_never
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentDependenciesMet
-from quaestor_actors.core.agent.state import ReplaceAll
+from quaestor_actors.core.agent.state import AgentRestartRequested
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.daemon.root.child_plans import format_supervisor_name
@@ -29,34 +29,38 @@ class AgentStartOrder:
         user_actors: UserActorManager,
         stop: ClusterStopper,
     ) -> None:
-        self._owner = owner
-        self._children = children
+        self._root_actor = owner
+        self._child_actors = children
         self._user_actors = user_actors
-        self._stop = stop
-        self.state = cluster_agents.create_cluster_agents(spec)
+        self._cluster_stopper = stop
+        self.cluster_agents_state = cluster_agents.create_cluster_agents(spec)
 
     def may_start(self, agent: str) -> bool:
         """Return whether the members of an agent may start."""
-        return self.state.agents[agent].may_start
+        return self.cluster_agents_state.agents[agent].may_start
 
     def apply_event(self, event: cluster_agents.Event) -> None:
         """Apply an agent's report or a new specification, and start, restart or stop agents as a result."""
-        self.state, effects = cluster_agents.decide(self.state, event, self._owner.env.clock())
+        self.cluster_agents_state, effects = cluster_agents.decide(
+            self.cluster_agents_state, event, self._root_actor.env.clock()
+        )
         for effect in effects:
             match effect:
                 case cluster_agents.AllowAgentStart():
                     # A supervisor that is being created gets the same information in its first message.
-                    self._children.send(format_supervisor_name(effect.agent), AgentDependenciesMet())
+                    self._child_actors.send(format_supervisor_name(effect.agent), AgentDependenciesMet())
                 case cluster_agents.RestartAgent():
-                    self._owner.log.warning("%s: %s", effect.agent, effect.reason)
+                    self._root_actor.log.warning("%s: %s", effect.agent, effect.reason)
                     if not self._user_actors.restart_actor(effect.agent, effect.reason):
-                        self._children.send(format_supervisor_name(effect.agent), ReplaceAll(reason=effect.reason))
+                        self._child_actors.send(
+                            format_supervisor_name(effect.agent), AgentRestartRequested(reason=effect.reason)
+                        )
                 case cluster_agents.StopWholeCluster():
-                    self._stop.stop_because_agents_ended(effect.reason, has_failed=effect.is_failure)
+                    self._cluster_stopper.stop_because_agents_ended(effect.reason, has_failed=effect.is_failure)
                 case _:
                     assert_never(effect)
 
     def apply_user_actor_states(self) -> None:
         """Feed the states of the user actors into the start order, as they send no reports of their own."""
-        for report in self._user_actors.build_agent_reports(self.state):
+        for report in self._user_actors.build_agent_reports(self.cluster_agents_state):
             self.apply_event(report)

@@ -10,7 +10,12 @@ from quaestor_actors.core.changes import interim, late_runs, leaving, progress, 
 from quaestor_actors.core.changes.leaving import RemovedAgents
 from quaestor_actors.core.changes.plan import ChangePlan, build_plan
 from quaestor_actors.core.changes.progress import ChangeProgress
-from quaestor_actors.core.changes.verdict import ChangeStepKind, ChangeVerdict, ConfigurationChange, edit_previous_spec
+from quaestor_actors.core.changes.verdict import (
+    ChangeStepKind,
+    ChangeVerdict,
+    ConfigurationChange,
+    apply_edit_to_last_good_spec,
+)
 from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
@@ -37,23 +42,23 @@ class ConfigurationChangeRunner:
         started.
         """
         self.desired_spec = desired_spec
-        self.progress: ChangeProgress | None = None
+        self.change_progress: ChangeProgress | None = None
         self._agents_being_removed = RemovedAgents()
-        self.unfinished_one_off_runs: late_runs.UnfinishedOneOffSteps = {}
+        self.still_running_one_off_steps: late_runs.UnfinishedOneOffSteps = {}
         self._apply_desired_spec(desired_spec, change, removed)
-        self.hold_reasons = self._compute_hold_reasons(ClusterAgents())
+        self.start_delay_reasons_by_agent = self._compute_start_delay_reasons(ClusterAgents())
         """The agents whose members must neither start nor be replaced yet, each with the reason."""
 
     @property
     def change(self) -> ConfigurationChange | None:
         """The configuration change that is being rolled out, or None if no change is on trial."""
-        return None if self.progress is None else self.progress.change
+        return None if self.change_progress is None else self.change_progress.change
 
     @property
     def running_spec(self) -> ClusterSpec:
         """The specification that the cluster runs now."""
-        return late_runs.add_agents_to_spec(
-            self._agents_being_removed.add_jobs_to_spec(self._interim_spec), self.unfinished_one_off_runs
+        return late_runs.add_agents_needed_by_running_steps(
+            self._agents_being_removed.add_jobs_to_spec(self._spec_until_commit), self.still_running_one_off_steps
         )
 
     def set_desired_spec(
@@ -63,28 +68,31 @@ class ConfigurationChangeRunner:
 
         `cluster` holds the last reported state of each agent, which shows which one-off steps are still running.
         """
-        if (before := self.progress) is not None and (change is None or change.number != before.change.number):
-            self.unfinished_one_off_runs = {
-                **self.unfinished_one_off_runs,
+        if (before := self.change_progress) is not None and (change is None or change.number != before.change.number):
+            self.still_running_one_off_steps = {
+                **self.still_running_one_off_steps,
                 **late_runs.find_unfinished_one_off_steps(before, self.desired_spec, cluster),
             }
-        self._apply_desired_spec(desired_spec, change, self.desired_spec.agents, self._interim_spec.agents)
+        self._apply_desired_spec(desired_spec, change, self.desired_spec.agents, self._spec_until_commit.agents)
 
     def _apply_desired_spec(
         self, desired_spec: ClusterSpec, change: ConfigurationChange | None, *previous: Iterable[AgentSpec]
     ) -> None:
-        self.desired_spec, self._interim_spec = desired_spec, interim.build_interim_spec(desired_spec, change)
-        self.configured_agents = frozenset(agent.agent_type for agent in self._interim_spec.agents)
+        self.desired_spec, self._spec_until_commit = (
+            desired_spec,
+            interim.build_spec_to_run_during_change(desired_spec, change),
+        )
+        self.configured_agents = frozenset(agent.agent_type for agent in self._spec_until_commit.agents)
         """The names of the agents in the new configuration, plus those that the change on trial removes."""
-        self.progress = progress.sync_progress(
-            self.progress, change, awaited_one_offs=tuple(sorted(self.unfinished_one_off_runs))
+        self.change_progress = progress.start_or_continue_change_progress(
+            self.change_progress, change, awaited_one_offs=tuple(sorted(self.still_running_one_off_steps))
         )
         last_good_agents = () if change is None or change.previous_spec is None else change.previous_spec.agents
-        self.last_good_agents = interim.index_by_type(last_good_agents)
+        self.last_good_agents = interim.index_agents_by_type_name(last_good_agents)
         """The agents of the last good configuration by name, or empty if no change is on trial."""
         for agents in (*previous, last_good_agents):
             self._agents_being_removed = leaving.update_removed_agents(
-                self._agents_being_removed, agents, self._interim_spec, desired_spec
+                self._agents_being_removed, agents, self._spec_until_commit, desired_spec
             )
 
     def advance(
@@ -95,23 +103,24 @@ class ConfigurationChangeRunner:
         Return the names of the agents whose supervisors need a new plan, and the verdict if the trial has just reached
         one.
         """
-        if (before := self.progress) is None:
+        if (before := self.change_progress) is None:
             return set(), None
-        after = self.progress = progress.advance_progress(before, cluster, agents, unplaced)
+        after = self.change_progress = progress.advance_progress(before, cluster, agents, unplaced)
         if after is before:
             return set(), None
         staged = (name for name in after.stage_by_agent if after.get_agent_stage(name) != before.get_agent_stage(name))
         released = (
-            MemberName.parse(member).agent for member in after.early_stopped_members - before.early_stopped_members
+            MemberName.parse(member).agent
+            for member in after.members_stopped_for_conflict - before.members_stopped_for_conflict
         )
         names = set(cluster.agents) if after.failure_reason else {*staged, *released}
         return names, after.verdict if after.verdict != before.verdict else None
 
     def describe_step(self, change_number: int) -> str | None:
         """Return a description of the current step of a change, or None if that change is not in progress."""
-        if self.progress is None or self.progress.change.number != change_number:
+        if self.change_progress is None or self.change_progress.change.number != change_number:
             return None
-        return self.progress.step_description
+        return self.change_progress.step_description
 
     def plan_scaling(self, agent: str, count: int) -> PlannedScaling | scaling.Unscalable:
         """Return what scaling an agent to a number of members would change, or why it is refused."""
@@ -123,7 +132,9 @@ class ConfigurationChangeRunner:
         if reason := self._explain_scaling_refusal(agent, count):
             return scaling.Unscalable(reason=f"until the change is in force, {reason}")
         # During a change both configurations have the number, so added members start with the last good one.
-        change = edit_previous_spec(self.change, lambda previous: scaling.scale_if_possible(previous, agent, count))
+        change = apply_edit_to_last_good_spec(
+            self.change, lambda previous: scaling.scale_agent_if_possible(previous, agent, count)
+        )
         old, new = (None if each is None else each.previous_spec for each in (self.change, change))
         if old is None or new is None or old == new:
             old, new = self.desired_spec, after
@@ -145,34 +156,36 @@ class ConfigurationChangeRunner:
         finished = {
             job.agent_type
             for job in self._agents_being_removed.jobs
-            if _is_job_finished(job.agent_type, cluster, members)
+            if _is_removed_job_finished(job.agent_type, cluster, members)
         }
         if finished:
-            self._agents_being_removed = leaving.forget_finished_jobs(self._agents_being_removed, finished)
-        before, self.unfinished_one_off_runs = (
-            self.unfinished_one_off_runs,
-            late_runs.select_running_one_off_steps(self.unfinished_one_off_runs, cluster),
+            self._agents_being_removed = leaving.forget_finished_removed_jobs(self._agents_being_removed, finished)
+        before, self.still_running_one_off_steps = (
+            self.still_running_one_off_steps,
+            late_runs.select_running_one_off_steps(self.still_running_one_off_steps, cluster),
         )
-        return bool(finished) or len(before) != len(self.unfinished_one_off_runs)
+        return bool(finished) or len(before) != len(self.still_running_one_off_steps)
 
-    def update_hold_reasons(self, cluster: ClusterAgents, supervised: Iterable[str]) -> set[str]:
+    def update_start_delay_reasons(self, cluster: ClusterAgents, supervised: Iterable[str]) -> set[str]:
         """Recompute why each agent's members must not start yet, and return the agents whose reason changed.
 
         `supervised` names the agents that currently have a supervisor.
         """
-        before = self.hold_reasons
-        if self._agents_being_removed.renamed_pairs:
-            self._agents_being_removed = leaving.forget_unsupervised_pairs(self._agents_being_removed, set(supervised))
-        self.hold_reasons = self._compute_hold_reasons(cluster)
-        return {name for name, _ in before.items() ^ self.hold_reasons.items()}
+        before = self.start_delay_reasons_by_agent
+        if self._agents_being_removed.possibly_renamed_agent_pairs:
+            self._agents_being_removed = leaving.forget_completed_agent_renames(
+                self._agents_being_removed, set(supervised)
+            )
+        self.start_delay_reasons_by_agent = self._compute_start_delay_reasons(cluster)
+        return {name for name, _ in before.items() ^ self.start_delay_reasons_by_agent.items()}
 
-    def _compute_hold_reasons(self, cluster: ClusterAgents) -> dict[str, str]:
-        awaited = leaving.find_start_blockers(self._agents_being_removed, cluster).items()
+    def _compute_start_delay_reasons(self, cluster: ClusterAgents) -> dict[str, str]:
+        awaited = leaving.find_blockers_of_renamed_agents(self._agents_being_removed, cluster).items()
         by_data = {name: f"{other} has not stopped, and may use the same data" for name, other in awaited}
-        return by_data | late_runs.find_blocked_agents(self.unfinished_one_off_runs)
+        return by_data | late_runs.find_agents_blocked_by_running_steps(self.still_running_one_off_steps)
 
 
-def _is_job_finished(job: str, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
+def _is_removed_job_finished(job: str, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
     if (member := members.get(f"{job}/1")) is None:
         # It floats, and runs elsewhere.
         return cluster.agents[job].report.has_processes is False

@@ -38,8 +38,8 @@ from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import find_managed_etcd
 from quaestor_actors.core.etcd.space import derive_quota_settings
 from quaestor_actors.core.hosts.floating import list_placeable_agents
-from quaestor_actors.core.hosts.grants import StepClaimStatus
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.grants import OneOffRunPermission
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction
@@ -60,10 +60,10 @@ NOTIFIER_ACTOR_NAME = "notifier"
 COORDINATOR = "coordinator"
 HOSTS_ACTOR_NAME = "hosts"
 KEEPER_ACTOR_NAME = "keeper"
-AGENTS_CARRIER_NAME = "agents"
+SUPERVISOR_CARRIER_ACTOR_NAME = "agents"
 """The name of the carrier process in which all agents' supervisors run."""
 PROBER_ACTOR_NAME = "prober"
-ACTOR_STOP_MARGIN_S = 5.0
+EXTRA_ACTOR_STOP_TIME_S = 5.0
 """The seconds that an actor may take to stop, in addition to the deadlines of its members."""
 STOP_MARGIN_PER_MEMBER_S = 0.02
 """The extra seconds that a supervisor may take to stop for each member on the host.
@@ -123,23 +123,23 @@ class ChildActorPlanner:
 
         `may_agent_start` returns whether an agent's members may start.
         """
-        self._start_message = start
-        self._removed_agents = [each for each in start.removed_agents if self._get_state_path(each).exists()]
+        self._start_root_message = start
+        self._removed_agents = [each for each in start.removed_agents_to_stop if self._get_state_path(each).exists()]
         self.changes = ConfigurationChangeRunner(start.spec, start.change, self._removed_agents)
         self.spec = self.changes.running_spec
-        self._may_agent_start = may_agent_start
-        self.one_off_step_permissions: Mapping[str, StepClaimStatus] = {}
+        self._are_agent_dependencies_met = may_agent_start
+        self.one_off_step_permissions: Mapping[str, OneOffRunPermission] = {}
         """Whether each floating one-off step may run on this host, with its fencing token, by agent name."""
         self.initial_agent_plans: dict[str, AgentPlan] = {}
         """The plan that each agent's supervisor got at its start."""
         self.grant_number = 0
         """The number of the coordinator's last assignment of floating members, which `spec` reflects."""
-        self._has_ever_had_agents = bool(start.removed_agents)
+        self._has_ever_had_agents = bool(start.removed_agents_to_stop)
         """Whether this root has ever had an agent, so that the supervisors' carrier is needed.
 
         Removed agents count, too, because their members may still have to be stopped.
         """
-        self._has_ever_had_health_checks = has_health_checks(start.removed_agents)
+        self._has_ever_had_health_checks = has_health_checks(start.removed_agents_to_stop)
         """Whether any agent of this root has ever had a health check, so that the prober is needed."""
 
     @property
@@ -158,12 +158,12 @@ class ChildActorPlanner:
             format_user_actor_name(n): a for n, a in select_local_actors(spec).items()
         }
         """The specifications of this host's user actors, by their names in the supervision tree."""
-        self._control_plane = _find_member_control_plane(spec)
+        self._xds_control_plane_for_members = _find_member_control_plane(spec)
         good = None if self.changes.change is None else self.changes.change.previous_spec
         self._one_off_steps = self.changes.desired_spec.one_off_steps | (
             frozenset() if good is None else good.one_off_steps
         )
-        self._one_off_steps |= frozenset(self.changes.unfinished_one_off_runs)
+        self._one_off_steps |= frozenset(self.changes.still_running_one_off_steps)
 
     @property
     def balancers(self) -> list[str]:
@@ -223,9 +223,9 @@ class ChildActorPlanner:
 
     def build_agent_plan(self, name: str) -> AgentPlan:
         """Return the plan of the agent whose supervisor has this name."""
-        return self._build_plan_from_spec(self.agents[name])
+        return self._build_agent_plan_from_spec(self.agents[name])
 
-    def _build_plan_from_spec(self, agent: AgentSpec) -> AgentPlan:
+    def _build_agent_plan_from_spec(self, agent: AgentSpec) -> AgentPlan:
         rules = build_member_rules(agent, self.spec, cpu_count=os.cpu_count() or 1)
         is_kept = agent.agent_type in self.changes.configured_agents
         grant = 0 if agent.floating is None else self.grant_number
@@ -234,13 +234,13 @@ class ChildActorPlanner:
             member_rules=replace(rules, is_one_off=True) if self._is_one_off(agent) else rules,
             heartbeat_interval_s=self.spec.heartbeat_interval_s,
             grant_number=grant,
-            control_plane=self._control_plane,
+            xds_control_plane=self._xds_control_plane_for_members,
             host=self.spec.host,
-            one_off_step_permission=self.one_off_step_permissions.get(agent.agent_type, StepClaimStatus()),
-            hold_reason=self.changes.hold_reasons.get(agent.agent_type, ""),
+            one_off_step_permission=self.one_off_step_permissions.get(agent.agent_type, OneOffRunPermission()),
+            reason_to_delay_starts=self.changes.start_delay_reasons_by_agent.get(agent.agent_type, ""),
         )
-        progress = self.changes.progress
-        return plan if progress is None or not is_kept else self._add_trial_to_plan(plan, progress)
+        progress = self.changes.change_progress
+        return plan if progress is None or not is_kept else self._add_trial_state_to_agent_plan(plan, progress)
 
     def _is_one_off(self, agent: AgentSpec) -> bool:
         return (
@@ -249,10 +249,10 @@ class ChildActorPlanner:
             and agent.restart.type is not RestartType.PERMANENT
         )
 
-    def _add_trial_to_plan(self, plan: AgentPlan, progress: ChangeProgress) -> AgentPlan:
+    def _add_trial_state_to_agent_plan(self, plan: AgentPlan, progress: ChangeProgress) -> AgentPlan:
         agent, change = plan.spec, progress.change
         most = None if change.canary is None else change.canary.count_canaries_for_agent(agent)
-        plan = replace(plan, change=change.number, max_changed_members=most)
+        plan = replace(plan, change=change.number, max_members_on_new_config=most)
         if change.previous_spec is None or agent.job is not None:
             return plan
         previous = self.changes.last_good_agents.get(agent.agent_type)
@@ -268,13 +268,13 @@ class ChildActorPlanner:
             else build_member_rules(previous, change.previous_spec, cpu_count=os.cpu_count() or 1),
             is_new=previous is None,
             stage=progress.get_agent_stage(agent.agent_type),
-            released_members=frozenset()
+            members_to_stop_early=frozenset()
             if previous is None
-            else progress.early_stopped_members.intersection(previous.members),
-            change_failure_reason=progress.failure_reason,
+            else progress.members_stopped_for_conflict.intersection(previous.members),
+            config_change_failure_reason=progress.failure_reason,
         )
 
-    def find_supervisors_with_leftovers(self) -> frozenset[str]:
+    def find_supervisors_with_members_to_stop(self) -> frozenset[str]:
         """Return the names of the supervisors that may have running members which must stop with the cluster.
 
         An agent is assumed to have running members as long as its state file exists.
@@ -283,7 +283,7 @@ class ChildActorPlanner:
         return frozenset(name for name, agent in ending if self._get_state_path(agent).exists())
 
     def _get_state_path(self, agent: AgentSpec) -> Path:
-        return self._start_message.state_directory / f"{agent.agent_type}.json"
+        return self._start_root_message.state_directory / f"{agent.agent_type}.json"
 
     def _build_child_plan(  # noqa: PLR0913 - the fields of a child's specification
         self,
@@ -307,7 +307,7 @@ class ChildActorPlanner:
         spec = ChildSpec(
             name=name,
             stop_rank=rank,
-            stop_deadline_s=(stop_s or 0.0) + ACTOR_STOP_MARGIN_S,
+            stop_deadline_s=(stop_s or 0.0) + EXTRA_ACTOR_STOP_TIME_S,
             max_stop_attempts=MAX_STOP_ATTEMPTS if keeps_processes else 1,
             member_count=member_count,
             restart_rule=restart_rule,
@@ -321,10 +321,10 @@ class ChildActorPlanner:
 
     def _plan_carrier(self, *, rank: int) -> ChildActorPlan:
         def build_first_message(incarnation: int) -> StartCarrier:
-            return StartCarrier(identity=self._build_identity(AGENTS_CARRIER_NAME, incarnation))
+            return StartCarrier(identity=self._build_identity(SUPERVISOR_CARRIER_ACTOR_NAME, incarnation))
 
         return self._build_child_plan(
-            AGENTS_CARRIER_NAME,
+            SUPERVISOR_CARRIER_ACTOR_NAME,
             Carrier,
             rank=rank,
             build_first_message=build_first_message,
@@ -337,7 +337,7 @@ class ChildActorPlanner:
 
         def build_first_message(incarnation: int) -> StartProber:
             identity = self._build_identity(PROBER_ACTOR_NAME, incarnation)
-            return StartProber(identity=identity, directory=self._start_message.state_directory)
+            return StartProber(identity=identity, directory=self._start_root_message.state_directory)
 
         return self._build_child_plan(
             PROBER_ACTOR_NAME,
@@ -357,11 +357,11 @@ class ChildActorPlanner:
         def build_first_message(incarnation: int) -> StartRegistry:
             return StartRegistry(
                 identity=self._build_identity(REGISTRY_ACTOR_NAME, incarnation),
-                awaited_owners=frozenset(agent.agent_type for agent in self.agents.values()),
+                agents_to_wait_for=frozenset(agent.agent_type for agent in self.agents.values()),
                 static_registrations=list_static_registrations(self.spec),
                 stores=self.spec.stores,
                 tls=collect_registry_tls(self.spec),
-                directory=self._start_message.state_directory,
+                directory=self._start_root_message.state_directory,
                 other_hosts=tuple(host for host in self.spec.hosts if host.name != self.spec.host),
                 etcd_space_rules=derive_quota_settings(self.spec),
             )
@@ -372,7 +372,7 @@ class ChildActorPlanner:
                 CarriedRegistryActor,
                 rank=rank,
                 build_first_message=build_first_message,
-                carrier=AGENTS_CARRIER_NAME,
+                carrier=SUPERVISOR_CARRIER_ACTOR_NAME,
             )
         return self._build_child_plan(
             REGISTRY_ACTOR_NAME, RegistryActor, rank=rank, build_first_message=build_first_message
@@ -388,7 +388,7 @@ class ChildActorPlanner:
                 hosts=tuple(host.name for host in self.spec.hosts),
                 floating_agents=list_placeable_agents(self.spec),
                 store=self.spec.stores[0],
-                directory=self._start_message.state_directory,
+                directory=self._start_root_message.state_directory,
             )
 
         return self._build_child_plan(COORDINATOR, CoordinatorActor, rank=rank, build_first_message=build_first_message)
@@ -416,8 +416,8 @@ class ChildActorPlanner:
                 identity=self._build_identity(HOSTS_ACTOR_NAME, incarnation),
                 hosts=self.spec.hosts,
                 own_host=self.spec.host,
-                directory=self._start_message.state_directory.parent,
-                log_directory=self._start_message.log_directory,
+                directory=self._start_root_message.state_directory.parent,
+                log_directory=self._start_root_message.log_directory,
             )
 
         return self._build_child_plan(HOSTS_ACTOR_NAME, HostsActor, rank=rank, build_first_message=build_first_message)
@@ -432,7 +432,7 @@ class ChildActorPlanner:
                 identity=self._build_identity(name, incarnation),
                 spec=self.spec.balancer,
                 frontend_number=number,
-                directory=self._start_message.state_directory,
+                directory=self._start_root_message.state_directory,
             )
 
         return self._build_child_plan(name, BalancerActor, rank=rank, build_first_message=build_first_message)
@@ -445,7 +445,7 @@ class ChildActorPlanner:
                 raise RuntimeError("metrics are served only where that is configured")
             identity, directory = (
                 self._build_identity(METRICS_ACTOR_NAME, incarnation),
-                self._start_message.state_directory,
+                self._start_root_message.state_directory,
             )
             certificates = list_certificates(self.spec)
             return StartMetrics(
@@ -462,10 +462,10 @@ class ChildActorPlanner:
                 raise RuntimeError("the API is served only where that is configured")
             identity, directory = (
                 self._build_identity(API_ACTOR_NAME, incarnation),
-                self._start_message.state_directory.parent,
+                self._start_root_message.state_directory.parent,
             )
             hosts = tuple(host.name for host in self.spec.hosts) or ("",)
-            logs = self._start_message.log_directory
+            logs = self._start_root_message.log_directory
             return StartApi(identity=identity, spec=self.spec.api, directory=directory, log_directory=logs, hosts=hosts)
 
         return self._build_child_plan(API_ACTOR_NAME, ApiActor, rank=0, build_first_message=build_first_message)
@@ -479,8 +479,8 @@ class ChildActorPlanner:
                 receivers=self.spec.notify,
                 certificates=list_certificates(self.spec),
                 host=self.spec.host if self.spec.has_other_hosts else "",
-                directory=self._start_message.state_directory.parent,
-                log_directory=self._start_message.log_directory,
+                directory=self._start_root_message.state_directory.parent,
+                log_directory=self._start_root_message.log_directory,
             )
 
         return self._build_child_plan(
@@ -499,7 +499,7 @@ class ChildActorPlanner:
         from quaestor_actors.actors.user_actor import UserActor  # noqa: PLC0415
 
         def build_first_message(incarnation: int) -> StartUserActor:
-            full_name = qualify_with_host(spec.name, self.spec.host)
+            full_name = append_host_to_member_name(spec.name, self.spec.host)
             return StartUserActor(identity=self._build_identity(name, incarnation), spec=spec, name=full_name)
 
         restart_rule = RestartRule(restart=spec.restart, intensity=spec.intensity)
@@ -510,14 +510,14 @@ class ChildActorPlanner:
     def _plan_agent_supervisor(self, name: str, agent: AgentSpec, *, rank: int, margin_s: float) -> ChildActorPlan:
         def build_first_message(incarnation: int) -> StartAgent:
             # An agent that is no longer configured is created again if it ended before its members had stopped.
-            self.initial_agent_plans[name] = self._build_plan_from_spec(self.agents.get(name, agent))
+            self.initial_agent_plans[name] = self._build_agent_plan_from_spec(self.agents.get(name, agent))
             return StartAgent(
                 plan=self.initial_agent_plans[name],
-                environment=self._start_message.environment,
+                environment=self._start_root_message.environment,
                 state_path=self._get_state_path(agent),
-                log_directory=self._start_message.log_directory,
-                are_dependencies_met=name in self.agents and self._may_agent_start(agent.agent_type),
-                is_fresh_launch=incarnation == 1 and self._start_message.identity.incarnation == 1,
+                log_directory=self._start_root_message.log_directory,
+                are_dependencies_met=name in self.agents and self._are_agent_dependencies_met(agent.agent_type),
+                is_fresh_launch=incarnation == 1 and self._start_root_message.identity.incarnation == 1,
             )
 
         rules = build_member_rules(agent, self.spec, cpu_count=1)
@@ -531,7 +531,7 @@ class ChildActorPlanner:
             member_count=self._member_count + agent.process_count,
             # A supervisor that crashes again and again says nothing about the other agents, nor about the root.
             restart_rule=RestartRule(),
-            carrier=AGENTS_CARRIER_NAME,
+            carrier=SUPERVISOR_CARRIER_ACTOR_NAME,
         )
 
 
@@ -548,4 +548,4 @@ def _find_member_control_plane(spec: ClusterSpec) -> ControlPlaneTarget | None:
     from quaestor_actors.core.xds.bootstrap import build_control_plane_target  # noqa: PLC0415
 
     plane = build_control_plane_target(spec, balancer, balancer.xds, system_roots=find_system_roots)
-    return replace(plane, node=qualify_with_host("", spec.host))
+    return replace(plane, node=append_host_to_member_name("", spec.host))

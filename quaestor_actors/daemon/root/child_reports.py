@@ -21,7 +21,7 @@ from quaestor_actors.daemon.root.child_plans import parse_supervisor_name
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.updates import TreeSubscribers
-from quaestor_actors.daemon.root.view import RootView
+from quaestor_actors.daemon.root.view import TreeViewBuilder
 
 
 class ChildReportDispatcher:
@@ -30,7 +30,7 @@ class ChildReportDispatcher:
     def __init__(
         self,
         children: ChildActors,
-        view: RootView,
+        view: TreeViewBuilder,
         followers: TreeSubscribers,
         order: AgentStartOrder,
         floating_agents: FloatingAgentManager,
@@ -38,27 +38,27 @@ class ChildReportDispatcher:
         *,
         on_change: Callable[[], None],
     ) -> None:
-        self._children = children
-        self._view = view
+        self._child_actors = children
+        self._root_status_view = view
         self._tree_subscribers = followers
         self._agent_start_order = order
         self._floating_agents = floating_agents
-        self._commands = commands
-        self._on_change = on_change
+        self._pending_commands = commands
+        self._on_agent_report_applied = on_change
 
     def on_agent_changed(self, message: AgentChanged) -> None:
         """Apply the report of an agent's supervisor, unless that supervisor has been replaced since."""
-        child = self._children.state.children.get(message.agent)
+        child = self._child_actors.state.children.get(message.agent)
         if child is None or child.incarnation != message.incarnation:
             return
-        self._children.record_sign_of_life(child.carrier_name)
-        self._commands.acknowledge(message.agent, message.last_command_number)
+        self._child_actors.record_sign_of_life(child.carrier_name)
+        self._pending_commands.acknowledge(message.agent, message.last_command_number)
         self._floating_agents.on_agent_report(message)
-        self._tree_subscribers.notify(self._view.apply_agent_report(message))
+        self._tree_subscribers.notify(self._root_status_view.apply_agent_report(message))
         self._agent_start_order.apply_event(
             AgentReported(agent=parse_supervisor_name(message.agent), report=message.report)
         )
-        self._on_change()
+        self._on_agent_report_applied()
 
     def on_actor_report(
         self,
@@ -71,17 +71,17 @@ class ChildReportDispatcher:
         """Apply a report from a child actor other than an agent's supervisor, such as a balancer."""
         match message:
             case BalancerChanged():
-                self._tree_subscribers.notify(self._view.apply_balancer_report(message))
+                self._tree_subscribers.notify(self._root_status_view.apply_balancer_report(message))
                 reached = frozenset({Condition.STARTED, Condition.SERVING})
                 report = AgentReport(phase=AgentPhase.RUNNING, met_conditions=reached)
                 self._agent_start_order.apply_event(AgentReported(agent=LOAD_BALANCER, report=report))
             case RegistryStatusReported():
-                self._tree_subscribers.notify(self._view.apply_registry_report(message.view))
+                self._tree_subscribers.notify(self._root_status_view.apply_registry_report(message.view))
             case ListenStatusReported():
-                self._tree_subscribers.notify(self._view.apply_port_report(message))
+                self._tree_subscribers.notify(self._root_status_view.apply_port_report(message))
             case HostsChanged():
                 self._tree_subscribers.notify(TreeChanged(hosts=message.hosts))
             case EtcdUnavailabilityReported():
-                self._tree_subscribers.notify(self._view.set_etcd_wait_reason(message.reason))
+                self._tree_subscribers.notify(self._root_status_view.set_etcd_unavailable_reason(message.reason))
             case _:
                 assert_never(message)

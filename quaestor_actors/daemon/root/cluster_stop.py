@@ -34,46 +34,50 @@ class ClusterStopper:
 
         `end_all_members` makes the stop also end the members that are configured to outlive the cluster.
         """
-        self._owner = owner
-        self._plans = plans
-        self._children = children
+        self._root_actor = owner
+        self._child_actor_planner = plans
+        self._child_actors = children
         self._tree_subscribers = followers
         self._events = events
         self._floating_agents = floating_agents
-        self._end_all_members = end_all_members
+        self._mark_all_members_for_stopping = end_all_members
 
     def stop_on_request(self, request: EndRequest) -> EndReply:
         """Stop the cluster at an operator's request.
 
         If it is already stopping, the request has an effect only if it adds `force` or asks to stop all members.
         """
-        if self._children.state.is_stopping and not request.with_members and not request.force:
+        if self._child_actors.state.is_stopping and not request.stops_all_members and not request.force:
             return EndReply(request_id=request.request_id)
         how = "killing members at once" if request.force else "stopping"
-        reason = f"asked by `quaestor down`: {how}{', with all members' if request.with_members else ''}"
+        reason = f"asked by `quaestor down`: {how}{', with all members' if request.stops_all_members else ''}"
         self._tree_subscribers.launcher.send(
-            ClusterEnding(reason=reason, has_failed=False, stops_all_members=request.with_members, force=request.force)
+            ClusterEnding(
+                reason=reason, has_failed=False, stops_all_members=request.stops_all_members, force=request.force
+            )
         )
-        if request.with_members:
-            self._end_all_members()
+        if request.stops_all_members:
+            self._mark_all_members_for_stopping()
         self.stop_children(reason, force=request.force)
         return EndReply(request_id=request.request_id)
 
     def stop_because_agents_ended(self, reason: str, *, has_failed: bool) -> None:
         """Stop the cluster because agents that it cannot run without have been given up or have finished."""
-        self._owner.log.warning("the cluster stops: %s", reason)
+        self._root_actor.log.warning("the cluster stops: %s", reason)
         self._tree_subscribers.launcher.send(ClusterEnding(reason=reason, has_failed=has_failed))
         self.stop_children(reason, force=False, has_failed=has_failed)
 
     def stop_children(self, reason: str, *, force: bool, has_failed: bool = False) -> None:
         """Stop all child actors in order, after the launcher has been told of the stop."""
         self._events.record_cluster_phase(ClusterPhase.STOPPING.value, reason)
-        self._tree_subscribers.send_to_children(ClusterEnding(reason=reason, has_failed=has_failed))
+        self._tree_subscribers.send_to_subscribed_actors(ClusterEnding(reason=reason, has_failed=has_failed))
         self._floating_agents.leave_cluster()
-        self._children.stop(force=force, with_leftovers=self._plans.find_supervisors_with_leftovers())
+        self._child_actors.stop(
+            force=force, with_leftovers=self._child_actor_planner.find_supervisors_with_members_to_stop()
+        )
 
     def on_all_stopped(self) -> None:
         """Tell the launcher that every child has stopped, and end the root."""
         self._events.record_cluster_phase(ClusterPhase.STOPPED.value, "every actor has stopped")
-        self._tree_subscribers.launcher.send(ActorStopped(identity=self._owner.identity))
-        self._owner.end()
+        self._tree_subscribers.launcher.send(ActorStopped(identity=self._root_actor.identity))
+        self._root_actor.end()

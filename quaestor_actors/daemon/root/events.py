@@ -23,13 +23,13 @@ from quaestor_actors.core.states import ActorState, ClusterPhase, LocationEventS
 
 EVENT_LOG_FILE_NAME = "cluster.events"
 
-_PREVIOUS_LOCATION_STATES: dict[str, str] = {
+_LOCATION_STATE_BEFORE_BY_NEW_STATE: dict[str, str] = {
     LocationEventState.WITHHELD: LocationEventState.OFFERED.value,
     LocationEventState.EJECTED: LocationEventState.OFFERED.value,
     LocationEventState.RESTORED: LocationEventState.EJECTED.value,
 }
-_RECOVERED_STATES = frozenset({ActorState.STARTING.value, ActorState.RUNNING.value})
-_ENDED_STATES = frozenset(
+_RECOVERED_ACTOR_STATES = frozenset({ActorState.STARTING.value, ActorState.RUNNING.value})
+_ENDED_ACTOR_STATES = frozenset(
     {ActorState.CRASHED.value, ActorState.BACKING_OFF.value, ActorState.FAILED.value, ActorState.DONE.value}
 )
 
@@ -110,7 +110,7 @@ class RootEventRecorder:
             self._build_event(
                 EventKind.LOCATION,
                 f"{each.service} at {each.address}",
-                before=_PREVIOUS_LOCATION_STATES.get(each.state),
+                before=_LOCATION_STATE_BEFORE_BY_NEW_STATE.get(each.state),
                 after=each.state,
                 reason=each.detail,
             )
@@ -160,7 +160,7 @@ def derive_actor_events(
         previous = before.get(name)
         if previous is not None and (previous.state, previous.restarts) == (actor.state, actor.restarts):
             continue
-        if actor.state in _ENDED_STATES or (actor.restarts and actor.state in _RECOVERED_STATES):
+        if actor.state in _ENDED_ACTOR_STATES or (actor.restarts and actor.state in _RECOVERED_ACTOR_STATES):
             yield Event(
                 at=at,
                 kind=EventKind.ACTOR,

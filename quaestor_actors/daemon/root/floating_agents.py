@@ -14,23 +14,23 @@ from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator, Co
 from quaestor_actors.actors.messages.view import CoordinationView, MemberView
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.hosts.floating import (
-    find_last_applied_grant,
+    find_grant_applied_by_all_agents,
+    limit_spec_to_granted_members,
     list_placeable_agents,
     parse_floating_member_names,
-    with_granted_members,
 )
 from quaestor_actors.core.hosts.grants import (
     FloatingMemberGrant,
     HostLeaving,
-    JobRecord,
-    JobRecordsStored,
-    OneOffStepNeeds,
+    HostOneOffSteps,
+    JobHistoriesReadFromEtcd,
+    OneOffRunAnswer,
+    OneOffRunAnswersReceived,
+    OneOffRunPermission,
+    OneOffRunRequest,
+    OneOffRunResult,
     RunningMembersChanged,
-    StepAnswer,
-    StepAnswersReceived,
-    StepClaimStatus,
-    StepRunRequest,
-    StepRunResult,
+    StoredFloatingJobHistory,
 )
 from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.spec import ClusterSpec, Slot
@@ -61,27 +61,27 @@ class FloatingAgentManager:
 
         If that saved permission is missing or has expired, no floating member runs until the coordinator assigns one.
         """
-        self._owner = owner
+        self._root_actor = owner
         self._events = events
-        self._plans = plans
-        self._children = children
+        self._child_actor_planner = plans
+        self._child_actors = children
         self._coordinator: ActorAddress | None = None
         remembered = terms.load() if self._list_floating_agents() else None
-        is_valid = remembered is not None and owner.env.boot_clock() < remembered.members_stop_at
-        slots = remembered.tokens_by_slot if remembered is not None and is_valid else {}
+        is_valid = remembered is not None and owner.env.boot_clock() < remembered.floating_members_must_stop_at
+        slots = remembered.fencing_tokens_by_slot if remembered is not None and is_valid else {}
         self._grant = FloatingMemberGrant(number=0, token_by_member=slots)
         plans.spec = self.apply_grant(plans.spec)
-        self._applied_grant_numbers: dict[str, int] = {}
+        self._last_applied_grant_by_agent: dict[str, int] = {}
         """The number of the last assignment of floating members that each agent has carried out."""
-        self._ever_floating_agents: set[str] = set()
+        self._current_and_past_floating_agents: set[str] = set()
         """The names of the agents that float now or floated earlier."""
-        self._job_histories_in_etcd: Mapping[Slot, JobRecord] = {}
+        self._job_histories_in_etcd: Mapping[Slot, StoredFloatingJobHistory] = {}
         """The histories of the floating jobs as they are stored in etcd."""
-        self._job_histories_to_store: dict[Slot, JobRecord] = {}
+        self._job_histories_to_store: dict[Slot, StoredFloatingJobHistory] = {}
         """The histories of the floating jobs that their supervisors want stored in etcd."""
-        self._one_off_step_answers: Mapping[Slot, StepAnswer] = {}
-        self._one_off_step_requests: dict[Slot, StepRunRequest | None] = {}
-        self._one_off_step_results: dict[Slot, StepRunResult] = {}
+        self._answers_to_one_off_run_requests: Mapping[Slot, OneOffRunAnswer] = {}
+        self._one_off_step_run_requests: dict[Slot, OneOffRunRequest | None] = {}
+        self._one_off_step_results: dict[Slot, OneOffRunResult] = {}
         """The results of the floating one-off steps that ran on this host.
 
         A result is kept even after its agent is removed or its supervisor ends, because it must still be written to
@@ -95,7 +95,7 @@ class FloatingAgentManager:
 
     def apply_grant(self, spec: ClusterSpec) -> ClusterSpec:
         """Return the specification with only the floating members that are assigned to this host."""
-        return with_granted_members(spec, self._grant.token_by_member)
+        return limit_spec_to_granted_members(spec, self._grant.token_by_member)
 
     def find_unplaced_agents(self) -> set[str]:
         """Return the floating agents with a member that has no host yet, or that this host has not accepted yet.
@@ -103,36 +103,36 @@ class FloatingAgentManager:
         The result is empty unless this host is the coordinator and can reach etcd. A coordinator on another host is not
         waited for: it may run quaestor 0.2, which places an agent only after its own host has got the change.
         """
-        view, host = self.view, self._plans.spec.host
+        view, host = self.view, self._child_actor_planner.spec.host
         if view is None or view.trouble or view.coordinator != host:
             return set()
         places = {each.member: each.host for each in view.places} | dict.fromkeys(view.withheld, "")
         return {
             slot.agent
-            for agent in list_placeable_agents(self._plans.spec)
+            for agent in list_placeable_agents(self._child_actor_planner.spec)
             for slot in agent.slots
             if places.get(slot.member_name, host) == host
             and (
                 slot not in self._grant.token_by_member
-                or self._applied_grant_numbers.get(slot.agent) != self._grant.number
+                or self._last_applied_grant_by_agent.get(slot.agent) != self._grant.number
             )
         }
 
     def handle_coordinator_message(
-        self, message: FloatingMemberGrant | JobRecordsStored | StepAnswersReceived | CoordinationReported
+        self, message: FloatingMemberGrant | JobHistoriesReadFromEtcd | OneOffRunAnswersReceived | CoordinationReported
     ) -> None:
         """Handle a message of the coordinator."""
         match message:
             case FloatingMemberGrant():
                 self._handle_grant(message)
-            case JobRecordsStored():
+            case JobHistoriesReadFromEtcd():
                 before, self._job_histories_in_etcd = self._job_histories_in_etcd, message.records
                 for slot in (
                     slot for slot, record in self._job_histories_in_etcd.items() if before.get(slot) != record
                 ):
                     self.send_job_history(slot.agent)
-            case StepAnswersReceived():
-                self._one_off_step_answers = message.answers
+            case OneOffRunAnswersReceived():
+                self._answers_to_one_off_run_requests = message.answers
                 self._send_agent_plans(self._update_one_off_step_permissions())
             case CoordinationReported():
                 self._events.record_coordination_change(self.view, message.view)
@@ -145,8 +145,8 @@ class FloatingAgentManager:
             # The last message of a dead coordinator may come late.
             return
         self._grant = grant
-        self._plans.grant_number = grant.number
-        self._plans.spec = self.apply_grant(self._plans.spec)
+        self._child_actor_planner.grant_number = grant.number
+        self._child_actor_planner.spec = self.apply_grant(self._child_actor_planner.spec)
         self._update_one_off_step_permissions()
         self._send_agent_plans(self._list_floating_agents())
 
@@ -156,22 +156,24 @@ class FloatingAgentManager:
         The permissions are stored in the `ChildActorPlanner`, which includes them in the plans for the agents'
         supervisors.
         """
-        before, permits = self._plans.one_off_step_permissions, {}
+        before, permits = self._child_actor_planner.one_off_step_permissions, {}
         for slot in self._list_one_off_step_slots():
             token, result = self._grant.token_by_member.get(slot), self._one_off_step_results.get(slot)
             token = None if result is not None and result.token == token else token
-            digest = "" if token is None else self._grant.step_digest_by_token.get(token, "")
-            permits[slot.agent] = StepClaimStatus(
-                token=token, digest=digest, answer=self._one_off_step_answers.get(slot)
+            digest = "" if token is None else self._grant.one_off_digest_by_fencing_token.get(token, "")
+            permits[slot.agent] = OneOffRunPermission(
+                token=token,
+                claimed_spec_digest=digest,
+                run_request_answer=self._answers_to_one_off_run_requests.get(slot),
             )
-        self._plans.one_off_step_permissions = permits
+        self._child_actor_planner.one_off_step_permissions = permits
         return {name for name, permit in permits.items() if permit != before.get(name)}
 
     def _send_agent_plans(self, agents: set[str]) -> None:
         for name in agents:
-            if (address := self._children.find_address(format_supervisor_name(name))) is not None:
-                plan = self._plans.build_agent_plan(format_supervisor_name(name))
-                self._owner.send(address, ConfigureAgent(plan=plan))
+            if (address := self._child_actors.find_address(format_supervisor_name(name))) is not None:
+                plan = self._child_actor_planner.build_agent_plan(format_supervisor_name(name))
+                self._root_actor.send(address, ConfigureAgent(plan=plan))
                 self.send_job_history(name)
 
     def send_job_history(self, agent: str) -> None:
@@ -182,10 +184,10 @@ class FloatingAgentManager:
         """
         record, spec = (
             self._job_histories_in_etcd.get(Slot(agent, 1)),
-            self._plans.agents.get(format_supervisor_name(agent)),
+            self._child_actor_planner.agents.get(format_supervisor_name(agent)),
         )
         if record is not None and spec is not None and spec.job:
-            self._children.send(format_supervisor_name(agent), record)
+            self._child_actors.send(format_supervisor_name(agent), record)
 
     def on_agent_report(self, message: AgentChanged) -> None:
         """Record from a supervisor's report which grant it has applied, its job history and its one-off step.
@@ -193,13 +195,13 @@ class FloatingAgentManager:
         The coordinator learns of these at the next call of `notify_coordinator`.
         """
         agent = parse_supervisor_name(message.agent)
-        self._applied_grant_numbers[agent] = message.grant_number
-        if message.job_record is not None:
-            self._job_histories_to_store[Slot(agent, 1)] = message.job_record
-        if message.step_request is not None or Slot(agent, 1) in self._one_off_step_requests:
-            self._one_off_step_requests[Slot(agent, 1)] = message.step_request
-        if message.step_result is not None:
-            self._one_off_step_results[Slot(agent, 1)] = message.step_result
+        self._last_applied_grant_by_agent[agent] = message.grant_number
+        if message.job_history_for_etcd is not None:
+            self._job_histories_to_store[Slot(agent, 1)] = message.job_history_for_etcd
+        if message.one_off_step_run_request is not None or Slot(agent, 1) in self._one_off_step_run_requests:
+            self._one_off_step_run_requests[Slot(agent, 1)] = message.one_off_step_run_request
+        if message.one_off_step_result is not None:
+            self._one_off_step_results[Slot(agent, 1)] = message.one_off_step_result
             self._update_one_off_step_permissions()
 
     def notify_coordinator(self, members: Mapping[str, MemberView], *, force: bool = False) -> None:
@@ -212,9 +214,12 @@ class FloatingAgentManager:
         if self._coordinator is None:
             return
         names = self._list_floating_agents()
-        self._ever_floating_agents |= names
+        self._current_and_past_floating_agents |= names
         # Members of an agent that is still configured, but no longer floats, need no grant.
-        agents = names | (self._ever_floating_agents - {agent.agent_type for agent in self._plans.spec.agents})
+        agents = names | (
+            self._current_and_past_floating_agents
+            - {agent.agent_type for agent in self._child_actor_planner.spec.agents}
+        )
         steps = self._list_one_off_step_slots()
         # The member of a one-off step needs no claim while it waits.
         idle = {name for slot in steps if (name := f"{slot.agent}/1") in members and members[name].pid is None}
@@ -223,12 +228,18 @@ class FloatingAgentManager:
         confirming = (
             name for name in names if self._get_child_state(format_supervisor_name(name)) is not ActorState.STOPPED
         )
-        confirmed = find_last_applied_grant(self._grant.number, confirming, self._applied_grant_numbers)
+        confirmed = find_grant_applied_by_all_agents(self._grant.number, confirming, self._last_applied_grant_by_agent)
         self._job_histories_to_store = {
             slot: record for slot, record in self._job_histories_to_store.items() if slot.agent in names
         }
-        requests = {slot: request for slot in steps if (request := self._one_off_step_requests.get(slot)) is not None}
-        needs = OneOffStepNeeds(configured_steps=steps, requests=requests, results=dict(self._one_off_step_results))
+        requests = {
+            slot: request for slot in steps if (request := self._one_off_step_run_requests.get(slot)) is not None
+        }
+        needs = HostOneOffSteps(
+            configured_step_members=steps,
+            pending_run_requests=requests,
+            results_to_store=dict(self._one_off_step_results),
+        )
         report = RunningMembersChanged(
             running_members=parse_floating_member_names(up, agents),
             applied_grant=confirmed,
@@ -240,20 +251,22 @@ class FloatingAgentManager:
         if not is_there or (report == self._last_report and not force):
             return
         self._last_report = report
-        self._owner.send(self._coordinator, report)
+        self._root_actor.send(self._coordinator, report)
 
     def on_coordinator_ready(self, coordinator: ActorAddress, members: Mapping[str, MemberView]) -> None:
         """Send a newly started coordinator the floating agents and the running members."""
         self._coordinator = coordinator
         if self._is_leaving:
-            self._owner.send(coordinator, HostLeaving())
-        self._owner.send(coordinator, ConfigureCoordinator(floating_agents=list_placeable_agents(self._plans.spec)))
+            self._root_actor.send(coordinator, HostLeaving())
+        self._root_actor.send(
+            coordinator, ConfigureCoordinator(floating_agents=list_placeable_agents(self._child_actor_planner.spec))
+        )
         self.notify_coordinator(members, force=True)
 
     def leave_cluster(self) -> None:
         """Ask the coordinator to stop this host's floating members, so that other hosts can run them."""
         self._is_leaving = True
-        self._children.send(COORDINATOR, HostLeaving())
+        self._child_actors.send(COORDINATOR, HostLeaving())
 
     def on_spec_changed(self, before: ClusterSpec) -> None:
         """Update the coordinator after a configuration change.
@@ -261,20 +274,22 @@ class FloatingAgentManager:
         It is restarted if the etcd connection settings have changed. Otherwise it gets the floating agents, if these
         have changed.
         """
-        spec, coordinator = self._plans.spec, self._children.find_address(COORDINATOR)
+        spec, coordinator = self._child_actor_planner.spec, self._child_actors.find_address(COORDINATOR)
         if coordinator is None:
             return
         if before.stores[:1] != spec.stores[:1]:
-            self._children.replace_child(COORDINATOR, "its configuration changed")
+            self._child_actors.replace_child(COORDINATOR, "its configuration changed")
         elif list_placeable_agents(before) != list_placeable_agents(spec):
-            self._owner.send(coordinator, ConfigureCoordinator(floating_agents=list_placeable_agents(spec)))
+            self._root_actor.send(coordinator, ConfigureCoordinator(floating_agents=list_placeable_agents(spec)))
 
     def _list_floating_agents(self) -> set[str]:
-        return {agent.agent_type for agent in self._plans.spec.agents if agent.floating is not None}
+        return {agent.agent_type for agent in self._child_actor_planner.spec.agents if agent.floating is not None}
 
     def _list_one_off_step_slots(self) -> frozenset[Slot]:
-        return frozenset(Slot(agent.agent_type, 1) for agent in self._plans.spec.agents if agent.step_digest)
+        return frozenset(
+            Slot(agent.agent_type, 1) for agent in self._child_actor_planner.spec.agents if agent.step_digest
+        )
 
     def _get_child_state(self, name: str) -> ActorState | None:
-        child = self._children.state.children.get(name)
+        child = self._child_actors.state.children.get(name)
         return None if child is None else child.state

@@ -11,7 +11,7 @@ from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentDependenciesMet, ConfigureAgent, RegistryAvailable
 from quaestor_actors.actors.messages.prober import ProberAvailable
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, SubscribeToRegistry
-from quaestor_actors.actors.messages.supervision import CarriedAddress
+from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import (
@@ -42,14 +42,14 @@ class ChildActorConnector:
 
         `members` is the root's view of all members, which the root keeps current.
         """
-        self._owner = owner
-        self._plans = plans
-        self._children = children
-        self._members = members
+        self._root_actor = owner
+        self._child_actor_planner = plans
+        self._child_actors = children
+        self._member_views_by_name = members
         self._agent_start_order = order
         self._floating_agents = floating_agents
-        self._commands = commands
-        self._registry_epoch = 0
+        self._pending_commands = commands
+        self._last_registry_connection_number = 0
         """A counter that grows each time an agent is connected to the registry or deregistered.
 
         Messages to the registry carry this number, so that it can ignore those of a replaced supervisor.
@@ -57,13 +57,13 @@ class ChildActorConnector:
         self._registered_supervisors: set[str] = set()
         """The supervisors that may have sent registrations to the registry."""
 
-    def on_child_ready(self, name: str, address: ActorAddress | CarriedAddress) -> None:
+    def on_child_ready(self, name: str, address: ActorAddress | CarriedActorAddress) -> None:
         """Give a child actor that has just started the addresses and updates that it needs."""
         if name == COORDINATOR:
-            self._floating_agents.on_coordinator_ready(address, self._members)
+            self._floating_agents.on_coordinator_ready(address, self._member_views_by_name)
             return
         self._connect_prober(name)
-        self._send_missed_changes(name, address)
+        self._send_updates_to_new_supervisor(name, address)
         self._connect_registry(name)
 
     def deregister_removed_agents(self) -> None:
@@ -71,51 +71,64 @@ class ChildActorConnector:
 
         Their last supervisor may have ended without doing so.
         """
-        for name in self._registered_supervisors - self._children.state.children.keys():
+        for name in self._registered_supervisors - self._child_actors.state.children.keys():
             self._registered_supervisors.discard(name)
-            if (registry := self._children.find_address(REGISTRY_ACTOR_NAME)) is not None:
-                self._registry_epoch += 1
-                owner, epoch = parse_supervisor_name(name), self._registry_epoch
-                self._owner.send(registry, AnnounceRegistrations(owner=owner, epoch=epoch, registrations=()))
+            if (registry := self._child_actors.find_address(REGISTRY_ACTOR_NAME)) is not None:
+                self._last_registry_connection_number += 1
+                owner, epoch = parse_supervisor_name(name), self._last_registry_connection_number
+                self._root_actor.send(
+                    registry, AnnounceRegistrations(owner=owner, registry_connection_number=epoch, registrations=())
+                )
 
     def _connect_prober(self, name: str) -> None:
         """Tell a newly started supervisor the prober's address, or tell all supervisors if the prober is new."""
-        if (prober := self._children.find_address(PROBER_ACTOR_NAME)) is None:
+        if (prober := self._child_actors.find_address(PROBER_ACTOR_NAME)) is None:
             return
         message = ProberAvailable(
-            prober=prober, incarnation=self._children.state.children[PROBER_ACTOR_NAME].incarnation
+            prober=prober, incarnation=self._child_actors.state.children[PROBER_ACTOR_NAME].incarnation
         )
-        for supervisor in _select_actors_to_connect(self._plans.agents, server=PROBER_ACTOR_NAME, new_child=name):
-            self._children.send(supervisor, message)
+        for supervisor in _select_clients_needing_server_address(
+            self._child_actor_planner.agents, server=PROBER_ACTOR_NAME, new_child=name
+        ):
+            self._child_actors.send(supervisor, message)
 
     def _connect_registry(self, name: str) -> None:
         """Connect a newly started supervisor or balancer to the registry, or all of them if the registry is new."""
-        if (registry := self._children.find_address(REGISTRY_ACTOR_NAME)) is None:
+        if (registry := self._child_actors.find_address(REGISTRY_ACTOR_NAME)) is None:
             return
-        supervisors = _select_actors_to_connect(self._plans.agents, server=REGISTRY_ACTOR_NAME, new_child=name)
+        supervisors = _select_clients_needing_server_address(
+            self._child_actor_planner.agents, server=REGISTRY_ACTOR_NAME, new_child=name
+        )
         self._registered_supervisors.update(supervisors)
-        for supervisor in self._children.list_addresses(supervisors):
-            self._registry_epoch += 1
-            self._owner.send(supervisor, RegistryAvailable(registry=registry, epoch=self._registry_epoch))
-        balancers = _select_actors_to_connect(self._plans.balancers, server=REGISTRY_ACTOR_NAME, new_child=name)
-        for follower in self._children.list_addresses(balancers):
-            self._owner.send(registry, SubscribeToRegistry(follower=follower))
+        for supervisor in self._child_actors.list_addresses(supervisors):
+            self._last_registry_connection_number += 1
+            self._root_actor.send(
+                supervisor,
+                RegistryAvailable(registry=registry, registry_connection_number=self._last_registry_connection_number),
+            )
+        balancers = _select_clients_needing_server_address(
+            self._child_actor_planner.balancers, server=REGISTRY_ACTOR_NAME, new_child=name
+        )
+        for follower in self._child_actors.list_addresses(balancers):
+            self._root_actor.send(registry, SubscribeToRegistry(follower=follower))
 
-    def _send_missed_changes(self, name: str, address: ActorAddress | CarriedAddress) -> None:
+    def _send_updates_to_new_supervisor(self, name: str, address: ActorAddress | CarriedActorAddress) -> None:
         """Send an agent the changes that came while its supervisor was being created."""
-        agent = self._plans.agents.get(name)
+        agent = self._child_actor_planner.agents.get(name)
         if agent is None:
             return
-        if (current := self._plans.build_agent_plan(name)) != self._plans.initial_agent_plans[name]:
-            self._owner.send(address, ConfigureAgent(plan=current))
+        if (
+            current := self._child_actor_planner.build_agent_plan(name)
+        ) != self._child_actor_planner.initial_agent_plans[name]:
+            self._root_actor.send(address, ConfigureAgent(plan=current))
         if self._agent_start_order.may_start(agent.agent_type):
-            self._owner.send(address, AgentDependenciesMet())
+            self._root_actor.send(address, AgentDependenciesMet())
         self._floating_agents.send_job_history(agent.agent_type)
-        for command in self._commands.list_commands_to_resend(name, self._members):
-            self._owner.send(address, command)
+        for command in self._pending_commands.list_commands_to_resend(name, self._member_views_by_name):
+            self._root_actor.send(address, command)
 
 
-def _select_actors_to_connect(clients: Collection[str], *, server: str, new_child: str) -> Collection[str]:
+def _select_clients_needing_server_address(clients: Collection[str], *, server: str, new_child: str) -> Collection[str]:
     """Return which of the actors `clients` must be connected to the actor `server` after `new_child` started.
 
     The server is the prober or the registry. If it is the one that started, all clients are returned. Otherwise only

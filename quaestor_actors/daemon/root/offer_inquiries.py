@@ -15,18 +15,26 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.hosts import HOST_REPLY_TIMEOUT_S, ForwardedRequest
-from quaestor_actors.actors.messages.offers import AgentOffersRequest, OffersReply, OffersRequest, merge_objections
-from quaestor_actors.actors.messages.supervision import CarriedAddress
+from quaestor_actors.actors.messages.offers import (
+    CheckAgentOffersRequest,
+    OffersReply,
+    OffersRequest,
+    merge_not_offered_reasons,
+)
+from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.hosts import inquiry
 from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.offer_question import MAX_REPLACED_ADDRESSES_PER_QUERY
+from quaestor_actors.core.offer_question import MAX_OLD_ADDRESSES_PER_OFFER_QUERY
 from quaestor_actors.daemon.root.child_plans import HOSTS_ACTOR_NAME, REGISTRY_ACTOR_NAME, ChildActorPlanner
 
-WAKE_KEY = "offers"
+OFFER_REQUEST_TIMEOUT_WAKE_KEY = "offers"
 
-HOST_OFFER_REQUEST_TIMEOUT_S, AGENT_OFFER_REQUEST_TIMEOUT_S = HOST_REPLY_TIMEOUT_S / 2, HOST_REPLY_TIMEOUT_S * 1.5
+OTHER_HOST_OFFER_QUERY_TIMEOUT_S, SUPERVISOR_OFFER_QUERY_TIMEOUT_S = (
+    HOST_REPLY_TIMEOUT_S / 2,
+    HOST_REPLY_TIMEOUT_S * 1.5,
+)
 """The seconds that the root waits for its child actors to say whether locations are offered to clients.
 
 The first applies if another host has asked, and the second if a supervisor on this host has. The hosts actor's own
@@ -40,8 +48,8 @@ class _PendingOfferRequest:
     """A request about offered locations that some child actors have not answered yet."""
 
     request: OffersRequest
-    reply_to: ActorAddress | CarriedAddress
-    timeout_objections: Mapping[str, str]
+    reply_to: ActorAddress | CarriedActorAddress
+    no_answer_reasons_by_actor: Mapping[str, str]
     """For each asked child actor, the "not offered" reason to report if it does not answer in time."""
     child_answers: MultiHostRequest
 
@@ -49,8 +57,8 @@ class _PendingOfferRequest:
 class OfferRequestAggregator:
     """Asks the root's children whether locations are offered to clients, and merges their answers.
 
-    The root passes all requests and replies about offers to `handle`, and calls `reply_to_finished_requests` when its
-    timer `WAKE_KEY` fires.
+    The root passes all requests and replies about offers to `handle_offer_request_or_reply`, and calls
+    `reply_to_finished_requests` when its timer `OFFER_REQUEST_TIMEOUT_WAKE_KEY` fires.
     """
 
     def __init__(
@@ -60,21 +68,25 @@ class OfferRequestAggregator:
 
         `members` is the root's view of all members, which the root keeps current.
         """
-        self._owner = owner
-        self._plans = plans
-        self._children = children
-        self._members = members
+        self._root_actor = owner
+        self._child_actor_planner = plans
+        self._child_actors = children
+        self._member_views_by_name = members
         self._pending_requests: dict[str, _PendingOfferRequest] = {}
         """The requests about offers that wait for answers, by request number."""
         self._last_request_number = 0
 
-    def handle(self, message: AgentOffersRequest | OffersRequest | OffersReply, sender: ActorAddress) -> None:
+    def handle_offer_request_or_reply(
+        self, message: CheckAgentOffersRequest | OffersRequest | OffersReply, sender: ActorAddress
+    ) -> None:
         """Forward a new request about offers to the child actors, or record a child's answer."""
         match message:
-            case AgentOffersRequest():
+            case CheckAgentOffersRequest():
                 self._handle_agent_request(message)
             case OffersRequest():
-                self._ask_children(message, sender, self._plans.balancers, timeout_s=HOST_OFFER_REQUEST_TIMEOUT_S)
+                self._forward_request_to_child_actors(
+                    message, sender, self._child_actor_planner.balancers, timeout_s=OTHER_HOST_OFFER_QUERY_TIMEOUT_S
+                )
             case OffersReply():
                 number, _, name = message.request_id.partition(" ")
                 if (pending := self._pending_requests.get(number)) is not None:
@@ -87,7 +99,7 @@ class OfferRequestAggregator:
 
     def reply_to_finished_requests(self) -> None:
         """Reply to the requests about offers that have all their answers or have timed out."""
-        now = self._owner.env.clock()
+        now = self._root_actor.env.clock()
         for number in [
             number for number, pending in self._pending_requests.items() if pending.child_answers.is_finished(now)
         ]:
@@ -97,34 +109,37 @@ class OfferRequestAggregator:
                 ("" if name == HOSTS_ACTOR_NAME else f"{name} ", answers[name].objections)
                 if name in answers
                 else (f"the actor {name} ", (silence,) * count)
-                for name, silence in pending.timeout_objections.items()
+                for name, silence in pending.no_answer_reasons_by_actor.items()
             )
             # All frontends of a host know the same calls.
             frontends = [
                 name
-                for name in pending.timeout_objections
+                for name in pending.no_answer_reasons_by_actor
                 if name != HOSTS_ACTOR_NAME and name in answers and answers[name].counted
             ]
             sources = [*frontends[:1], *answers.keys() & {HOSTS_ACTOR_NAME}]
             reply = OffersReply(
                 request_id=pending.request.request_id,
-                objections=merge_objections(count, found),
+                objections=merge_not_offered_reasons(count, found),
                 counted=tuple(each for name in sources for each in answers[name].label_counts_with_source(name)),
             )
-            self._owner.send(pending.reply_to, reply)
-        self._owner.wake_at(
-            WAKE_KEY, min((each.child_answers.deadline for each in self._pending_requests.values()), default=None)
+            self._root_actor.send(pending.reply_to, reply)
+        self._root_actor.wake_at(
+            OFFER_REQUEST_TIMEOUT_WAKE_KEY,
+            min((each.child_answers.deadline for each in self._pending_requests.values()), default=None),
         )
 
-    def _handle_agent_request(self, wanted: AgentOffersRequest) -> None:
-        if (supervisor := self._children.find_address(wanted.agent)) is None:
+    def _handle_agent_request(self, wanted: CheckAgentOffersRequest) -> None:
+        if (supervisor := self._child_actors.find_address(wanted.agent)) is None:
             return
-        spec, names = self._plans.spec, self._plans.balancers
+        spec, names = self._child_actor_planner.spec, self._child_actor_planner.balancers
         if spec.stores:
             # Without a store, nobody else knows the locations of this host. Its outage explains their objections.
             names = [*names, REGISTRY_ACTOR_NAME, *([HOSTS_ACTOR_NAME] if spec.has_other_hosts else [])]
-        leaving = {each.service: self._list_addresses_being_removed(each.service) for each in wanted.questions}
-        questions = tuple(replace(each, replaced=each.replaced + leaving[each.service]) for each in wanted.questions)
+        leaving = {each.service: self._list_addresses_being_removed(each.service) for each in wanted.offer_queries}
+        questions = tuple(
+            replace(each, replaced=each.replaced + leaving[each.service]) for each in wanted.offer_queries
+        )
         services = dict.fromkeys(service for service, _ in wanted.watched_addresses if wanted.is_new)
         old = tuple(
             (service, address) for service in services for address in self._list_addresses_being_removed(service)
@@ -132,11 +147,11 @@ class OfferRequestAggregator:
         request = OffersRequest(
             request_id=wanted.request_id, questions=questions, watched=wanted.watched_addresses + old
         )
-        self._ask_children(request, supervisor, names, timeout_s=AGENT_OFFER_REQUEST_TIMEOUT_S)
+        self._forward_request_to_child_actors(request, supervisor, names, timeout_s=SUPERVISOR_OFFER_QUERY_TIMEOUT_S)
 
     def _list_addresses_being_removed(self, service: str) -> tuple[str, ...]:
         """Return the addresses of a service's members that the current change will remove when it commits."""
-        changes = self._plans.changes
+        changes = self._child_actor_planner.changes
         old = {
             name
             for agent in changes.last_good_agents.values()
@@ -146,20 +161,25 @@ class OfferRequestAggregator:
         new = {
             name for agent in changes.desired_spec.agents if service in agent.service_names for name in agent.members
         }
-        members = (self._members.get(name) for name in sorted(old - new))
+        members = (self._member_views_by_name.get(name) for name in sorted(old - new))
         addresses = (join_address(each.host, each.port) for each in members if each and each.pid and each.port)
-        return tuple(islice(addresses, MAX_REPLACED_ADDRESSES_PER_QUERY))
+        return tuple(islice(addresses, MAX_OLD_ADDRESSES_PER_OFFER_QUERY))
 
-    def _ask_children(
-        self, request: OffersRequest, reply_to: ActorAddress | CarriedAddress, names: list[str], *, timeout_s: float
+    def _forward_request_to_child_actors(
+        self,
+        request: OffersRequest,
+        reply_to: ActorAddress | CarriedActorAddress,
+        names: list[str],
+        *,
+        timeout_s: float,
     ) -> None:
         self._last_request_number += 1
-        running = {name: address for name in names if (address := self._children.find_address(name)) is not None}
+        running = {name: address for name in names if (address := self._child_actors.find_address(name)) is not None}
         for name, address in running.items():
             numbered = replace(request, request_id=f"{self._last_request_number} {name}")
-            self._owner.send(
+            self._root_actor.send(
                 address,
-                ForwardedRequest(request=numbered, reply_to=self._owner.myAddress)
+                ForwardedRequest(request=numbered, reply_to=self._root_actor.myAddress)
                 if name == HOSTS_ACTOR_NAME
                 else numbered,
             )
@@ -167,7 +187,7 @@ class OfferRequestAggregator:
         timeout_objections = {
             name: f"does not answer within {timeout_s:g} s" if name in running else "does not run" for name in names
         }
-        begun = inquiry.begin_multi_host_request(running, now=self._owner.env.clock(), timeout_s=timeout_s)
+        begun = inquiry.begin_multi_host_request(running, now=self._root_actor.env.clock(), timeout_s=timeout_s)
         self._pending_requests[str(self._last_request_number)] = _PendingOfferRequest(
-            request=request, reply_to=reply_to, timeout_objections=timeout_objections, child_answers=begun
+            request=request, reply_to=reply_to, no_answer_reasons_by_actor=timeout_objections, child_answers=begun
         )

@@ -10,7 +10,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import CommandMembers, MemberCommand
+from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMessage
 from quaestor_actors.actors.messages.balancer import ListLoads, ListXdsClients
 from quaestor_actors.actors.messages.configuration import (
     ConfigurationReply,
@@ -47,7 +47,7 @@ from quaestor_actors.daemon.root.child_plans import (
     ChildActorPlanner,
 )
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
-from quaestor_actors.daemon.root.updates import UpdateSender
+from quaestor_actors.daemon.root.updates import TreeChangeSender
 
 
 class OperatorRequestRouter:
@@ -59,7 +59,7 @@ class OperatorRequestRouter:
         plans: ChildActorPlanner,
         children: ChildActors,
         members: Mapping[str, MemberView],
-        launcher: UpdateSender,
+        launcher: TreeChangeSender,
         commands: PendingCommands,
         directory: Path,
     ) -> None:
@@ -68,18 +68,18 @@ class OperatorRequestRouter:
         `members` maps each member's name to its status, and the root keeps it up to date. `directory` is the cluster's
         runtime directory.
         """
-        self._owner = owner
-        self._plans = plans
-        self._children = children
-        self._members = members
+        self._root_actor = owner
+        self._child_actor_planner = plans
+        self._child_actors = children
+        self._member_views_by_name = members
         self._launcher = launcher
-        self._commands = commands
-        self._directory = directory
+        self._pending_commands = commands
+        self._runtime_directory = directory
 
     def send_command_to_members(self, request: CommandRequest) -> CommandReply:
         """Send a command to the supervisors of the selected members, unless a selector is unknown."""
-        chosen = selector.select_members(request.selectors, self._members)
-        for name, agent in self._plans.agents.items():
+        chosen = selector.select_members(request.selectors, self._member_views_by_name)
+        for name, agent in self._child_actor_planner.agents.items():
             members = tuple(m for m in chosen.members if MemberName.parse(m).agent == agent.agent_type)
             if (
                 not members
@@ -88,17 +88,17 @@ class OperatorRequestRouter:
             ):
                 continue
             record = dict(request.records).get(agent.agent_type, "")
-            command = CommandMembers(
+            command = MemberCommandMessage(
                 command=request.command, members=members, requested_by=request.by, backup_job_history=record
             )
             # If the agent's supervisor ends before it has carried out the command, its successor gets it.
-            self._children.send(name, self._commands.add(name, command, self._members))
+            self._child_actors.send(name, self._pending_commands.add(name, command, self._member_views_by_name))
         return CommandReply(request_id=request.request_id, members=chosen.members, unknown=chosen.unknown_selectors)
 
     def restart_etcd(self, reason: str) -> None:
         """Restart this host's etcd at the keeper's request, as if an operator had commanded it."""
         # An etcd that does not run does the same at its next start, and one that an operator has stopped stays so.
-        member = self._members.get(ETCD_MEMBER_NAME)
+        member = self._member_views_by_name.get(ETCD_MEMBER_NAME)
         if member is not None and member.pid is not None and member.state != MemberState.STOPPING:
             by = f"the keeper, as {reason}"
             self.send_command_to_members(
@@ -118,22 +118,22 @@ class OperatorRequestRouter:
                     canary=request.canary,
                 )
             )
-            self._owner.send(sender, ReloadReply(request_id=request.request_id))
-        elif runtime_directory.find_launcher_pid(self._directory) is not None:
+            self._root_actor.send(sender, ReloadReply(request_id=request.request_id))
+        elif runtime_directory.find_launcher_pid(self._runtime_directory) is not None:
             self._launcher.send(ForwardConfigurationRequest(request=request, reply_to=sender))
         else:
             refusal = "its launcher was killed, and reads nothing; start the cluster there again"
-            self._owner.send(sender, ConfigurationReply(request_id=request.request_id, refusal=refusal))
+            self._root_actor.send(sender, ConfigurationReply(request_id=request.request_id, refusal=refusal))
 
     def forward_to_registry(self, request: RegistryRequest, sender: ActorAddress) -> None:
         """Forward a request for the list of registrations to the registry."""
-        self._children.send(REGISTRY_ACTOR_NAME, ListRegistrations(request_id=request.request_id, reply_to=sender))
+        self._child_actors.send(REGISTRY_ACTOR_NAME, ListRegistrations(request_id=request.request_id, reply_to=sender))
 
     def forward_to_balancers(self, request: LoadsRequest | XdsClientsRequest, sender: ActorAddress) -> None:
         """Forward a request for members' loads or for the xDS clients to the balancers."""
         if isinstance(request, LoadsRequest):
             self._request_loads(request, sender)
-        elif running := self._children.list_addresses(self._plans.balancers):
+        elif running := self._child_actors.list_addresses(self._child_actor_planner.balancers):
             first, *others = running
             ask = ListXdsClients(
                 request_id=request.request_id,
@@ -141,40 +141,44 @@ class OperatorRequestRouter:
                 service_filter=request.about,
                 remaining_frontends=tuple(others),
             )
-            self._owner.send(first, ask)
+            self._root_actor.send(first, ask)
         else:
-            self._owner.send(sender, XdsClientsReply(request_id=request.request_id, clients=()))
+            self._root_actor.send(sender, XdsClientsReply(request_id=request.request_id, clients=()))
 
     def _request_loads(self, request: LoadsRequest, sender: ActorAddress) -> None:
         # A balancer may know thousands of locations on other machines: ask only for those of this host.
-        own = (join_address(each.host, each.port) for each in self._members.values() if each.port)
+        own = (join_address(each.host, each.port) for each in self._member_views_by_name.values() if each.port)
         request_id, addresses = request.request_id, request.addresses or tuple(own)
         # With a shared store, the clients of this host's members may report to the balancer of any host.
-        needs_all_hosts = self._plans.spec.stores and addresses and not request.addresses
-        if needs_all_hosts and (hosts := self._children.find_address(HOSTS_ACTOR_NAME)) is not None:
-            self._owner.send(hosts, ForwardedRequest(request=replace(request, addresses=addresses), reply_to=sender))
-        elif running := self._children.list_addresses(self._plans.balancers):
+        needs_all_hosts = self._child_actor_planner.spec.stores and addresses and not request.addresses
+        if needs_all_hosts and (hosts := self._child_actors.find_address(HOSTS_ACTOR_NAME)) is not None:
+            self._root_actor.send(
+                hosts, ForwardedRequest(request=replace(request, addresses=addresses), reply_to=sender)
+            )
+        elif running := self._child_actors.list_addresses(self._child_actor_planner.balancers):
             # All frontends know the same.
             ask = ListLoads(request_id=request_id, reply_to=sender, addresses=frozenset(addresses))
-            self._owner.send(running[0], ask)
+            self._root_actor.send(running[0], ask)
         else:
-            self._owner.send(sender, LoadsReply(request_id=request_id, loads=(), is_complete=not self._plans.balancers))
+            self._root_actor.send(
+                sender, LoadsReply(request_id=request_id, loads=(), is_complete=not self._child_actor_planner.balancers)
+            )
 
     def forward_to_hosts_actor(
         self, request: HostsRequest | EventsRequest | OutputRequest, sender: ActorAddress
     ) -> None:
         """Forward a request that concerns other hosts, or comes from one, to the hosts actor."""
-        if (hosts := self._children.find_address(HOSTS_ACTOR_NAME)) is not None:
-            self._owner.send(hosts, ForwardedRequest(request=request, reply_to=sender))
+        if (hosts := self._child_actors.find_address(HOSTS_ACTOR_NAME)) is not None:
+            self._root_actor.send(hosts, ForwardedRequest(request=request, reply_to=sender))
         elif isinstance(request, HostsRequest):
-            self._owner.send(sender, HostsReply(request_id=request.request_id))
+            self._root_actor.send(sender, HostsReply(request_id=request.request_id))
 
     def forward_to_observer(self, request: ObservationRequest | UsageRequest, sender: ActorAddress) -> None:
         """Forward a request for the host's recorded state or resource usage to the API actor's observer."""
-        if (api := self._children.find_address(API_ACTOR_NAME)) is not None:
-            self._owner.send(api, ForwardedRequest(request=request, reply_to=sender))
+        if (api := self._child_actors.find_address(API_ACTOR_NAME)) is not None:
+            self._root_actor.send(api, ForwardedRequest(request=request, reply_to=sender))
         elif isinstance(request, UsageRequest):
-            refusal = f"{self._plans.spec.host} keeps no last hour, because its API does not run"
-            self._owner.send(sender, UsageReply(request_id=request.request_id, refusal=refusal))
+            refusal = f"{self._child_actor_planner.spec.host} keeps no last hour, because its API does not run"
+            self._root_actor.send(sender, UsageReply(request_id=request.request_id, refusal=refusal))
         else:
-            self._owner.send(sender, ObservationReply(request_id=request.request_id))
+            self._root_actor.send(sender, ObservationReply(request_id=request.request_id))

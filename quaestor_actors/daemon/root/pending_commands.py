@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from quaestor_actors.actors.messages.agent import CommandMembers, MemberCommand
+from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMessage
 from quaestor_actors.actors.messages.view import MemberView
 
 _RESTART_COMMANDS = frozenset({MemberCommand.RESTART, MemberCommand.RESTART_ROLLING, MemberCommand.RUN_NOW})
@@ -13,8 +13,8 @@ _RESTART_COMMANDS = frozenset({MemberCommand.RESTART, MemberCommand.RESTART_ROLL
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PendingCommand:
-    command: CommandMembers
-    incarnations: Mapping[str, int]
+    command_message: MemberCommandMessage
+    member_incarnations_when_issued: Mapping[str, int]
     """The incarnation of each of the command's members at the time when the operator gave the command."""
 
 
@@ -26,24 +26,28 @@ class PendingCommands:
         self._commands_by_supervisor: dict[str, list[_PendingCommand]] = {}
         self._last_command_number = 0
 
-    def add(self, supervisor: str, command: CommandMembers, members: Mapping[str, MemberView]) -> CommandMembers:
+    def add(
+        self, supervisor: str, command: MemberCommandMessage, members: Mapping[str, MemberView]
+    ) -> MemberCommandMessage:
         """Store a command until its supervisor confirms it, and return it with its sequence number set."""
         self._last_command_number += 1
         command = replace(command, number=self._last_command_number)
         incarnations = {name: members[name].incarnation for name in command.members if name in members}
         self._commands_by_supervisor.setdefault(supervisor, []).append(
-            _PendingCommand(command=command, incarnations=incarnations)
+            _PendingCommand(command_message=command, member_incarnations_when_issued=incarnations)
         )
         return command
 
     def acknowledge(self, supervisor: str, number: int) -> None:
         """Drop a supervisor's pending commands up to the sequence number that it has confirmed."""
         if left := [
-            pending for pending in self._commands_by_supervisor.pop(supervisor, ()) if pending.command.number > number
+            pending
+            for pending in self._commands_by_supervisor.pop(supervisor, ())
+            if pending.command_message.number > number
         ]:
             self._commands_by_supervisor[supervisor] = left
 
-    def list_commands_to_resend(self, supervisor: str, members: Mapping[str, MemberView]) -> list[CommandMembers]:
+    def list_commands_to_resend(self, supervisor: str, members: Mapping[str, MemberView]) -> list[MemberCommandMessage]:
         """Return the unconfirmed commands for a supervisor that has just replaced another.
 
         Args:
@@ -51,16 +55,18 @@ class PendingCommands:
             members: the members as it found them. Members that have been restarted since are not restarted again.
         """
         return [
-            replace(pending.command, members=left)
+            replace(pending.command_message, members=left)
             for pending in self._commands_by_supervisor.get(supervisor, ())
             if (
                 left := tuple(
-                    name for name in pending.command.members if not _is_restart_already_done(pending, members.get(name))
+                    name
+                    for name in pending.command_message.members
+                    if not _is_restart_already_done(pending, members.get(name))
                 )
             )
         ]
 
-    def retain_supervisors(self, supervisors: set[str]) -> None:
+    def drop_commands_of_removed_supervisors(self, supervisors: set[str]) -> None:
         """Drop the pending commands of all supervisors except the given ones, as the others are gone for good."""
         self._commands_by_supervisor = {
             name: pending for name, pending in self._commands_by_supervisor.items() if name in supervisors
@@ -68,6 +74,6 @@ class PendingCommands:
 
 
 def _is_restart_already_done(pending: _PendingCommand, member: MemberView | None) -> bool:
-    if pending.command.command not in _RESTART_COMMANDS or member is None:
+    if pending.command_message.command not in _RESTART_COMMANDS or member is None:
         return False
-    return member.incarnation > pending.incarnations.get(member.member, 0)
+    return member.incarnation > pending.member_incarnations_when_issued.get(member.member, 0)

@@ -10,10 +10,10 @@ from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.tree import silence
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
-from quaestor_actors.daemon.root.child_plans import AGENTS_CARRIER_NAME, PROBER_ACTOR_NAME
+from quaestor_actors.daemon.root.child_plans import PROBER_ACTOR_NAME, SUPERVISOR_CARRIER_ACTOR_NAME
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.updates import TreeSubscribers
-from quaestor_actors.daemon.root.view import RootView
+from quaestor_actors.daemon.root.view import TreeViewBuilder
 
 
 class TreePublisher:
@@ -23,14 +23,14 @@ class TreePublisher:
         self,
         owner: TreeActor,
         children: ChildActors,
-        view: RootView,
+        view: TreeViewBuilder,
         followers: TreeSubscribers,
         order: AgentStartOrder,
         floating_agents: FloatingAgentManager,
     ) -> None:
-        self._owner = owner
-        self._children = children
-        self._view = view
+        self._root_actor = owner
+        self._child_actors = children
+        self._root_status_view = view
         self._tree_subscribers = followers
         self._agent_start_order = order
         self._floating_agents = floating_agents
@@ -47,29 +47,33 @@ class TreePublisher:
         actor as current.
         """
         self._status_requests.append((request.request_id, sender))
-        for name in (AGENTS_CARRIER_NAME, PROBER_ACTOR_NAME):
-            child = self._children.state.children.get(name)
-            if child is not None and silence.is_ping_due(child, self._owner.env.clock()):
-                self._children.check_liveness(name)
+        for name in (SUPERVISOR_CARRIER_ACTOR_NAME, PROBER_ACTOR_NAME):
+            child = self._child_actors.state.children.get(name)
+            if child is not None and silence.is_ping_due(child, self._root_actor.env.clock()):
+                self._child_actors.check_liveness(name)
 
     def answer_status_requests(self) -> None:
         """Answer the queued status requests, unless a ping of the carrier or the prober is still pending."""
-        if self._status_requests and not self._view.awaits_liveness_reply:
+        if self._status_requests and not self._root_status_view.is_liveness_ping_pending:
             requests, self._status_requests, tree = self._status_requests, [], self._build_tree_view()
             for request_id, sender in requests:
-                self._owner.send(sender, StatusReply(request_id=request_id, tree=tree))
+                self._root_actor.send(sender, StatusReply(request_id=request_id, tree=tree))
 
     def add_subscriber(self, name: str, address: ActorAddress) -> None:
         """Subscribe a child actor to the tree's changes, and send it the current state in full."""
         self._tree_subscribers.add_child(name, address)
-        self._owner.send(address, StatusReply(request_id="", tree=self._build_tree_view()))
+        self._root_actor.send(address, StatusReply(request_id="", tree=self._build_tree_view()))
 
     def publish_changes(self) -> None:
         """Send the subscribers and the coordinator the changes of the tree since the last call."""
-        self._tree_subscribers.notify(self._view.remove_members_without_agent())
-        self._tree_subscribers.notify(self._view.detect_silent_actors())
-        self._floating_agents.notify_coordinator(self._view.members)
-        self._tree_subscribers.notify(self._view.collect_actor_and_agent_changes(self._agent_start_order.state))
+        self._tree_subscribers.notify(self._root_status_view.remove_members_without_agent())
+        self._tree_subscribers.notify(self._root_status_view.detect_silent_actors())
+        self._floating_agents.notify_coordinator(self._root_status_view.members)
+        self._tree_subscribers.notify(
+            self._root_status_view.collect_actor_and_agent_changes(self._agent_start_order.cluster_agents_state)
+        )
 
     def _build_tree_view(self) -> TreeView:
-        return self._view.build_tree_view(self._agent_start_order.state, self._floating_agents.view)
+        return self._root_status_view.build_tree_view(
+            self._agent_start_order.cluster_agents_state, self._floating_agents.view
+        )

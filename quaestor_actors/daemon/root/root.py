@@ -20,10 +20,10 @@ from quaestor_actors.actors.messages.configuration import ConfigurationRequest, 
 from quaestor_actors.actors.messages.coordinator import CoordinationReported
 from quaestor_actors.actors.messages.hosts import HostsChanged, HostsRequest
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
-from quaestor_actors.actors.messages.launcher import Ping, Pong, ReloadSpec, StartRoot, UpdateConfigurationView
+from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, Ping, Pong, StartRoot, UpdateConfigurationView
 from quaestor_actors.actors.messages.loads import LoadsRequest
 from quaestor_actors.actors.messages.observer import ObservationRequest, UsageRequest
-from quaestor_actors.actors.messages.offers import AgentOffersRequest, OffersReply, OffersRequest
+from quaestor_actors.actors.messages.offers import CheckAgentOffersRequest, OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import (
     CommandRequest,
     EndRequest,
@@ -40,7 +40,7 @@ from quaestor_actors.actors.messages.supervision import ActorReady, ListenStatus
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
 from quaestor_actors.adapters.records.counter_file import remove_counter_files
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
-from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobRecordsStored, StepAnswersReceived
+from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobHistoriesReadFromEtcd, OneOffRunAnswersReceived
 from quaestor_actors.core.hosts.membership import ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.daemon.root import offer_inquiries
 from quaestor_actors.daemon.root import view as root_view
@@ -56,10 +56,10 @@ from quaestor_actors.daemon.root.operator_requests import OperatorRequestRouter
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.publisher import TreePublisher
 from quaestor_actors.daemon.root.reconfigurer import Reconfigurer
-from quaestor_actors.daemon.root.spec_applier import SpecApplier
+from quaestor_actors.daemon.root.spec_applier import ClusterSpecApplier
 from quaestor_actors.daemon.root.updates import TreeSubscribers
 from quaestor_actors.daemon.root.user_actors import UserActorManager
-from quaestor_actors.daemon.root.view import RootView
+from quaestor_actors.daemon.root.view import TreeViewBuilder
 
 
 class RootSupervisor(ProcessActor):
@@ -68,7 +68,7 @@ class RootSupervisor(ProcessActor):
     def __init__(self) -> None:
         """Create the root actor without its components, which are built when `StartRoot` arrives."""
         super().__init__()
-        self._has_components = False
+        self._is_initialized = False
         self._has_unpublished_changes = False
         """Whether the tree has changed since it was last published to the launcher, coordinator and registry."""
 
@@ -80,7 +80,7 @@ class RootSupervisor(ProcessActor):
                 self._start(message, sender)
             case Ping():
                 self.send(sender, Pong())
-            case ReloadSpec():
+            case ApplyClusterSpec():
                 self._reconfigurer.reload(message)
             case UpdateConfigurationView():
                 self._reconfigurer.publish_configuration(message.view)
@@ -90,7 +90,7 @@ class RootSupervisor(ProcessActor):
                 self._stop.stop_children("as commanded", force=message.force)
             # From operators
             case StatusRequest():
-                self._publisher.queue_status_request(message, sender)
+                self._tree_change_publisher.queue_status_request(message, sender)
             case PlanRequest():
                 self.send(sender, self._reconfigurer.plan(message, self.env.ports))
             case ScaleRequest():
@@ -111,7 +111,7 @@ class RootSupervisor(ProcessActor):
                 self._operator_request_router.forward_to_observer(message, sender)
             # From children, and from other hosts
             case AgentChanged():
-                self._report_dispatcher.on_agent_changed(message)
+                self._child_report_dispatcher.on_agent_changed(message)
             case (
                 BalancerChanged()
                 | RegistryStatusReported()
@@ -119,51 +119,51 @@ class RootSupervisor(ProcessActor):
                 | HostsChanged()
                 | EtcdUnavailabilityReported()
             ):
-                self._report_dispatcher.on_actor_report(message)
+                self._child_report_dispatcher.on_actor_report(message)
             case RestartEtcd():
                 self._operator_request_router.restart_etcd(message.reason)
             case SubscribeToTree():
-                self._publisher.add_subscriber(message.name, sender)
-            case FloatingMemberGrant() | JobRecordsStored() | StepAnswersReceived():
-                self._floating_agents.handle_coordinator_message(message)
+                self._tree_change_publisher.add_subscriber(message.name, sender)
+            case FloatingMemberGrant() | JobHistoriesReadFromEtcd() | OneOffRunAnswersReceived():
+                self._floating_agent_manager.handle_coordinator_message(message)
             case CoordinationReported():
                 # A change may be waiting for floating members to be placed.
-                self._mark_changed()
-                self._floating_agents.handle_coordinator_message(message)
-            case AgentOffersRequest() | OffersRequest() | OffersReply():
-                self._offer_request_aggregator.handle(message, sender)
+                self._set_has_unpublished_changes()
+                self._floating_agent_manager.handle_coordinator_message(message)
+            case CheckAgentOffersRequest() | OffersRequest() | OffersReply():
+                self._offered_locations_aggregator.handle_offer_request_or_reply(message, sender)
             case FindActor() | FindActorOnThisHost():
-                self._user_actors.handle(message, sender)
-            case _ if not self._children.handle_lifecycle_message(message, sender):
+                self._user_actors.handle_find_actor_request(message, sender)
+            case _ if not self._child_actors.handle_lifecycle_message(message, sender):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
         """Dispatch an expired timer to the component of the root that set it."""
         match key:
             case root_view.SILENCE_CHECK_WAKE_KEY:
-                self._mark_changed()
-            case offer_inquiries.WAKE_KEY:
-                self._offer_request_aggregator.reply_to_finished_requests()
-            case event_ring.WAKE_KEY:
-                self._events.retry_pending_writes()
-            case _ if not self._tree_subscribers.wake(key):
-                self._children.check_deadlines()
+                self._set_has_unpublished_changes()
+            case offer_inquiries.OFFER_REQUEST_TIMEOUT_WAKE_KEY:
+                self._offered_locations_aggregator.reply_to_finished_requests()
+            case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
+                self._event_recorder.retry_pending_writes()
+            case _ if not self._tree_subscribers.retry_sending_on_wakeup(key):
+                self._child_actors.check_deadlines()
 
     def on_messages_handled(self) -> None:
         """Publish the changes from a whole batch of messages at once.
 
         Hundreds of agents may report at the same time.
         """
-        if not self._has_components:
+        if not self._is_initialized:
             return
         while self._has_unpublished_changes:
             self._has_unpublished_changes = False
             self._tree_subscribers.remove_ended_children()
-            self._child_connector.deregister_removed_agents()
+            self._child_actor_connector.deregister_removed_agents()
             self._reconfigurer.advance_change()
             self._agent_start_order.apply_user_actor_states()
-            self._publisher.publish_changes()
-        self._publisher.answer_status_requests()
+            self._tree_change_publisher.publish_changes()
+        self._tree_change_publisher.answer_status_requests()
 
     def on_crash(self, _reason: str) -> None:
         """Publish the last changes before the root exits, because they may explain the crash."""
@@ -171,40 +171,40 @@ class RootSupervisor(ProcessActor):
 
     def on_log_level(self, message: SetLogLevel) -> None:
         """Pass the log level on to all children."""
-        self._children.broadcast(message)
+        self._child_actors.broadcast(message)
 
-    def _mark_changed(self) -> None:
+    def _set_has_unpublished_changes(self) -> None:
         self._has_unpublished_changes = True
 
     def _start(self, start: StartRoot, launcher: ActorAddress) -> None:
         self.begin(start.identity, launcher)
-        self._events = RootEventRecorder(self, cluster=start.spec.name, log_directory=start.log_directory)
+        self._event_recorder = RootEventRecorder(self, cluster=start.spec.name, log_directory=start.log_directory)
         if start.identity.incarnation == 1:
             remove_counter_files(start.state_directory)
-        self._events.record_start(start.identity.incarnation)
+        self._event_recorder.record_start(start.identity.incarnation)
         plans = self._create_components(start)
-        self._children.start(plans.build_all_plans(), previous=plans.plan_removed_agent_supervisors())
+        self._child_actors.start(plans.build_all_plans(), previous=plans.plan_removed_agent_supervisors())
         if start.spec.has_other_hosts:
             self.updateCapability(ROOT_ADDRESS_CAPABILITY, self.myAddress)
         self.send(launcher, ActorReady(identity=self.identity, pid=os.getpid()))
 
     def _create_components(self, start: StartRoot) -> ChildActorPlanner:
         """Create the objects to which the root dispatches messages, and return the `ChildActorPlanner`."""
-        events, commands = self._events, PendingCommands()
+        events, commands = self._event_recorder, PendingCommands()
         plans = ChildActorPlanner(start, may_agent_start=lambda agent: self._agent_start_order.may_start(agent))
-        self._children = children = ChildActors(
+        self._child_actors = children = ChildActors(
             self,
-            on_ready=lambda name, address: self._child_connector.on_child_ready(name, address),
-            on_change=self._mark_changed,
+            on_ready=lambda name, address: self._child_actor_connector.on_child_ready(name, address),
+            on_change=self._set_has_unpublished_changes,
             on_stopped=lambda: self._stop.on_all_stopped(),
         )
         self._tree_subscribers = followers = TreeSubscribers(self, children)
-        view = RootView(self, plans, children, events, start.configuration)
-        self._floating_agents = floating = FloatingAgentManager(
+        view = TreeViewBuilder(self, plans, children, events, start.configuration)
+        self._floating_agent_manager = floating = FloatingAgentManager(
             self, plans, children, LeaseTermFile(start.state_directory), events
         )
         self._user_actors = user_actors = UserActorManager(self, plans, children)
-        self._offer_request_aggregator = OfferRequestAggregator(self, plans, children, view.members)
+        self._offered_locations_aggregator = OfferRequestAggregator(self, plans, children, view.members)
         self._stop = ClusterStopper(
             self,
             plans,
@@ -212,22 +212,24 @@ class RootSupervisor(ProcessActor):
             followers,
             events,
             floating,
-            end_all_members=lambda: applier.make_members_end_with_cluster(),
+            end_all_members=lambda: applier.set_all_members_to_stop_on_shutdown(),
         )
         self._agent_start_order = order = AgentStartOrder(
             self, plans.changes.running_spec, children, user_actors, self._stop
         )
-        applier: SpecApplier = SpecApplier(self, plans, children, view, order, floating, user_actors, commands)
-        self._reconfigurer = Reconfigurer(plans, children, view, followers, events, order, floating, applier)
-        self._report_dispatcher = ChildReportDispatcher(
-            children, view, followers, order, floating, commands, on_change=self._mark_changed
+        applier: ClusterSpecApplier = ClusterSpecApplier(
+            self, plans, children, view, order, floating, user_actors, commands
         )
-        self._child_connector: ChildActorConnector = ChildActorConnector(
+        self._reconfigurer = Reconfigurer(plans, children, view, followers, events, order, floating, applier)
+        self._child_report_dispatcher = ChildReportDispatcher(
+            children, view, followers, order, floating, commands, on_change=self._set_has_unpublished_changes
+        )
+        self._child_actor_connector: ChildActorConnector = ChildActorConnector(
             self, plans, children, view.members, order, floating, commands
         )
         self._operator_request_router = OperatorRequestRouter(
             self, plans, children, view.members, followers.launcher, commands, start.state_directory.parent
         )
-        self._publisher = TreePublisher(self, children, view, followers, order, floating)
-        self._has_components = True
+        self._tree_change_publisher = TreePublisher(self, children, view, followers, order, floating)
+        self._is_initialized = True
         return plans

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.core.agent.launch import build_launch_spec
-from quaestor_actors.core.changes.interim import index_by_type
+from quaestor_actors.core.changes.interim import index_agents_by_type_name
 from quaestor_actors.core.changes.planning import RunningMember
 from quaestor_actors.core.member.state import HEALTHY_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
@@ -33,7 +33,7 @@ def describe_members(
         new_spec: the configuration to plan for.
         ports: answers whether a port can be shared.
     """
-    agents, found = index_by_type(new_spec.agents), {}
+    agents, found = index_agents_by_type_name(new_spec.agents), {}
     for each in members:
         name = each.agent
         has_ended_itself = each.completed or each.failed_at == each.since

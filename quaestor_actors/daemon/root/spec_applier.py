@@ -10,8 +10,8 @@ from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentPlan, ConfigureAgent
 from quaestor_actors.actors.messages.registry import STATIC_REGISTRATIONS_OWNER, AnnounceRegistrations
 from quaestor_actors.actors.messages.supervision import SetLogLevel
-from quaestor_actors.core.changes.plan import with_all_members_killed
-from quaestor_actors.core.changes.verdict import ConfigurationChange, edit_previous_spec
+from quaestor_actors.core.changes.plan import with_members_killed_at_shutdown
+from quaestor_actors.core.changes.verdict import ConfigurationChange, apply_edit_to_last_good_spec
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree import actor_settings
@@ -30,12 +30,12 @@ from quaestor_actors.daemon.root.child_plans import (
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.user_actors import UserActorManager
-from quaestor_actors.daemon.root.view import RootView
+from quaestor_actors.daemon.root.view import TreeViewBuilder
 
-_REPLACEMENT_REASON = "its configuration changed"
+_ACTOR_REPLACEMENT_REASON = "its configuration changed"
 
 
-class SpecApplier:
+class ClusterSpecApplier:
     """Creates, reconfigures, replaces and removes the root's child actors to match a new configuration."""
 
     def __init__(
@@ -43,85 +43,95 @@ class SpecApplier:
         owner: ProcessActor,
         plans: ChildActorPlanner,
         children: ChildActors,
-        view: RootView,
+        view: TreeViewBuilder,
         order: AgentStartOrder,
         floating_agents: FloatingAgentManager,
         user_actors: UserActorManager,
         commands: PendingCommands,
     ) -> None:
-        self._owner = owner
-        self._plans = plans
-        self._changes = plans.changes
-        self._children = children
-        self._view = view
-        self._order = order
-        self._floating_agents = floating_agents
-        self._user_actors = user_actors
-        self._commands = commands
+        self._root_actor = owner
+        self._child_actor_planner = plans
+        self._config_change_tracker = plans.changes
+        self._child_actors = children
+        self._tree_view_builder = view
+        self._agent_start_order = order
+        self._floating_agent_manager = floating_agents
+        self._user_actor_manager = user_actors
+        self._pending_member_commands = commands
 
     def apply(self, desired_spec: ClusterSpec, change: ConfigurationChange | None, *, by: str = "") -> None:
         """Start changing the running agents and actors so that they match the configuration `desired_spec`.
 
         If the change comes from scaling an agent, `by` names the operator who asked for it.
         """
-        before, balancers_before, actors_before = self._plans.spec, self._plans.balancers, self._plans.user_actors
-        plans_before = {name: self._plans.build_agent_plan(name) for name in self._plans.agents}
-        self._changes.set_desired_spec(desired_spec, change, self._order.state)
-        spec = self._changes.running_spec
-        self._plans.spec = self._floating_agents.apply_grant(spec)
-        self._order.apply_event(ClusterReconfigured(spec=spec))
-        self.update_hold_reasons()
-        self._view.remove_agents(plans_before.keys() - self._plans.agents.keys())
-        self._commands.retain_supervisors(set(self._plans.agents))
-        self._children.reconfigure(self._plans.build_all_plans())
+        before, balancers_before, actors_before = (
+            self._child_actor_planner.spec,
+            self._child_actor_planner.balancers,
+            self._child_actor_planner.user_actors,
+        )
+        plans_before = {
+            name: self._child_actor_planner.build_agent_plan(name) for name in self._child_actor_planner.agents
+        }
+        self._config_change_tracker.set_desired_spec(desired_spec, change, self._agent_start_order.cluster_agents_state)
+        spec = self._config_change_tracker.running_spec
+        self._child_actor_planner.spec = self._floating_agent_manager.apply_grant(spec)
+        self._agent_start_order.apply_event(ClusterReconfigured(spec=spec))
+        self.update_agent_wait_reasons()
+        self._tree_view_builder.remove_agents(plans_before.keys() - self._child_actor_planner.agents.keys())
+        self._pending_member_commands.drop_commands_of_removed_supervisors(set(self._child_actor_planner.agents))
+        self._child_actors.reconfigure(self._child_actor_planner.build_all_plans())
         self._send_changed_agent_plans(plans_before, by=by)
-        self._user_actors.replace_changed_actors(actors_before)
+        self._user_actor_manager.replace_changed_actors(actors_before)
         self._replace_outdated_actors(before, spec, balancers_before)
-        self._floating_agents.on_spec_changed(before)
+        self._floating_agent_manager.on_spec_changed(before)
         if before.log_level != spec.log_level:
-            self._owner.send(self._owner.myAddress, SetLogLevel(level=spec.log_level))
+            self._root_actor.send(self._root_actor.myAddress, SetLogLevel(level=spec.log_level))
 
-    def make_members_end_with_cluster(self) -> None:
+    def set_all_members_to_stop_on_shutdown(self) -> None:
         """Override the configuration so that every member is stopped when the cluster shuts down."""
-        change = edit_previous_spec(self._changes.change, with_all_members_killed)
-        self.apply(with_all_members_killed(self._changes.desired_spec), change)
+        change = apply_edit_to_last_good_spec(self._config_change_tracker.change, with_members_killed_at_shutdown)
+        self.apply(with_members_killed_at_shutdown(self._config_change_tracker.desired_spec), change)
 
-    def update_hold_reasons(self) -> set[str]:
+    def update_agent_wait_reasons(self) -> set[str]:
         """Recompute why a change keeps agents waiting, and return the agents that began or ceased to wait."""
-        supervisors = chain(self._children.state.children, self._plans.agents)
-        return self._changes.update_hold_reasons(self._order.state, map(parse_supervisor_name, supervisors))
+        supervisors = chain(self._child_actors.state.children, self._child_actor_planner.agents)
+        return self._config_change_tracker.update_start_delay_reasons(
+            self._agent_start_order.cluster_agents_state, map(parse_supervisor_name, supervisors)
+        )
 
     def send_agent_plan(self, plan: AgentPlan, *, by: str = "") -> None:
         """Send an agent's plan to its supervisor.
 
         A supervisor that is being created gets the plan when it has started.
         """
-        self._children.send(format_supervisor_name(plan.spec.agent_type), ConfigureAgent(plan=plan, scaled_by=by))
-        self._floating_agents.send_job_history(plan.spec.agent_type)
+        self._child_actors.send(format_supervisor_name(plan.spec.agent_type), ConfigureAgent(plan=plan, scaled_by=by))
+        self._floating_agent_manager.send_job_history(plan.spec.agent_type)
 
     def _send_changed_agent_plans(self, before: Mapping[str, AgentPlan], *, by: str) -> None:
-        for name in before.keys() & self._plans.agents.keys():
-            if (after := self._plans.build_agent_plan(name)) != before[name]:
+        for name in before.keys() & self._child_actor_planner.agents.keys():
+            if (after := self._child_actor_planner.build_agent_plan(name)) != before[name]:
                 self.send_agent_plan(after, by=by)
 
     def _replace_outdated_actors(self, before: ClusterSpec, spec: ClusterSpec, balancers_before: list[str]) -> None:
         if actor_settings.is_balancer_outdated(before, spec):
-            for name in set(balancers_before) & set(self._plans.balancers):
-                self._children.replace_child(name, _REPLACEMENT_REASON)
+            for name in set(balancers_before) & set(self._child_actor_planner.balancers):
+                self._child_actors.replace_child(name, _ACTOR_REPLACEMENT_REASON)
         if actor_settings.is_registry_outdated(before, spec):
-            self._children.replace_child(REGISTRY_ACTOR_NAME, _REPLACEMENT_REASON)
+            self._child_actors.replace_child(REGISTRY_ACTOR_NAME, _ACTOR_REPLACEMENT_REASON)
         elif before.static_agents != spec.static_agents:
             static = actor_settings.list_static_registrations(spec)
-            self._children.send(
+            self._child_actors.send(
                 REGISTRY_ACTOR_NAME,
-                AnnounceRegistrations(owner=STATIC_REGISTRATIONS_OWNER, epoch=0, registrations=static),
+                AnnounceRegistrations(
+                    owner=STATIC_REGISTRATIONS_OWNER, registry_connection_number=0, registrations=static
+                ),
             )
         has_new_certificates = list_certificates(before) != list_certificates(spec)
         if actor_settings.is_metrics_actor_outdated(before, spec, has_new_certificates=has_new_certificates):
-            self._children.replace_child(METRICS_ACTOR_NAME, _REPLACEMENT_REASON)
+            self._child_actors.replace_child(METRICS_ACTOR_NAME, _ACTOR_REPLACEMENT_REASON)
         if actor_settings.is_api_outdated(before, spec):
-            self._children.replace_child(API_ACTOR_NAME, _REPLACEMENT_REASON)
+            self._child_actors.replace_child(API_ACTOR_NAME, _ACTOR_REPLACEMENT_REASON)
         if actor_settings.is_notifier_outdated(before, spec, has_new_certificates=has_new_certificates):
-            self._children.replace_child(NOTIFIER_ACTOR_NAME, _REPLACEMENT_REASON)
+            self._child_actors.replace_child(NOTIFIER_ACTOR_NAME, _ACTOR_REPLACEMENT_REASON)
         if actor_settings.is_keeper_outdated(before, spec):
-            self._children.replace_child(KEEPER_ACTOR_NAME, _REPLACEMENT_REASON)
+            self._child_actors.replace_child(KEEPER_ACTOR_NAME, _ACTOR_REPLACEMENT_REASON)

@@ -19,7 +19,7 @@ DELIVERY_CHECK_INTERVAL_S = 0.02
 """The seconds between two checks whether the receiver has read the last message."""
 
 
-class UpdateSender:
+class TreeChangeSender:
     """Sends the root's messages to one receiver in order, and merges changes while the receiver is busy."""
 
     def __init__(self, owner: TreeActor, receiver: ActorAddress, *, key: str) -> None:
@@ -29,36 +29,36 @@ class UpdateSender:
 
         `send_queued_changes_when_ready`.
         """
-        self._owner = owner
-        self._receiver = receiver
-        self._key = key
+        self._root_actor = owner
+        self._receiver_address = receiver
+        self._retry_timer_key = key
         self._unsent_changes: list[TreeChanged] = []
 
-    def notify(self, change: TreeChanged) -> None:
+    def send_or_queue_change(self, change: TreeChanged) -> None:
         """Send a change of the tree to the receiver, or queue it while the receiver is busy."""
         if self._unsent_changes and (merged := _merge_changes(self._unsent_changes[-1], change)) is not None:
             self._unsent_changes[-1] = merged
         else:
             self._unsent_changes.append(change)
-        self.wake()
+        self.send_queued_changes_when_ready()
 
     def send(self, message: object) -> None:
         """Send a message that is not a tree change, after all queued changes."""
-        self._flush()
-        self._owner.send(self._receiver, message)
+        self._send_queued_changes()
+        self._root_actor.send(self._receiver_address, message)
 
-    def wake(self) -> None:
+    def send_queued_changes_when_ready(self) -> None:
         """Send the queued changes if the receiver has read the last message, or else schedule a retry."""
-        env = self._owner.env
-        if not self._unsent_changes or env.has_delivered_all_messages(self._owner, self._receiver):
-            self._flush()
+        env = self._root_actor.env
+        if not self._unsent_changes or env.has_delivered_all_messages(self._root_actor, self._receiver_address):
+            self._send_queued_changes()
         else:
-            self._owner.wake_at(self._key, env.clock() + DELIVERY_CHECK_INTERVAL_S)
+            self._root_actor.wake_at(self._retry_timer_key, env.clock() + DELIVERY_CHECK_INTERVAL_S)
 
-    def _flush(self) -> None:
+    def _send_queued_changes(self) -> None:
         unsent, self._unsent_changes = self._unsent_changes, []
         for change in unsent:
-            self._owner.send(self._receiver, change)
+            self._root_actor.send(self._receiver_address, change)
 
 
 class TreeSubscribers:
@@ -68,10 +68,10 @@ class TreeSubscribers:
     """
 
     def __init__(self, owner: TreeActor, children: ChildActors) -> None:
-        self._owner = owner
+        self._root_actor = owner
         self._children = children
-        self.launcher = UpdateSender(owner, owner.parent, key=_LAUNCHER_WAKE_KEY)
-        self._senders: dict[str, UpdateSender] = {}
+        self.launcher = TreeChangeSender(owner, owner.parent, key=_LAUNCHER_WAKE_KEY)
+        self._senders: dict[str, TreeChangeSender] = {}
         """The sender for each subscribed child actor, by the child's name.
 
         The name is also the key of the sender's wakeup.
@@ -79,7 +79,7 @@ class TreeSubscribers:
 
     def add_child(self, name: str, address: ActorAddress) -> None:
         """Subscribe a child actor to all future changes of the tree."""
-        self._senders[name] = UpdateSender(self._owner, address, key=name)
+        self._senders[name] = TreeChangeSender(self._root_actor, address, key=name)
 
     def remove_ended_children(self) -> None:
         """Unsubscribe the child actors that no longer run.
@@ -92,18 +92,18 @@ class TreeSubscribers:
         """Send a change of the tree to all subscribers, unless it is None."""
         if change is not None:
             for sender in (self.launcher, *self._senders.values()):
-                sender.notify(change)
+                sender.send_or_queue_change(change)
 
-    def send_to_children(self, message: object) -> None:
+    def send_to_subscribed_actors(self, message: object) -> None:
         """Send a message that is not a tree change to all subscribed child actors."""
         for sender in self._senders.values():
             sender.send(message)
 
-    def wake(self, key: str) -> bool:
+    def retry_sending_on_wakeup(self, key: str) -> bool:
         """Retry sending to the subscriber whose timer `key` has expired; return False if the key is unknown."""
         sender = self.launcher if key == _LAUNCHER_WAKE_KEY else self._senders.get(key)
         if sender is not None:
-            sender.wake()
+            sender.send_queued_changes_when_ready()
         return sender is not None
 
 

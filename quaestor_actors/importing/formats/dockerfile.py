@@ -7,7 +7,7 @@ import re
 import shlex
 from dataclasses import dataclass, field, replace
 
-from quaestor_actors.importing.commands import convert_shell_command
+from quaestor_actors.importing.commands import convert_shell_command_to_argv
 from quaestor_actors.importing.source import SourceFile, SourceLine
 
 
@@ -40,7 +40,7 @@ def read_dockerfile(source: SourceFile, target: str = "") -> DockerImage:
             case "WORKDIR":
                 image.directory = rest if rest.startswith("/") else f"{image.directory}/{rest}"
             case "ENV":
-                origin = source.locate_offset(found.start(1))
+                origin = source.find_line_at_offset(found.start(1))
                 image.environment_variables = image.environment_variables | {
                     name: (value, origin) for name, value in _parse_env_instruction(rest).items()
                 }
@@ -64,4 +64,4 @@ def _parse_command_instruction(text: str) -> list[str]:
     except (ValueError, RecursionError):
         words = None
     is_list = isinstance(words, list) and all(isinstance(word, str) and word.isprintable() for word in words)
-    return words if is_list else convert_shell_command(text)
+    return words if is_list else convert_shell_command_to_argv(text)

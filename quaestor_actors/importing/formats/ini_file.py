@@ -35,7 +35,7 @@ def read_ini(source: SourceFile) -> dict[str, SettingNode]:
     Raises:
         ConfigError: a line is neither a section nor a setting.
     """
-    source.record_comments(found.span() for found in re.finditer(r"(?<!\S)[;#].*", source.text))
+    source.extract_and_store_comments(found.span() for found in re.finditer(r"(?<!\S)[;#].*", source.text))
     parser = _LineTrackingParser()
     try:
         parser.read_file(parser.iter_lines(source.text))

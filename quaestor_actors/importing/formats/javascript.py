@@ -17,7 +17,7 @@ import tree_sitter
 import tree_sitter_javascript
 
 from quaestor_actors.importing.formats.javascript_values import (
-    UNKNOWN,
+    UNKNOWN_JS_VALUE,
     NodeJsBuiltin,
     apply_binary_operator,
     apply_logical_operator,
@@ -32,7 +32,7 @@ from quaestor_actors.importing.settings import SettingNode
 from quaestor_actors.importing.source import SourceFile, SourceLine
 
 SyntaxNode = tree_sitter.Node
-Scope = ChainMap[str, Any]
+JavaScriptVariableScope = ChainMap[str, Any]
 
 _MAX_EVALUATION_STEPS: Final = 500_000
 _KNOWN_GLOBAL_NAMES: Final = ("require", "process", "Object", "String", "Boolean", "Number", "parseInt", "console")
@@ -54,8 +54,8 @@ class JavaScriptModule:
 
 @dataclass(frozen=True, slots=True)
 class _JavaScriptClosure:
-    syntax: SyntaxNode
-    scope: Scope
+    function_syntax_node: SyntaxNode
+    scope: JavaScriptVariableScope
 
 
 def read_javascript(source: SourceFile, *, is_expression: bool = False) -> JavaScriptModule:
@@ -79,7 +79,7 @@ def read_javascript(source: SourceFile, *, is_expression: bool = False) -> JavaS
         if each.type == "comment":
             at, offset = each.start_byte, offset + len(raw[at : each.start_byte].decode())
             comments.append((offset, offset + len(_get_source_text(each))))
-    source.record_comments(comments)
+    source.extract_and_store_comments(comments)
     try:
         return _StaticEvaluator(source).evaluate_module(root)
     except (RecursionError, OverflowError):
@@ -112,8 +112,8 @@ class _StaticEvaluator:
         self._skipped_statements: list[SourceLine] = []
         self._dotenv_file = ""
         self._module = {"exports": SettingNode({}, SourceLine(source.file, 1))}
-        self._evaluators: dict[str, Callable[[SyntaxNode, Scope], Any]] = {
-            "identifier": lambda syntax, scope: scope.get(_get_source_text(syntax), UNKNOWN),
+        self._evaluators_by_node_type: dict[str, Callable[[SyntaxNode, JavaScriptVariableScope], Any]] = {
+            "identifier": lambda syntax, scope: scope.get(_get_source_text(syntax), UNKNOWN_JS_VALUE),
             "parenthesized_expression": lambda syntax, scope: self._evaluate(_list_children(syntax)[0], scope),
             "meta_property": lambda syntax, _: NodeJsBuiltin(_get_source_text(syntax)),
             "array": lambda syntax, scope: self._evaluate_array_items(_list_children(syntax), scope),
@@ -142,10 +142,11 @@ class _StaticEvaluator:
 
     def _make_setting_node(self, value: Any, syntax: SyntaxNode) -> SettingNode:
         return SettingNode(
-            UNKNOWN if isinstance(value, NodeJsBuiltin | _JavaScriptClosure) else value, self._find_source_line(syntax)
+            UNKNOWN_JS_VALUE if isinstance(value, NodeJsBuiltin | _JavaScriptClosure) else value,
+            self._find_source_line(syntax),
         )
 
-    def _evaluate_block(self, block: SyntaxNode, scope: Scope, *, is_file: bool = False) -> Any:
+    def _evaluate_block(self, block: SyntaxNode, scope: JavaScriptVariableScope, *, is_file: bool = False) -> Any:
         """Evaluate the statements of a block, and return the value of its `return`."""
         for statement in _list_children(block):
             if statement.type == "function_declaration":
@@ -155,25 +156,25 @@ class _StaticEvaluator:
                 return next((self._evaluate(part, scope) for part in _list_children(statement)), None)
             if not self._evaluate_statement(statement, scope):
                 if not is_file:
-                    return UNKNOWN
+                    return UNKNOWN_JS_VALUE
                 self._skipped_statements.append(self._find_source_line(statement))
-                self._invalidate_variables(statement, scope)
+                self._mark_assigned_variables_unknown(statement, scope)
         return None
 
-    def _invalidate_variables(self, statement: SyntaxNode, scope: Scope) -> None:
+    def _mark_assigned_variables_unknown(self, statement: SyntaxNode, scope: JavaScriptVariableScope) -> None:
         """Mark as unknown every variable that a skipped statement may assign to."""
         for each in _walk_tree(statement):
             if each.type.endswith("assignment_expression") and (name := _get_source_text(each.children[0])) in scope:
-                scope[name] = UNKNOWN
+                scope[name] = UNKNOWN_JS_VALUE
 
-    def _evaluate_statement(self, statement: SyntaxNode, scope: Scope) -> bool:
+    def _evaluate_statement(self, statement: SyntaxNode, scope: JavaScriptVariableScope) -> bool:
         """Evaluate one statement, and return whether its effect could be determined."""
         match statement.type:
             case "lexical_declaration" | "variable_declaration":
                 for each in _list_children(statement):
                     self._bind_pattern(each.children[0], self._evaluate_child_field(each, "value", scope), scope)
             case "expression_statement":
-                return self._evaluate(_list_children(statement)[0], scope) is not UNKNOWN
+                return self._evaluate(_list_children(statement)[0], scope) is not UNKNOWN_JS_VALUE
             case "import_statement":
                 self._evaluate_import(statement, scope)
             case "export_statement" if (value := statement.child_by_field_name("value")) is not None:
@@ -189,7 +190,7 @@ class _StaticEvaluator:
                 return other in _NO_EFFECT_NODE_TYPES
         return True
 
-    def _evaluate_import(self, statement: SyntaxNode, scope: Scope) -> None:
+    def _evaluate_import(self, statement: SyntaxNode, scope: JavaScriptVariableScope) -> None:
         module = self._resolve_require(self._evaluate_child_field(statement, "source", scope))
         for each in _walk_tree(statement):
             if each.type == "identifier" and each.parent is not None:
@@ -204,9 +205,9 @@ class _StaticEvaluator:
         if name == "dotenv/config":
             self._dotenv_file = ".env"
         is_known = isinstance(name, str) and re.fullmatch(r"(?:node:)?(?:path|os|url|dotenv(?:/config)?)", name)
-        return NodeJsBuiltin(name.removeprefix("node:")) if is_known else UNKNOWN
+        return NodeJsBuiltin(name.removeprefix("node:")) if is_known else UNKNOWN_JS_VALUE
 
-    def _bind_pattern(self, pattern: SyntaxNode, value: Any, scope: Scope) -> None:
+    def _bind_pattern(self, pattern: SyntaxNode, value: Any, scope: JavaScriptVariableScope) -> None:
         """Bind the names in a declaration or parameter to their values, including destructuring patterns."""
         match pattern.type, _list_children(pattern):
             case "identifier" | "shorthand_property_identifier_pattern", _:
@@ -224,30 +225,34 @@ class _StaticEvaluator:
                     self._bind_pattern(part, look_up_property(value, str(at), self._file), scope)
             case _, parts:
                 for part in parts:
-                    self._bind_pattern(part, UNKNOWN, scope)
+                    self._bind_pattern(part, UNKNOWN_JS_VALUE, scope)
 
-    def _evaluate_child_field(self, syntax: SyntaxNode, name: str, scope: Scope) -> Any:
+    def _evaluate_child_field(self, syntax: SyntaxNode, name: str, scope: JavaScriptVariableScope) -> Any:
         part = syntax.child_by_field_name(name)
         return None if part is None else self._evaluate(part, scope)
 
-    def _evaluate(self, syntax: SyntaxNode, scope: Scope) -> Any:
+    def _evaluate(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> Any:
         if syntax.type in _LITERAL_VALUES:
             return _LITERAL_VALUES[syntax.type]
         if syntax.type in _FUNCTION_NODE_TYPES:
             return _JavaScriptClosure(syntax, scope)
-        value = self._evaluators[syntax.type](syntax, scope) if syntax.type in self._evaluators else UNKNOWN
+        value = (
+            self._evaluators_by_node_type[syntax.type](syntax, scope)
+            if syntax.type in self._evaluators_by_node_type
+            else UNKNOWN_JS_VALUE
+        )
         self._evaluation_step_count += 1 + (len(value) // 50 if isinstance(value, str | list | dict) else 0)
         if self._evaluation_step_count > _MAX_EVALUATION_STEPS:
             raise OverflowError
         return value
 
-    def _evaluate_number(self, syntax: SyntaxNode, _: Scope) -> Any:
+    def _evaluate_number(self, syntax: SyntaxNode, _: JavaScriptVariableScope) -> Any:
         text = _get_source_text(syntax).replace("_", "")
         if re.fullmatch("0[0-7]+|.*n", text):
-            return UNKNOWN
+            return UNKNOWN_JS_VALUE
         return float(int(text, 0)) if re.match("0[xXoObB]", text) else float(text)
 
-    def _evaluate_string(self, syntax: SyntaxNode, scope: Scope) -> Any:
+    def _evaluate_string(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> Any:
         pieces = []
         for part in syntax.named_children:
             if part.type == "template_substitution":
@@ -257,24 +262,24 @@ class _StaticEvaluator:
                     decode_escape(_get_source_text(part)) if part.type == "escape_sequence" else _get_source_text(part)
                 )
         if None in pieces:
-            return UNKNOWN
+            return UNKNOWN_JS_VALUE
         try:
             # Two escapes may be the halves of one character.
             return "".join(map(str, pieces)).encode("utf-16", "surrogatepass").decode("utf-16")
         except UnicodeDecodeError:
-            return UNKNOWN
+            return UNKNOWN_JS_VALUE
 
-    def _evaluate_array_items(self, parts: list[SyntaxNode], scope: Scope) -> list[SettingNode]:
+    def _evaluate_array_items(self, parts: list[SyntaxNode], scope: JavaScriptVariableScope) -> list[SettingNode]:
         items: list[SettingNode] = []
         for part in parts:
             if part.type == "spread_element":
                 spread = self._evaluate(_list_children(part)[0], scope)
-                items += spread if isinstance(spread, list) else [self._make_setting_node(UNKNOWN, part)]
+                items += spread if isinstance(spread, list) else [self._make_setting_node(UNKNOWN_JS_VALUE, part)]
             else:
                 items.append(self._make_setting_node(self._evaluate(part, scope), part))
         return items
 
-    def _evaluate_object(self, syntax: SyntaxNode, scope: Scope) -> dict[str, SettingNode]:
+    def _evaluate_object(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> dict[str, SettingNode]:
         entries: dict[str, SettingNode] = {}
         for part in _list_children(syntax):
             name, value = self._evaluate_object_entry(part, scope)
@@ -284,17 +289,19 @@ class _StaticEvaluator:
                 entries |= value
             elif value not in (None, False, NodeJsBuiltin("process.env")):
                 # Members inherit the launcher's variables anyway.
-                entries[f"... (line {self._find_source_line(part).line})"] = self._make_setting_node(UNKNOWN, part)
+                entries[f"... (line {self._find_source_line(part).line})"] = self._make_setting_node(
+                    UNKNOWN_JS_VALUE, part
+                )
         return entries
 
-    def _evaluate_object_entry(self, part: SyntaxNode, scope: Scope) -> tuple[str | None, Any]:
+    def _evaluate_object_entry(self, part: SyntaxNode, scope: JavaScriptVariableScope) -> tuple[str | None, Any]:
         """Evaluate one entry of a JavaScript object literal, and return its key and value.
 
         The key is None for a spread such as `...other`, and for an entry whose key cannot be determined.
         """
         match part.type, _list_children(part):
             case "shorthand_property_identifier", _:
-                return _get_source_text(part), scope.get(_get_source_text(part), UNKNOWN)
+                return _get_source_text(part), scope.get(_get_source_text(part), UNKNOWN_JS_VALUE)
             case "spread_element", [spread]:
                 return None, self._evaluate(spread, scope)
             case "pair", [key, value] if key.type == "property_identifier":
@@ -303,25 +310,25 @@ class _StaticEvaluator:
                 name = to_text(
                     self._evaluate(_list_children(key)[0] if key.type == "computed_property_name" else key, scope)
                 )
-                return (None, UNKNOWN) if name is None else (name, self._evaluate(value, scope))
+                return (None, UNKNOWN_JS_VALUE) if name is None else (name, self._evaluate(value, scope))
             case _:
-                return None, UNKNOWN
+                return None, UNKNOWN_JS_VALUE
 
-    def _evaluate_property_name(self, syntax: SyntaxNode, scope: Scope) -> str | None:
+    def _evaluate_property_name(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> str | None:
         """Return the name of the accessed property in `a.name` or `a["name"]`."""
         if syntax.type == "member_expression":
             return _get_source_text(syntax.child_by_field_name("property"))
         return to_text(self._evaluate_child_field(syntax, "index", scope))
 
-    def _evaluate_property_access(self, syntax: SyntaxNode, scope: Scope) -> Any:
+    def _evaluate_property_access(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> Any:
         name = self._evaluate_property_name(syntax, scope)
         return (
-            UNKNOWN
+            UNKNOWN_JS_VALUE
             if name is None
             else look_up_property(self._evaluate_child_field(syntax, "object", scope), name, self._file)
         )
 
-    def _evaluate_assignment(self, syntax: SyntaxNode, scope: Scope) -> Any:
+    def _evaluate_assignment(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> Any:
         left, value = syntax.children[0], self._evaluate_child_field(syntax, "right", scope)
         if left.type == "identifier":
             next((names for names in scope.maps if _get_source_text(left) in names), scope)[_get_source_text(left)] = (
@@ -330,11 +337,11 @@ class _StaticEvaluator:
             return value
         owner = self._evaluate_child_field(left, "object", scope)
         if not isinstance(owner, dict) or (name := self._evaluate_property_name(left, scope)) is None:
-            return UNKNOWN
+            return UNKNOWN_JS_VALUE
         owner[name] = self._make_setting_node(value, syntax)
         return value
 
-    def _evaluate_binary(self, syntax: SyntaxNode, scope: Scope) -> Any:
+    def _evaluate_binary(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> Any:
         left, operator = (
             self._evaluate_child_field(syntax, "left", scope),
             _get_source_text(syntax.child_by_field_name("operator")),
@@ -343,24 +350,24 @@ class _StaticEvaluator:
             return apply_logical_operator(left, operator, lambda: self._evaluate_child_field(syntax, "right", scope))
         return apply_binary_operator(left, operator, self._evaluate_child_field(syntax, "right", scope))
 
-    def _evaluate_unary(self, syntax: SyntaxNode, scope: Scope) -> Any:
+    def _evaluate_unary(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> Any:
         operator, value = _get_source_text(syntax.children[0]), self._evaluate_child_field(syntax, "argument", scope)
         if operator == "!" and (truth := is_truthy(value)) is not None:
             return not truth
-        return -value if operator == "-" and isinstance(value, float) else UNKNOWN
+        return -value if operator == "-" and isinstance(value, float) else UNKNOWN_JS_VALUE
 
-    def _evaluate_ternary(self, syntax: SyntaxNode, scope: Scope) -> Any:
+    def _evaluate_ternary(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> Any:
         truth = is_truthy(self._evaluate_child_field(syntax, "condition", scope))
         return (
-            UNKNOWN
+            UNKNOWN_JS_VALUE
             if truth is None
             else self._evaluate_child_field(syntax, "consequence" if truth else "alternative", scope)
         )
 
-    def _evaluate_call(self, syntax: SyntaxNode, scope: Scope) -> Any:
+    def _evaluate_call(self, syntax: SyntaxNode, scope: JavaScriptVariableScope) -> Any:
         callee, given = syntax.children[0], syntax.child_by_field_name("arguments")
         if given is None or given.type != "arguments":
-            return UNKNOWN
+            return UNKNOWN_JS_VALUE
         parts = _list_children(given)
         if callee.type == "member_expression":
             owner, name = (
@@ -381,13 +388,13 @@ class _StaticEvaluator:
             )
             if isinstance(path, str) and not has_placeholders(path):
                 self._dotenv_file = path
-                return {"parsed": self._make_setting_node(UNKNOWN, syntax)}
-        return self._apply_function(function, arguments)
+                return {"parsed": self._make_setting_node(UNKNOWN_JS_VALUE, syntax)}
+        return self._evaluate_function_with_arguments(function, arguments)
 
-    def _apply_function(self, function: Any, arguments: list[Any]) -> Any:
+    def _evaluate_function_with_arguments(self, function: Any, arguments: list[Any]) -> Any:
         if not isinstance(function, _JavaScriptClosure):
             return call_builtin(function, arguments, self._file)
-        scope, syntax = function.scope.new_child(), function.syntax
+        scope, syntax = function.scope.new_child(), function.function_syntax_node
         single = syntax.child_by_field_name("parameter")
         for at, parameter in enumerate(
             [single] if single else _list_children(syntax.child_by_field_name("parameters"))
@@ -396,20 +403,29 @@ class _StaticEvaluator:
         body = syntax.child_by_field_name("body") or syntax
         return self._evaluate_block(body, scope) if body.type == "statement_block" else self._evaluate(body, scope)
 
-    def _call_list_method(self, items: list[SettingNode], method: str, parts: list[SyntaxNode], scope: Scope) -> Any:
+    def _call_list_method(
+        self, items: list[SettingNode], method: str, parts: list[SyntaxNode], scope: JavaScriptVariableScope
+    ) -> Any:
         if method == "push":
             items += self._evaluate_array_items(parts, scope)
             return float(len(items))
         argument = self._evaluate(parts[0], scope) if parts else None
         if method in {"map", "filter", "forEach"}:
-            values = [self._apply_function(argument, [item.value, float(at)]) for at, item in enumerate(tuple(items))]
+            values = [
+                self._evaluate_function_with_arguments(argument, [item.value, float(at)])
+                for at, item in enumerate(tuple(items))
+            ]
             if method == "filter":
                 kept = zip(items, map(is_truthy, values), strict=False)
-                return [item if keep else SettingNode(UNKNOWN, item.origin) for item, keep in kept if keep is not False]
+                return [
+                    item if keep else SettingNode(UNKNOWN_JS_VALUE, item.origin)
+                    for item, keep in kept
+                    if keep is not False
+                ]
             if method == "forEach":
-                return UNKNOWN if UNKNOWN in values else None
+                return UNKNOWN_JS_VALUE if UNKNOWN_JS_VALUE in values else None
             return [self._make_setting_node(value, parts[0]) for value in values]
         texts = [to_text(item.value) for item in items]
         if method == "join" and isinstance(argument, str) and None not in texts:
             return argument.join(map(str, texts))
-        return UNKNOWN
+        return UNKNOWN_JS_VALUE

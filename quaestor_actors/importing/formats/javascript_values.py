@@ -14,12 +14,12 @@ from quaestor_actors.importing.references import (
     find_sole_variable,
     has_placeholders,
     make_variable_placeholder,
-    resolve_path,
+    resolve_path_in_directory,
 )
 from quaestor_actors.importing.settings import SettingNode, UnknownValue, format_setting_as_text
 from quaestor_actors.importing.source import SourceLine
 
-UNKNOWN: Final = UnknownValue()
+UNKNOWN_JS_VALUE: Final = UnknownValue()
 
 _STRING_ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", "v": "\v", "\n": ""}
 
@@ -58,7 +58,7 @@ def decode_escape(escape: str) -> str | None:
 
 def is_truthy(value: Any) -> bool | None:
     """Return whether a value is truthy in JavaScript, or None if that cannot be determined."""
-    if value is UNKNOWN or (isinstance(value, str) and has_placeholders(value)):
+    if value is UNKNOWN_JS_VALUE or (isinstance(value, str) and has_placeholders(value)):
         return None
     return isinstance(value, list | dict) or bool(value)
 
@@ -67,7 +67,9 @@ def apply_logical_operator(left: Any, operator: str, right: Callable[[], Any]) -
     """Evaluate the JavaScript operator `||`, `??` or `&&`."""
     if operator != "&&" and isinstance(left, str) and (name := find_sole_variable(left)):
         default = right()
-        placeholder = UNKNOWN if to_text(default) is None else _make_env_variable_placeholder(name, to_text(default))
+        placeholder = (
+            UNKNOWN_JS_VALUE if to_text(default) is None else _make_env_variable_placeholder(name, to_text(default))
+        )
         return (
             _NumericPlaceholder(placeholder)
             if isinstance(placeholder, str) and isinstance(default, float)
@@ -75,7 +77,7 @@ def apply_logical_operator(left: Any, operator: str, right: Callable[[], Any]) -
         )
     truth = is_truthy(left)
     if truth is None:
-        return UNKNOWN
+        return UNKNOWN_JS_VALUE
     takes_right = {"||": not truth, "&&": truth, "??": left is None}[operator]
     return right() if takes_right else left
 
@@ -83,35 +85,38 @@ def apply_logical_operator(left: Any, operator: str, right: Callable[[], Any]) -
 def apply_binary_operator(left: Any, operator: str, right: Any) -> Any:
     """Evaluate a JavaScript operator for arithmetic, comparison or string concatenation."""
     if isinstance(left, float) and isinstance(right, float) and operator in {"+", "-", "*", "/"}:
-        return {"+": left + right, "-": left - right, "*": left * right, "/": left / right if right else UNKNOWN}[
-            operator
-        ]
+        return {
+            "+": left + right,
+            "-": left - right,
+            "*": left * right,
+            "/": left / right if right else UNKNOWN_JS_VALUE,
+        }[operator]
     first, second = to_text(left), to_text(right)
     if first is None or second is None:
-        return UNKNOWN
+        return UNKNOWN_JS_VALUE
     if operator == "+" and str in {type(left), type(right)}:
         return first + second
     if operator in {"===", "==", "!==", "!="} and type(left) is type(right) and not has_placeholders(first + second):
         return (left == right) == operator.startswith("=")
-    return UNKNOWN
+    return UNKNOWN_JS_VALUE
 
 
 def _make_env_variable_placeholder(name: str, default: str | None = None) -> str | UnknownValue:
     try:
         return make_variable_placeholder(name, default)
     except UntranslatableSettingError:
-        return UNKNOWN
+        return UNKNOWN_JS_VALUE
 
 
 def look_up_property(owner: Any, name: str, file: Path) -> Any:
     """Evaluate the JavaScript property access `owner.name` in the given file."""
     if isinstance(owner, dict):
         is_complete = not any(key.startswith("... (") for key in owner)
-        return owner[name].value if name in owner else None if is_complete else UNKNOWN
+        return owner[name].value if name in owner else None if is_complete else UNKNOWN_JS_VALUE
     if isinstance(owner, list) and re.fullmatch("[0-9]{1,9}", name):
         return owner[int(name)].value if int(name) < len(owner) else None
     if not isinstance(owner, NodeJsBuiltin):
-        return UNKNOWN
+        return UNKNOWN_JS_VALUE
     if owner.name == "process.env":
         return _make_env_variable_placeholder(name)
     known = {
@@ -137,22 +142,22 @@ def call_builtin(function: Any, arguments: list[Any], file: Path) -> Any:
     return (
         _call_path_function(name, arguments, str(file.parent))
         if all(isinstance(each, str) for each in arguments)
-        else UNKNOWN
+        else UNKNOWN_JS_VALUE
     )
 
 
 def _call_type_conversion(name: str, value: Any) -> Any:
     if name == "String":
-        return UNKNOWN if to_text(value) is None else str(to_text(value))
+        return UNKNOWN_JS_VALUE if to_text(value) is None else str(to_text(value))
     if name == "Boolean":
-        return UNKNOWN if is_truthy(value) is None else is_truthy(value)
+        return UNKNOWN_JS_VALUE if is_truthy(value) is None else is_truthy(value)
     if name in {"Number", "parseInt"} and isinstance(value, str):
         return (
             _NumericPlaceholder(value)
             if has_placeholders(value)
             else float(value)
             if re.fullmatch("[0-9]+", value)
-            else UNKNOWN
+            else UNKNOWN_JS_VALUE
         )
     return value
 
@@ -170,7 +175,7 @@ def _call_path_function(name: str, texts: list[str], directory: str) -> Any:
             return joined if has_placeholders(joined) else os.path.normpath(joined)
         case "path.resolve", _:
             for text in texts:
-                directory = resolve_path(directory, text)
+                directory = resolve_path_in_directory(directory, text)
             return directory
         case _:
-            return UNKNOWN
+            return UNKNOWN_JS_VALUE

@@ -18,7 +18,7 @@ An empty value clears the earlier ones.
 """
 
 _WORD_PATTERN: Final = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.|[^\s"'\\])+|(\S)""")
-_CHARACTER_PATTERN: Final = re.compile(r"""\\(?:x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|.)|.""")
+_ESCAPE_OR_CHARACTER_PATTERN: Final = re.compile(r"""\\(?:x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|.)|.""")
 _BACKSLASH_ESCAPES: Final = dict(zip("abfnrtvs\\\"';", "\a\b\f\n\r\t\v \\\"';", strict=True))
 
 
@@ -30,14 +30,14 @@ def read_unit_file(sources: Iterable[SourceFile]) -> dict[str, SettingNode]:
     """
     sections: dict[str, SettingNode] = {}
     for source in sources:
-        source.record_comments(found.span(1) for found in re.finditer(r"(?m)^[ \t]*([#;].*)", source.text))
+        source.extract_and_store_comments(found.span(1) for found in re.finditer(r"(?m)^[ \t]*([#;].*)", source.text))
         section = None
         for line, origin in _iter_logical_lines(source):
             name, is_assignment, value = (part.strip() for part in line.partition("="))
             if header := re.fullmatch(r"\[(.+)\]", line):
                 section = sections.setdefault(header[1], SettingNode({}, origin)).value
             elif is_assignment and isinstance(section, dict):
-                _assign_setting(section, name, SettingNode(value or None, origin))
+                _store_setting_in_section(section, name, SettingNode(value or None, origin))
             else:
                 raise origin.build_error(
                     "expected Name=value below a section such as [Service]; continue a line with \\"
@@ -59,7 +59,7 @@ def _iter_logical_lines(source: SourceFile) -> Iterable[tuple[str, SourceLine]]:
         logical_line, first = "", 0
 
 
-def _assign_setting(section: dict[str, SettingNode], name: str, node: SettingNode) -> None:
+def _store_setting_in_section(section: dict[str, SettingNode], name: str, node: SettingNode) -> None:
     if node.value is None:
         section.pop(name, None)
     elif _LIST_SETTINGS_PATTERN.fullmatch(name) and isinstance(
@@ -89,7 +89,7 @@ def unquote_word(word: str) -> str:
         ValueError: an escape gives a NUL or half a character.
     """
     raw, quote = b"", ""
-    for piece in _CHARACTER_PATTERN.findall(word):
+    for piece in _ESCAPE_OR_CHARACTER_PATTERN.findall(word):
         if piece == quote or (not quote and piece in {'"', "'"}):
             quote = "" if quote else piece
         elif len(piece) <= len(r"\n"):

@@ -10,7 +10,7 @@ from typing import Final
 
 import yaml
 
-from quaestor_actors.config.yaml.loader import MAX_NESTING_DEPTH, MAX_NODES, PLAIN_TAG, LimitedYamlLoader
+from quaestor_actors.config.yaml.loader import MAX_NESTING_DEPTH, MAX_NODES, UNQUOTED_SCALAR_TAG, LimitedYamlLoader
 from quaestor_actors.config.yaml.syntax_errors import explain_syntax_error
 from quaestor_actors.config.yaml.values import parse_scalar
 from quaestor_actors.importing.settings import SettingNode
@@ -36,7 +36,7 @@ def read_yaml(source: SourceFile) -> SettingNode:
         root = LimitedYamlLoader(source.text).get_single_node()
     except yaml.reader.ReaderError as error:
         message = f"character U+{error.character:04X} is not allowed in YAML; remove it"
-        raise source.locate_offset(error.position).build_error(message) from None
+        raise source.find_line_at_offset(error.position).build_error(message) from None
     except yaml.MarkedYAMLError as error:
         position = error.problem_mark or error.context_mark
         assert position is not None  # noqa: S101 - for the type checker
@@ -44,7 +44,7 @@ def read_yaml(source: SourceFile) -> SettingNode:
         raise SourceLine(source.file, place.line).build_error(cause) from None
     reader = _YamlTreeBuilder(source)
     tree = SettingNode(None, SourceLine(source.file)) if root is None else reader.convert_node(root, root, 0)
-    source.record_comments(reader.find_comment_spans())
+    source.extract_and_store_comments(reader.find_comment_spans())
     return tree
 
 
@@ -55,7 +55,7 @@ class _YamlTreeBuilder:
         self._node_count = 0
 
     def convert_node(self, node: yaml.Node, key: yaml.Node, depth: int) -> SettingNode:
-        origin = self._source.locate_offset(key.start_mark.index)
+        origin = self._source.find_line_at_offset(key.start_mark.index)
         self._node_count += 1
         if depth > MAX_NESTING_DEPTH or self._node_count > MAX_NODES:
             raise origin.build_error(
@@ -80,7 +80,7 @@ class _YamlTreeBuilder:
             name, entry = self.convert_node(key, key, depth + 1), self.convert_node(value, key, depth + 1)
             if not isinstance(key, yaml.ScalarNode):
                 raise name.origin.build_error("a key is a list or a mapping; put a value with braces in quotes")
-            if key.value == "<<" and key.tag == PLAIN_TAG:
+            if key.value == "<<" and key.tag == UNQUOTED_SCALAR_TAG:
                 for each in entry.value if isinstance(entry.value, list) else [entry]:
                     if not isinstance(each.value, dict):
                         raise entry.origin.build_error("<< takes mappings; name the anchor of one")

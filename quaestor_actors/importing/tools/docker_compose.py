@@ -10,13 +10,13 @@ from typing import Final
 
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import convert_shell_command, set_command, split_command
+from quaestor_actors.importing.commands import convert_shell_command_to_argv, set_agent_command_keys, split_command
 from quaestor_actors.importing.formats.dockerfile import DockerImage, read_dockerfile
 from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_setting_trees, read_yaml
-from quaestor_actors.importing.references import has_placeholders, resolve_path
+from quaestor_actors.importing.references import has_placeholders, resolve_path_in_directory
 from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings
-from quaestor_actors.importing.source import SourceLine, make_absolute
-from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_dotenv
+from quaestor_actors.importing.source import SourceLine, make_absolute_keeping_symlinks
+from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_dotenv_file
 from quaestor_actors.util.paths import is_file
 
 _KEYS_CONCATENATED_ON_MERGE: Final = frozenset({"environment", "env_file", "depends_on", "ports", "volumes"})
@@ -25,16 +25,16 @@ _RESTART_TYPES: Final = {
     **dict.fromkeys(("always", "unless-stopped", "any"), "permanent"),
     "on-failure": "transient",
 }
-_DEPENDS_ON_CONDITIONS: Final = {
+_DEPENDS_ON_CONDITION_TRANSLATIONS: Final = {
     "service_started": "started",
     "service_healthy": "serving",
     "service_completed_successfully": "completed",
 }
-_NO_TOTAL_RESTART_LIMIT_REASON: Final = "restarts have no total limit; `intensity` limits them within a period"
-_IMAGES_UNSUPPORTED_REASON: Final = "there are no images; install the program and what it needs on this machine"
-_UNKNOWN_PROGRAM_REASON: Final = "only its image knows the program; add executablePath, or remove the agent"
+_NO_TOTAL_RESTART_LIMIT_WARNING: Final = "restarts have no total limit; `intensity` limits them within a period"
+_IMAGES_UNSUPPORTED_WARNING: Final = "there are no images; install the program and what it needs on this machine"
+_UNKNOWN_PROGRAM_WARNING: Final = "only its image knows the program; add executablePath, or remove the agent"
 _WARNING_REASONS_BY_SETTING: Final = {
-    "build* pull_policy platform": _IMAGES_UNSUPPORTED_REASON,
+    "build* pull_policy platform": _IMAGES_UNSUPPORTED_WARNING,
     "ports expose": "no ports are mapped: the program listens at its own port, on this machine",
     "volumes* tmpfs configs secrets": "nothing is mounted: the program sees the files of this machine",
     "network* links external_links hostname domainname extra_hosts dns*": "all programs share the network of this "
@@ -44,11 +44,11 @@ _WARNING_REASONS_BY_SETTING: Final = {
     "container_name labels annotations deploy.labels": "agents have names only",
     "tty stdin_open": "members have no terminal",
     "develop": "quaestor does not watch the files of a program; use `quaestor restart` after a change",
-    "deploy.restart_policy.*": _NO_TOTAL_RESTART_LIMIT_REASON,
+    "deploy.restart_policy.*": _NO_TOTAL_RESTART_LIMIT_WARNING,
     "deploy.resources.reservations mem_reservation cpu_shares": "quaestor limits resources, and reserves none",
     "version": "concerns docker-compose itself",
 }
-_CONTAINER_ONLY_REASON: Final = "concerns containers, and the program runs without one"
+_CONTAINER_ONLY_WARNING: Final = "concerns containers, and the program runs without one"
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
@@ -56,7 +56,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
 
     Each file overrides those before it.
     """
-    dotenv_values = read_dotenv(result.sources, files[0].with_name(".env"))
+    dotenv_values = read_dotenv_file(result.sources, files[0].with_name(".env"))
     services: dict[str, SettingNode] = {}
     for file in add_override_file(files):
         for name, node in _read_services(file, result, dotenv_values, ()).items():
@@ -72,9 +72,9 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
         mounts = _translate_command(agent, settings, files[0].parent, result)
         _translate_dependencies(agent, settings)
         _translate_health_check(agent, settings, mounts)
-        _translate_lifecycle(agent, settings)
-        settings.mark_translated("extends", "x-*")
-        settings.warn_about_unused(_WARNING_REASONS_BY_SETTING, _CONTAINER_ONLY_REASON)
+        _translate_restart_and_limit_keys(agent, settings)
+        settings.mark_settings_as_used("extends", "x-*")
+        settings.warn_about_unused(_WARNING_REASONS_BY_SETTING, _CONTAINER_ONLY_WARNING)
     result.behaviour_differences.append(
         "The programs run on this machine, without containers; check the paths and host names."
     )
@@ -97,19 +97,19 @@ def _read_services(
     is_old = not {"services", "include", "version"} & set(top)
     part = top if is_old else top.consume_section("services")
     for name in [name for name in part if not name.startswith("x-")]:
-        node = part.consume_node(name) or SettingNode(None, part.locate_setting(name))
+        node = part.consume_setting_node(name) or SettingNode(None, part.locate_setting(name))
         if not isinstance(node.value, dict | None):
             raise node.origin.build_error(f"{name}: expected a service, a mapping with image, build or command")
         services[name] = _resolve_extends(node, top, result, ())
-    top.mark_translated("name", "x-*")
-    top.warn_about_unused(_WARNING_REASONS_BY_SETTING, _CONTAINER_ONLY_REASON)
+    top.mark_settings_as_used("name", "x-*")
+    top.warn_about_unused(_WARNING_REASONS_BY_SETTING, _CONTAINER_ONLY_WARNING)
     return services
 
 
 def _read_referenced_file(name: SettingNode, top: SourceSettings, result: ImportResult, before: Sequence[Path]) -> Path:
     """Read the file that an `include` or `extends` setting refers to, and return its path."""
-    text = SourceSettings(SettingNode({"file": name}, name.origin), result).consume_text("file") or ""
-    file = make_absolute(name.origin.file.parent / text)
+    text = SourceSettings(SettingNode({"file": name}, name.origin), result).consume_setting_text("file") or ""
+    file = make_absolute_keeping_symlinks(name.origin.file.parent / text)
     if file in before:
         raise name.origin.build_error("the files include each other in a circle; remove this")
     result.sources.read(file, name.origin)
@@ -130,7 +130,7 @@ def _resolve_extends(
     file = _read_referenced_file(fields["file"], top, result, ()) if "file" in fields else link.origin.file
     root = SourceSettings(read_yaml(result.sources.read(file)), result)
     name = str(fields["service"].value) if "service" in fields else ""
-    base = (root.consume_section("services") if "services" in root else root).consume_node(name)
+    base = (root.consume_section("services") if "services" in root else root).consume_setting_node(name)
     if base is None or link.origin in before:
         raise link.origin.build_error("extends: expected another service, which does not extend this one")
     whole = merge_setting_trees(
@@ -141,11 +141,11 @@ def _resolve_extends(
 
 def _consume_command_words(settings: SourceSettings, name: str) -> list[str] | None:
     """Return a service's command or entrypoint as a list of words, or None if it is not set."""
-    if node := settings.consume_node(name):
+    if node := settings.consume_setting_node(name):
         with settings.catch_translation_errors(name, node.origin):
             if isinstance(node.value, list):
-                return [settings.expand_node(item) for item in node.value]
-            return split_command(settings.expand_node(node))
+                return [settings.expand_node_to_text(item) for item in node.value]
+            return split_command(settings.expand_node_to_text(node))
     return None
 
 
@@ -153,17 +153,20 @@ def _read_service_dockerfile(
     agent: ImportedAgent, settings: SourceSettings, directory: Path, result: ImportResult
 ) -> tuple[DockerImage, str]:
     """Return the settings from a service's Dockerfile, and the directory of its build context."""
-    node = settings.consume_node("build")
+    node = settings.consume_setting_node("build")
     if node is None:
         return DockerImage(), str(directory)
     is_long = isinstance(node.value, dict)
     build = settings.consume_section("build") if is_long else None
-    context = resolve_path(
-        str(directory), (build.consume_text("context") if build else settings.consume_text("build")) or "."
+    context = resolve_path_in_directory(
+        str(directory),
+        (build.consume_setting_text("context") if build else settings.consume_setting_text("build")) or ".",
     )
-    name, target = (build.consume_text("dockerfile"), build.consume_text("target")) if build else (None, None)
-    settings.add_warning("build", _IMAGES_UNSUPPORTED_REASON)
-    file = resolve_path(context, name or "Dockerfile")
+    name, target = (
+        (build.consume_setting_text("dockerfile"), build.consume_setting_text("target")) if build else (None, None)
+    )
+    settings.add_warning("build", _IMAGES_UNSUPPORTED_WARNING)
+    file = resolve_path_in_directory(context, name or "Dockerfile")
     if has_placeholders(file) or not is_file(file):
         return DockerImage(), context
     image = read_dockerfile(result.sources.read(Path(file), node.origin), target or "")
@@ -181,8 +184,8 @@ def _consume_image_name(settings: SourceSettings) -> str:
 
     Variables in the name are replaced by their defaults.
     """
-    node = settings.consume_node("image")
-    settings.add_warning("image", _IMAGES_UNSUPPORTED_REASON)
+    node = settings.consume_setting_node("image")
+    settings.add_warning("image", _IMAGES_UNSUPPORTED_WARNING)
     return re.sub(r"\$\{\w+:?-([^}]*)\}", r"\1", node.value) if node and isinstance(node.value, str) else ""
 
 
@@ -197,7 +200,7 @@ def _consume_bind_mounts(settings: SourceSettings, directory: Path) -> dict[str,
         else:
             host_path, container_path, *_ = f"{item.value}:".split(":")
         if container_path and host_path.startswith((".", "/")) and "$" not in host_path:
-            mounts[container_path] = resolve_path(str(directory), host_path)
+            mounts[container_path] = resolve_path_in_directory(str(directory), host_path)
     settings.add_warning("volumes", _WARNING_REASONS_BY_SETTING["volumes* tmpfs configs secrets"])
     return mounts
 
@@ -209,7 +212,7 @@ def _find_host_path(path: str, mounts: Mapping[str, str]) -> str | None:
     return (
         None
         if container_path is None
-        else resolve_path(mounts[container_path], str(PurePath(path).relative_to(container_path)))
+        else resolve_path_in_directory(mounts[container_path], str(PurePath(path).relative_to(container_path)))
     )
 
 
@@ -232,7 +235,7 @@ def _translate_command(
     agent.image = image.base_image or _consume_image_name(settings)
     # A Dockerfile usually copies the directory from which it is built to its WORKDIR.
     mounts = {image.directory: context} | _consume_bind_mounts(settings, working_directory)
-    directory = _find_host_path(settings.consume_text("working_dir") or image.directory, mounts)
+    directory = _find_host_path(settings.consume_setting_text("working_dir") or image.directory, mounts)
     agent.set_key("workingDirectory", directory or context, settings.find_origin("working_dir"))
     if directory is None:
         settings.add_warning("working_dir", "is a directory of the image; the program runs in the project's directory")
@@ -248,9 +251,9 @@ def _translate_command(
     words = _map_paths_to_host([*entrypoint, *(command or [])], mounts)
     origin = settings.find_origin("command") or settings.find_origin("entrypoint")
     if words and not words[0].startswith("-"):
-        set_command(agent, words, origin)
+        set_agent_command_keys(agent, words, origin)
     else:
-        agent.add_warning(agent.origin, agent.program, _UNKNOWN_PROGRAM_REASON)
+        agent.add_warning(agent.origin, agent.program, _UNKNOWN_PROGRAM_WARNING)
         if words:
             agent.set_key("commandLineArguments", words, origin)
     return mounts
@@ -259,14 +262,14 @@ def _translate_command(
 def _resolve_env_file(item: SettingNode, settings: SourceSettings, directory: Path) -> str | None:
     fields = item.value if isinstance(item.value, dict) else {"path": item}
     with settings.catch_translation_errors("env_file", item.origin):
-        file = resolve_path(str(directory), settings.expand_node(fields.get("path", item)))
+        file = resolve_path_in_directory(str(directory), settings.expand_node_to_text(fields.get("path", item)))
         if (
             "required" not in fields
             or quantities.parse_boolean(str(fields["required"].value))
             or (not has_placeholders(file) and is_file(file))
         ):
             return file
-        settings.owner.add_warning(item.origin, "env_file", "is optional, and missing on this machine")
+        settings.target_agent_or_result.add_warning(item.origin, "env_file", "is optional, and missing on this machine")
     return None
 
 
@@ -277,7 +280,7 @@ def _translate_dependencies(agent: ImportedAgent, settings: SourceSettings) -> N
     for name, node in links.items():
         link = SourceSettings(node, agent, path=f"depends_on.{name}.")
         condition = link.consume_resolved_value(
-            "condition", partial(quantities.parse_choice, _DEPENDS_ON_CONDITIONS), "started"
+            "condition", partial(quantities.parse_choice, _DEPENDS_ON_CONDITION_TRANSLATIONS), "started"
         )
         agent.dependencies.append(ImportedDependency(name, condition, "depends_on", node.origin))
         link.warn_about_unused({}, "an agent always waits for the others at its start, and does not restart with them")
@@ -285,13 +288,13 @@ def _translate_dependencies(agent: ImportedAgent, settings: SourceSettings) -> N
 
 def _consume_health_check_command(check: SourceSettings) -> list[str]:
     """Return the `test` of a service's health check as a list of words that begins with CMD or NONE."""
-    node = check.consume_node("test")
+    node = check.consume_setting_node("test")
     if node is not None and isinstance(node.value, list):
         words = _consume_command_words(check, "test") or []
     else:
-        words = ["CMD-SHELL", check.consume_text("test") or ""]
+        words = ["CMD-SHELL", check.consume_setting_text("test") or ""]
     script = " ".join(words[1:]) if words[:1] == ["CMD-SHELL"] else None
-    return words if script is None else ["CMD", *convert_shell_command(script)] if script.strip() else []
+    return words if script is None else ["CMD", *convert_shell_command_to_argv(script)] if script.strip() else []
 
 
 def _translate_health_check(agent: ImportedAgent, settings: SourceSettings, mounts: Mapping[str, str]) -> None:
@@ -322,23 +325,25 @@ def _parse_restart_policy(text: str) -> str:
     return quantities.parse_choice(_RESTART_TYPES, text.partition(":")[0])
 
 
-def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None:
+def _translate_restart_and_limit_keys(agent: ImportedAgent, settings: SourceSettings) -> None:
     deploy = settings.consume_section("deploy")
     policy, limits = (
         deploy.consume_section("restart_policy"),
         deploy.consume_section("resources").consume_section("limits"),
     )
-    settings.translate_to_key("restart", "restart", _parse_restart_policy, "temporary")
+    settings.translate_setting_to_agent_key("restart", "restart", _parse_restart_policy, "temporary")
     if ":" in settings.consume_resolved_value("restart", str, ""):
-        settings.add_warning("restart", _NO_TOTAL_RESTART_LIMIT_REASON)
+        settings.add_warning("restart", _NO_TOTAL_RESTART_LIMIT_WARNING)
     if "restart_policy" in deploy:
-        policy.translate_to_key("condition", "restart", _parse_restart_policy, "permanent")
+        policy.translate_setting_to_agent_key("condition", "restart", _parse_restart_policy, "permanent")
     if delay := policy.consume_resolved_value("delay", quantities.parse_duration_s, 0.0):
         agent.set_backoff(delay, policy.find_origin("delay"))
-    settings.translate_to_key("stop_signal", "stopSignal", quantities.parse_signal_name)
-    settings.translate_to_key("stop_grace_period", "maxShutdownTimeSeconds", quantities.parse_duration_s, 10)
-    settings.translate_to_key("scale", "processCount", quantities.parse_process_count)
-    deploy.translate_to_key("replicas", "processCount", quantities.parse_process_count)
+    settings.translate_setting_to_agent_key("stop_signal", "stopSignal", quantities.parse_signal_name)
+    settings.translate_setting_to_agent_key(
+        "stop_grace_period", "maxShutdownTimeSeconds", quantities.parse_duration_s, 10
+    )
+    settings.translate_setting_to_agent_key("scale", "processCount", quantities.parse_process_count)
+    deploy.translate_setting_to_agent_key("replicas", "processCount", quantities.parse_process_count)
     for part, memory in ((settings, "mem_limit"), (limits, "memory")):
         # 0 means no limit.
         if megabytes := part.consume_resolved_value(memory, quantities.parse_megabytes, 0):
@@ -354,7 +359,7 @@ def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None
 def _translate_ulimits(limits: SourceSettings) -> dict[str, str]:
     rlimits = {}
     for name in limits:
-        node = limits.consume_node(name)
+        node = limits.consume_setting_node(name)
         if node and isinstance(node.value, dict):
             both = limits.consume_section(name)
             value = both.consume_resolved_value("soft", quantities.parse_integer, -1)

@@ -14,19 +14,19 @@ from typing import Final
 from quaestor_actors.errors import OperationError
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import convert_shell_command, set_command
+from quaestor_actors.importing.commands import convert_shell_command_to_argv, set_agent_command_keys
 from quaestor_actors.importing.formats.yaml_file import read_yaml
 from quaestor_actors.importing.references import (
     find_sole_variable,
     has_placeholders,
     make_variable_placeholder,
     replace_placeholders,
-    resolve_path,
+    resolve_path_in_directory,
 )
 from quaestor_actors.importing.schedules import convert_cron_to_schedule
 from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings, UnknownValue
-from quaestor_actors.importing.source import SourceFile, SourceLine, make_absolute
-from quaestor_actors.importing.variables import read_dotenv
+from quaestor_actors.importing.source import SourceFile, SourceLine, make_absolute_keeping_symlinks
+from quaestor_actors.importing.variables import read_dotenv_file
 
 _INTERPRETERS_BY_SUFFIX: Final = {
     **dict.fromkeys((".js", ".cjs", ".mjs"), "node"),
@@ -75,11 +75,11 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     has_profile = False
     for file in files:
         root, env_file = _read_ecosystem_file(result.sources.read(file), result)
-        expand = partial(_apply_dotenv_defaults, read_dotenv(result.sources, env_file) if env_file else {})
+        expand = partial(_apply_dotenv_defaults, read_dotenv_file(result.sources, env_file) if env_file else {})
         for node in _list_apps(root, result):
             result.program_count += 1
             if isinstance(node.value, dict):
-                has_profile |= f"env_{result.pm2_profile}" in node.value
+                has_profile |= f"env_{result.pm2_environment_name}" in node.value
                 for agent in _translate_app(node, expand, result):
                     if env_file and env_file.is_file():
                         agent.set_key("envFile", str(env_file))
@@ -87,8 +87,10 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
                 result.add_warning(node.origin, "an app", _DYNAMIC_VALUE_WARNING)
             else:
                 raise node.origin.build_error("expected an app, a mapping with name and script")
-    if result.pm2_profile and not has_profile:
-        raise SourceLine(files[0]).build_error(f"no app has env_{result.pm2_profile}; correct --env, or leave it out")
+    if result.pm2_environment_name and not has_profile:
+        raise SourceLine(files[0]).build_error(
+            f"no app has env_{result.pm2_environment_name}; correct --env, or leave it out"
+        )
     result.behaviour_differences.append(
         "A program that keeps failing is not given up: it is tried again after a backoff."
     )
@@ -110,7 +112,9 @@ def _read_ecosystem_file(source: SourceFile, result: ImportResult) -> tuple[Sett
         result.add_warning(
             origin, "a statement", "only running the JavaScript could tell what it does; check the agents"
         )
-    return module.exported_value, make_absolute(source.file.parent / module.dotenv_file) if module.dotenv_file else None
+    return module.exported_value, make_absolute_keeping_symlinks(
+        source.file.parent / module.dotenv_file
+    ) if module.dotenv_file else None
 
 
 def _is_json(text: str) -> bool:
@@ -152,18 +156,19 @@ def _translate_app(
     first = SourceSettings(node, scratch, expand=expand)
     if "script" not in first and not any(name.startswith("... (") for name in first):
         raise node.origin.build_error("an app has no script; add script, or leave the app out")
-    script = first.consume_text("script") or ""
+    script = first.consume_setting_text("script") or ""
     name = first.consume_resolved_value("name", str, PurePath(script).stem)
     count = _count_instances(
-        first, is_node=(first.consume_text("interpreter") or _choose_interpreter(script)).endswith(("node", "bun"))
+        first,
+        is_node=(first.consume_setting_text("interpreter") or _choose_interpreter(script)).endswith(("node", "bun")),
     )
     agents = []
     for number in range(count):
         agent = result.add_agent(f"{name}-{number}" if count > 1 else name, node.origin)
         agent.warnings += scratch.warnings
         settings = SourceSettings(node, agent, expand=expand)
-        settings.mark_translated("name", "instances", "exec_mode")
-        _translate_variables(agent, settings, number, result.pm2_profile)
+        settings.mark_settings_as_used("name", "instances", "exec_mode")
+        _translate_variables(agent, settings, number, result.pm2_environment_name)
         _translate_command(agent, settings)
         _translate_restarts(agent, settings)
         settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
@@ -187,9 +192,9 @@ def _translate_variables(agent: ImportedAgent, settings: SourceSettings, number:
     for name in ("env", f"env_{profile}") if profile else ("env",):
         part = settings.consume_section(name)
         for key in part:
-            if (text := _take_variable_text(part, key)) is not None:
+            if (text := _consume_env_variable_value(part, key)) is not None:
                 agent.environment_variables[key] = ImportedValue(text, part.find_origin(key))
-    if port := settings.consume_text("port"):
+    if port := settings.consume_setting_text("port"):
         agent.environment_variables["PORT"] = ImportedValue(port, settings.find_origin("port"))
     counted = settings.consume_resolved_value("increment_var", str, "")
     if counted in agent.environment_variables and number:
@@ -202,13 +207,13 @@ def _translate_variables(agent: ImportedAgent, settings: SourceSettings, number:
     agent.environment_variables[instance] = ImportedValue(str(number), settings.find_origin("instance_var"))
 
 
-def _take_variable_text(settings: SourceSettings, name: str) -> str | None:
-    node = settings.consume_node(name)
+def _consume_env_variable_value(settings: SourceSettings, name: str) -> str | None:
+    node = settings.consume_setting_node(name)
     if node is not None and isinstance(node.value, list | dict):
         settings.add_warning(name, "a variable is a text here; write the list or the mapping as the program reads it")
         return None
     # For `NAME: process.env.NAME` the member inherits the variable.
-    return None if node is None or find_sole_variable(str(node.value)) == name else settings.consume_text(name)
+    return None if node is None or find_sole_variable(str(node.value)) == name else settings.consume_setting_text(name)
 
 
 def _choose_interpreter(script: str) -> str:
@@ -217,22 +222,24 @@ def _choose_interpreter(script: str) -> str:
     return "python3" if interpreter == "python" and not shutil.which("python") else interpreter
 
 
-def _take_arguments(settings: SourceSettings, name: str) -> list[str]:
-    node = settings.consume_node(name)
+def _consume_argument_list_setting(settings: SourceSettings, name: str) -> list[str]:
+    node = settings.consume_setting_node(name)
     if node is not None:
         with settings.catch_translation_errors(name, node.origin):
             if isinstance(node.value, list):
-                return [settings.expand_node(item) for item in node.value]
-            words = (found[found.lastindex or 0] for found in _ARGUMENT_PATTERN.finditer(settings.expand_node(node)))
+                return [settings.expand_node_to_text(item) for item in node.value]
+            words = (
+                found[found.lastindex or 0] for found in _ARGUMENT_PATTERN.finditer(settings.expand_node_to_text(node))
+            )
             return [word for word in words if word.strip()]
     return []
 
 
 def _translate_command(agent: ImportedAgent, settings: SourceSettings) -> None:
-    directory = resolve_path(str(agent.origin.file.parent), settings.consume_text("cwd") or ".")
+    directory = resolve_path_in_directory(str(agent.origin.file.parent), settings.consume_setting_text("cwd") or ".")
     agent.set_key("workingDirectory", directory, settings.find_origin("cwd"))
-    script = settings.consume_text("script") or ""
-    interpreter = settings.consume_text("interpreter") or _choose_interpreter(script)
+    script = settings.consume_setting_text("script") or ""
+    interpreter = settings.consume_setting_text("interpreter") or _choose_interpreter(script)
     if interpreter.startswith("node@"):
         settings.add_warning("interpreter", "became the node in PATH; write the path of another version")
         interpreter = "node"
@@ -240,13 +247,18 @@ def _translate_command(agent: ImportedAgent, settings: SourceSettings) -> None:
         agent.environment_variables["PYTHONUNBUFFERED"] = ImportedValue("1")
     if " " in script:
         settings.add_warning("args", "pm2 ignores it, because the script has a space and is a command of the shell")
-        set_command(agent, convert_shell_command(script, ("bash", "-c")), settings.find_origin("script"))
+        set_agent_command_keys(
+            agent, convert_shell_command_to_argv(script, ("bash", "-c")), settings.find_origin("script")
+        )
     elif script:
-        words = [*_build_script_command(settings, script, interpreter, directory), *_take_arguments(settings, "args")]
-        set_command(agent, words, settings.find_origin("script"))
-    if user := settings.consume_text("user"):
+        words = [
+            *_build_script_command(settings, script, interpreter, directory),
+            *_consume_argument_list_setting(settings, "args"),
+        ]
+        set_agent_command_keys(agent, words, settings.find_origin("script"))
+    if user := settings.consume_setting_text("user"):
         agent.set_key("user", user, settings.find_origin("user"))
-    if (watch := settings.consume_node("watch")) and watch.value not in (False, "false"):
+    if (watch := settings.consume_setting_node("watch")) and watch.value not in (False, "false"):
         settings.add_warning("watch", _UNSUPPORTED_SETTING_REASONS["watch* ignore_watch"])
 
 
@@ -256,7 +268,7 @@ def _build_script_command(settings: SourceSettings, script: str, interpreter: st
     pm2 looks for the script in the working directory, then in PATH.
     """
     is_here = not has_placeholders(directory + script) and Path(directory, script).is_file()
-    options = _take_arguments(settings, "node_args")
+    options = _consume_argument_list_setting(settings, "node_args")
     if interpreter == "none" and ("node_modules/" in script or (is_here and _is_node_script(Path(directory, script)))):
         # pm2 runs any text file with node, whatever its shebang line says.
         interpreter = "none" if "interpreter" in settings or ".bin/" in script else "node"
@@ -292,7 +304,7 @@ def _translate_restarts(agent: ImportedAgent, settings: SourceSettings) -> None:
         agent.set_key("restart", "transient", settings.find_origin("stop_exit_codes"))
     if set(codes) - {"0"}:
         settings.add_warning("stop_exit_codes", _UNSUPPORTED_SETTING_REASONS["stop_exit_codes"])
-    settings.translate_to_key("min_uptime", "stableSeconds", _parse_milliseconds, 1)
+    settings.translate_setting_to_agent_key("min_uptime", "stableSeconds", _parse_milliseconds, 1)
     growing, fixed = (
         settings.consume_resolved_value(name, _parse_milliseconds, 0.0)
         for name in ("exp_backoff_restart_delay", "restart_delay")
@@ -301,9 +313,11 @@ def _translate_restarts(agent: ImportedAgent, settings: SourceSettings) -> None:
         agent.set_backoff(growing, settings.find_origin("exp_backoff_restart_delay"), factor=1.5, longest=15)
     elif fixed:
         agent.set_backoff(fixed, settings.find_origin("restart_delay"))
-    settings.translate_to_key("max_memory_restart", "recyclingMemoryMegabytes", quantities.parse_megabytes)
+    settings.translate_setting_to_agent_key(
+        "max_memory_restart", "recyclingMemoryMegabytes", quantities.parse_megabytes
+    )
     agent.set_key("stopSignal", "SIGINT")
-    settings.translate_to_key("kill_timeout", "maxShutdownTimeSeconds", _parse_milliseconds, 1.6)
+    settings.translate_setting_to_agent_key("kill_timeout", "maxShutdownTimeSeconds", _parse_milliseconds, 1.6)
     if not restarts and (schedule := settings.consume_resolved_value("cron_restart", _parse_cron_restart, "")):
         agent.convert_to_scheduled_job(schedule, settings.locate_setting("cron_restart"))
         agent.set_key("overlappingRuns", "replace")

@@ -11,18 +11,18 @@ from typing import Final
 
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import convert_shell_command, set_command
+from quaestor_actors.importing.commands import convert_shell_command_to_argv, set_agent_command_keys
 from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_setting_trees, read_yaml
-from quaestor_actors.importing.references import UntranslatableSettingError, resolve_path
-from quaestor_actors.importing.schedules import convert_cron_to_schedule, convert_interval_to_schedule
+from quaestor_actors.importing.references import UntranslatableSettingError, resolve_path_in_directory
+from quaestor_actors.importing.schedules import convert_cron_to_schedule, convert_interval_to_cron
 from quaestor_actors.importing.settings import (
     LOG_SETTING_IGNORED_REASON,
     SettingNode,
     SourceSettings,
     format_setting_as_text,
 )
-from quaestor_actors.importing.source import SourceLine, make_absolute
-from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_dotenv
+from quaestor_actors.importing.source import SourceLine, make_absolute_keeping_symlinks
+from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_dotenv_file
 
 _MERGED_LIST_KEYS: Final = frozenset({"environment"})
 _RESTART_TYPES: Final = {
@@ -92,7 +92,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     )
     base = _ProjectSettings(
         directory=files[0].parent,
-        dotenv_values=read_dotenv(result.sources, files[0].with_name(".env")),
+        dotenv_values=read_dotenv_file(result.sources, files[0].with_name(".env")),
         expands_variables=expands_variables,
         template_variables={},
         environment_variables={},
@@ -101,20 +101,24 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     shell = top.consume_section("shell")
     project = replace(
         base,
-        shell_command=(shell.consume_text("shell_command") or "bash", shell.consume_text("shell_argument") or "-c"),
+        shell_command=(
+            shell.consume_setting_text("shell_command") or "bash",
+            shell.consume_setting_text("shell_argument") or "-c",
+        ),
         template_variables=_read_template_vars(top),
         environment_variables=consume_environment_variables(top, "environment", {}),
     )
     result.name = top.consume_resolved_value("name", str, "")
     processes = top.consume_section("processes")
     nodes = {
-        name: processes.consume_node(name) or SettingNode(None, processes.locate_setting(name)) for name in processes
+        name: processes.consume_setting_node(name) or SettingNode(None, processes.locate_setting(name))
+        for name in processes
     }
     result.program_count = len(nodes)
     for name in nodes:
         _translate_process(name, _resolve_inheritance(name, nodes, ()), project, result)
     # Agents always stop in the reverse order.
-    top.mark_translated("disable_env_expansion", "extends", "ordered_shutdown", "x-*")
+    top.mark_settings_as_used("disable_env_expansion", "extends", "ordered_shutdown", "x-*")
     top.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
 
 
@@ -122,9 +126,9 @@ def _read_file_with_extends(file: Path, result: ImportResult, visited_chain: tup
     """Return the YAML tree of a file, merged over the tree of the file that it extends."""
     root = read_yaml(result.sources.read(file))
     settings = SourceSettings(root, result)
-    if not (name := settings.consume_text("extends")):
+    if not (name := settings.consume_setting_text("extends")):
         return root
-    other = make_absolute(file.parent / name)
+    other = make_absolute_keeping_symlinks(file.parent / name)
     if other in visited_chain:
         raise settings.locate_setting("extends").build_error("the files extend each other in a circle; remove this")
     result.sources.read(other, settings.locate_setting("extends"))
@@ -152,8 +156,8 @@ def _resolve_inheritance(name: str, nodes: Mapping[str, SettingNode], visited_ch
 
 def _read_template_vars(settings: SourceSettings) -> dict[str, str]:
     part = settings.consume_section("vars")
-    single = [name for name in part if (node := part.consume_node(name)) and isinstance(node.value, str)]
-    return {name: text for name in single if (text := part.consume_text(name)) is not None}
+    single = [name for name in part if (node := part.consume_setting_node(name)) and isinstance(node.value, str)]
+    return {name: text for name in single if (text := part.consume_setting_text(name)) is not None}
 
 
 def _render_template(text: str, names: Mapping[str, str]) -> str:
@@ -195,7 +199,7 @@ def _translate_process(name: str, node: SettingNode, project: _ProjectSettings, 
         _translate_startup_settings(agent, settings, project, names)
         _translate_probe(agent, settings, project, names)
         _translate_lifecycle(agent, settings)
-        settings.mark_translated("replicas", "vars", "is_template_disabled", "extends", "x-*")
+        settings.mark_settings_as_used("replicas", "vars", "is_template_disabled", "extends", "x-*")
         settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
 
 
@@ -204,7 +208,7 @@ def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Ma
 
     The shell expands the command's variables, since it also gets those of .env.
     """
-    if (node := settings.consume_node("command")) and node.value:
+    if (node := settings.consume_setting_node("command")) and node.value:
         with settings.catch_translation_errors("command", node.origin):
             text = format_setting_as_text(node)
             if project.expands_variables:
@@ -215,7 +219,7 @@ def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Ma
                     if is_quoted
                     else text.replace("$$", "$")
                 )
-            return convert_shell_command(
+            return convert_shell_command_to_argv(
                 text if names is None else _render_template(text, names), project.shell_command
             )
     return []
@@ -224,27 +228,29 @@ def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Ma
 def _translate_startup_settings(
     agent: ImportedAgent, settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None
 ) -> None:
-    directory = resolve_path(str(project.directory), settings.consume_text("working_dir") or ".")
+    directory = resolve_path_in_directory(str(project.directory), settings.consume_setting_text("working_dir") or ".")
     agent.set_key("workingDirectory", directory, settings.find_origin("working_dir"))
     has_dotenv = (
         not settings.consume_resolved_value("is_dotenv_disabled", quantities.parse_boolean, default=False)
         and project.dotenv_values
     )
     files = [str(project.directory / ".env")] if has_dotenv else []
-    if own := settings.consume_text("env_file"):
-        files.append(resolve_path(directory, own))
+    if own := settings.consume_setting_text("env_file"):
+        files.append(resolve_path_in_directory(directory, own))
     if files:
         agent.set_key("envFile", files, settings.find_origin("env_file"))
-    if not any((node := settings.consume_node(name)) and node.value for name in ("command", "entrypoint")):
+    if not any((node := settings.consume_setting_node(name)) and node.value for name in ("command", "entrypoint")):
         raise agent.origin.build_error(
             f"{agent.program} has no command; add one, or name the file that this one overrides"
         )
     if words := _read_command(settings, project, names):
-        set_command(agent, words, settings.find_origin("command"))
+        set_agent_command_keys(agent, words, settings.find_origin("command"))
         settings.add_warning("entrypoint", "process-compose ignores it beside command")
     elif items := settings.consume_list("entrypoint"):
         with settings.catch_translation_errors("entrypoint", settings.locate_setting("entrypoint")):
-            set_command(agent, [settings.expand_node(item) for item in items], settings.find_origin("entrypoint"))
+            set_agent_command_keys(
+                agent, [settings.expand_node_to_text(item) for item in items], settings.find_origin("entrypoint")
+            )
     others = settings.consume_section("depends_on")
     for other in others:
         link = others.consume_section(other)
@@ -252,7 +258,7 @@ def _translate_startup_settings(
             "condition", partial(quantities.parse_choice, _DEPENDENCY_CONDITIONS), "started"
         )
         agent.dependencies.append(ImportedDependency(other, condition, "depends_on", others.locate_setting(other)))
-        if link.consume_text("condition") == "process_completed":
+        if link.consume_setting_text("condition") == "process_completed":
             link.add_warning("condition", "became completed, which holds only after the exit code 0")
 
 
@@ -285,7 +291,7 @@ def _translate_http_probe(agent: ImportedAgent, request: SourceSettings) -> None
     port = request.consume_resolved_value(
         "port", quantities.parse_integer, None if "port" in request else 443 if is_secure else 80
     )
-    host, path = request.consume_text("host") or "127.0.0.1", request.consume_text("path") or "/"
+    host, path = request.consume_setting_text("host") or "127.0.0.1", request.consume_setting_text("path") or "/"
     if port is None or agent.get_key_value("processCount"):
         raise UntranslatableSettingError("a probe by HTTP needs a known port for each member; add `probe` and `ports`")
     agent.set_key("probe", "http", request.node.origin)
@@ -298,22 +304,24 @@ def _translate_http_probe(agent: ImportedAgent, request: SourceSettings) -> None
 
 def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None:
     availability, shutdown = settings.consume_section("availability"), settings.consume_section("shutdown")
-    availability.translate_to_key("restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary")
+    availability.translate_setting_to_agent_key(
+        "restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary"
+    )
     delay = availability.consume_resolved_value("backoff_seconds", quantities.parse_number, 1.0)
     if agent.get_key_value("restart") != "temporary":
         agent.set_backoff(max(delay, 1), availability.find_origin("backoff_seconds"))
-    if availability.consume_text("restart") == "exit_on_failure":
+    if availability.consume_setting_text("restart") == "exit_on_failure":
         availability.add_warning("restart", "a failure of this program does not stop the cluster")
-    shutdown.translate_to_key("signal", "stopSignal", quantities.parse_signal_name)
-    shutdown.translate_to_key("timeout_seconds", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
+    shutdown.translate_setting_to_agent_key("signal", "stopSignal", quantities.parse_signal_name)
+    shutdown.translate_setting_to_agent_key("timeout_seconds", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
     timing = settings.consume_section("schedule")
     if "schedule" in settings:
         by_clock = timing.consume_resolved_value("cron", convert_cron_to_schedule, "")
         by_interval = timing.consume_resolved_value(
-            "interval", lambda text: convert_interval_to_schedule(quantities.parse_duration_s(text)), ""
+            "interval", lambda text: convert_interval_to_cron(quantities.parse_duration_s(text)), ""
         )
         agent.convert_to_scheduled_job(by_clock or by_interval or "manual", settings.locate_setting("schedule"))
-        timing.translate_to_key("timezone", "timeZone", str)
+        timing.translate_setting_to_agent_key("timezone", "timeZone", str)
     for name in ("disabled", "is_disabled", "is_foreground"):
         if settings.consume_resolved_value(name, quantities.parse_boolean, default=False):
             agent.disable_autostart(settings.locate_setting(name), name)

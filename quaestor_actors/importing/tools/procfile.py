@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.importing.agents import ImportedDependency, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import convert_shell_command, set_command
+from quaestor_actors.importing.commands import convert_shell_command_to_argv, set_agent_command_keys
 from quaestor_actors.importing.references import PORT_PLACEHOLDER
 from quaestor_actors.importing.source import SourceFile, SourceLine
-from quaestor_actors.importing.variables import read_dotenv
+from quaestor_actors.importing.variables import read_dotenv_file
 
 PROCESS_LINE_PATTERN: Final = re.compile(r"\s*([\w.-]+)\s*:\s*(\S.*)")
 
@@ -32,7 +32,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
                 result.add_warning(processes[name][1], name, "a later line has the same name, and replaces this one")
             processes[name] = command, origin
     env_file = files[0].with_name(".env")
-    variables = read_dotenv(result.sources, env_file)
+    variables = read_dotenv_file(result.sources, env_file)
     first_port = int(variables["PORT"]) if re.fullmatch("[0-9]{1,5}", variables.get("PORT", "")) else _FIRST_PORT
     result.program_count = len(processes)
     by_port = sorted(processes, key=lambda name: (name != "web", name == _RELEASE_PROCESS))
@@ -44,7 +44,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
         if name == "web" or re.search(r"\$\{?PORT\b", command):
             agent.set_key("ports", first_port + by_port.index(name) * _PORT_INCREMENT)
             agent.environment_variables["PORT"] = ImportedValue(PORT_PLACEHOLDER)
-        set_command(agent, convert_shell_command(command), origin)
+        set_agent_command_keys(agent, convert_shell_command_to_argv(command), origin)
         agent.set_key("restart", "temporary" if name == _RELEASE_PROCESS else "permanent")
         agent.set_key("maxShutdownTimeSeconds", _SHUTDOWN_TIMEOUT_S)
         if name != _RELEASE_PROCESS and _RELEASE_PROCESS in processes:
@@ -58,7 +58,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
 
 
 def _parse_processes(source: SourceFile) -> list[tuple[str, str, SourceLine]]:
-    source.record_comments(match.span(1) for match in re.finditer(r"(?m)^[ \t]*(#.*)", source.text))
+    source.extract_and_store_comments(match.span(1) for match in re.finditer(r"(?m)^[ \t]*(#.*)", source.text))
     processes = []
     for number, line in enumerate(source.text.split("\n"), 1):
         if process := PROCESS_LINE_PATTERN.fullmatch(line):

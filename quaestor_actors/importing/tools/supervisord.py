@@ -14,9 +14,13 @@ from typing import Final
 
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import set_command, split_command
+from quaestor_actors.importing.commands import set_agent_command_keys, split_command
 from quaestor_actors.importing.formats.ini_file import read_ini
-from quaestor_actors.importing.references import find_sole_variable, make_variable_placeholder, resolve_path
+from quaestor_actors.importing.references import (
+    find_sole_variable,
+    make_variable_placeholder,
+    resolve_path_in_directory,
+)
 from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings
 from quaestor_actors.importing.source import SourceLine
 
@@ -34,9 +38,11 @@ _UNSUPPORTED_PROGRAM_SETTINGS: Final = {
     "*_capture_maxbytes *_events_enabled serverurl": "programs cannot talk to supervisord here; see `notify` and `api`",
     "startretries": "a program that fails at its start is tried again with a growing backoff; `intensity` sets a limit",
 }
-_DAEMON_SETTING_WARNING: Final = "concerns supervisord itself; `quaestor cluster --detach` runs in the background"
+_SUPERVISORD_ONLY_SETTING_WARNING: Final = (
+    "concerns supervisord itself; `quaestor cluster --detach` runs in the background"
+)
 _UNSUPPORTED_DAEMON_SETTINGS: Final = {
-    "nodaemon silent pidfile identifier": _DAEMON_SETTING_WARNING,
+    "nodaemon silent pidfile identifier": _SUPERVISORD_ONLY_SETTING_WARNING,
     "log* childlogdir nocleanup strip_ansi": "quaestor keeps its own logs; QUAESTOR_LOG_DIR names the log directory",
     "user": "start the cluster as this user",
     "minfds minprocs": "raise the limit for the cluster, or give an agent `rlimits`",
@@ -111,7 +117,7 @@ def _read_sections(files: Sequence[Path], result: ImportResult) -> dict[str, Set
         if include := parts[0].pop("include", None):
             settings = SourceSettings(include, result, expand=partial(_expand_placeholders, {}))
             for pattern in settings.consume_resolved_value("files", str, "").split():
-                names = sorted(glob.glob(resolve_path(glob.escape(str(file.parent)), pattern)))  # noqa: PTH207 - absolute
+                names = sorted(glob.glob(resolve_path_in_directory(glob.escape(str(file.parent)), pattern)))  # noqa: PTH207 - absolute
                 if not names:
                     settings.add_warning("files", f"no file matches {pattern} on this machine")
                 others = [Path(name) for name in names if Path(name) != file and not Path(name).is_dir()]
@@ -177,10 +183,10 @@ def _read_supervisord_section(node: SettingNode, directory: Path, result: Import
         for name in ("directory", "umask"):
             settings.add_warning(name, "supervisord ignores it with nodaemon=true")
     else:
-        daemon.directory = resolve_path(str(directory), settings.consume_text("directory") or ".")
+        daemon.directory = resolve_path_in_directory(str(directory), settings.consume_setting_text("directory") or ".")
         if mask := settings.consume_resolved_value("umask", quantities.parse_umask, ""):
             daemon.umask = ImportedValue(mask, settings.find_origin("umask"))
-    settings.add_warning("nodaemon", _DAEMON_SETTING_WARNING)
+    settings.add_warning("nodaemon", _SUPERVISORD_ONLY_SETTING_WARNING)
     settings.warn_about_unused(_UNSUPPORTED_DAEMON_SETTINGS, _UNKNOWN_SETTING_WARNING)
     return daemon
 
@@ -221,7 +227,9 @@ def _translate_program(
     )
     if "command" not in first:
         raise node.origin.build_error(f"[program:{name}] has no command; add command=")
-    texts = [str(each.value) for key in ("command", "environment", "directory") if (each := first.consume_node(key))]
+    texts = [
+        str(each.value) for key in ("command", "environment", "directory") if (each := first.consume_setting_node(key))
+    ]
     are_alike = count <= 1 or not any("%(process_num)" in text for text in texts)
     agents = []
     for number in range(start, start + (1 if are_alike else count)):
@@ -250,28 +258,28 @@ def _translate_program(
                 settings.locate_setting("priority"),
             )
         )
-        settings.mark_translated("numprocs", "numprocs_start", "process_name")
+        settings.mark_settings_as_used("numprocs", "numprocs_start", "process_name")
         settings.warn_about_unused(_UNSUPPORTED_PROGRAM_SETTINGS, _UNKNOWN_SETTING_WARNING)
     return agents
 
 
 def _translate_startup_settings(agent: ImportedAgent, settings: SourceSettings, daemon: _SupervisordDefaults) -> None:
-    directory = resolve_path(daemon.directory, settings.consume_text("directory") or ".")
+    directory = resolve_path_in_directory(daemon.directory, settings.consume_setting_text("directory") or ".")
     agent.set_key("workingDirectory", directory, settings.find_origin("directory"))
     words = settings.consume_and_parse("command", split_command)
     if words == []:
         raise settings.locate_setting("command").build_error("command is empty; name the program")
     if words:
-        set_command(agent, words, settings.find_origin("command"))
+        set_agent_command_keys(agent, words, settings.find_origin("command"))
         if any(map(find_sole_variable, words)):
             settings.add_warning(
                 "command", "the value of a variable stays one argument, even if it has spaces or is empty"
             )
-    if user := settings.consume_text("user"):
+    if user := settings.consume_setting_text("user"):
         agent.set_key("user", user, settings.find_origin("user"))
     if daemon.umask:
         agent.config_keys["umask"] = daemon.umask
-    settings.translate_to_key("umask", "umask", quantities.parse_umask)
+    settings.translate_setting_to_agent_key("umask", "umask", quantities.parse_umask)
     if not settings.consume_resolved_value("autostart", quantities.parse_boolean, default=True):
         agent.disable_autostart(settings.locate_setting("autostart"), "autostart")
 
@@ -286,10 +294,10 @@ def _parse_autorestart(text: str) -> str:
 
 
 def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None:
-    settings.translate_to_key("autorestart", "restart", _parse_autorestart, "transient")
-    settings.translate_to_key("startsecs", "stableSeconds", quantities.parse_integer, 1)
-    settings.translate_to_key("stopsignal", "stopSignal", quantities.parse_signal_name)
-    settings.translate_to_key("stopwaitsecs", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
+    settings.translate_setting_to_agent_key("autorestart", "restart", _parse_autorestart, "transient")
+    settings.translate_setting_to_agent_key("startsecs", "stableSeconds", quantities.parse_integer, 1)
+    settings.translate_setting_to_agent_key("stopsignal", "stopSignal", quantities.parse_signal_name)
+    settings.translate_setting_to_agent_key("stopwaitsecs", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
     if settings.consume_resolved_value("exitcodes", str, "0") != "0" and agent.get_key_value("restart") == "transient":
         settings.add_warning("exitcodes", "only 0 is a normal end here; after any other code the program restarts")
     for name in ("stopasgroup", "killasgroup"):
@@ -300,14 +308,14 @@ def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None
 def _translate_log_settings(settings: SourceSettings) -> None:
     if settings.consume_resolved_value("redirect_stderr", quantities.parse_boolean, default=True) is False:
         settings.add_warning("redirect_stderr", LOG_SETTING_IGNORED_REASON)
-    target = settings.consume_node("stdout_logfile")
+    target = settings.consume_setting_node("stdout_logfile")
     settings.add_warning("stdout_logfile", LOG_SETTING_IGNORED_REASON)
     # For a device supervisord demands a size of 0, with which a file would fill the disk.
     if target is None or not re.match(r"/dev/|/proc/|none$|syslog$", str(target.value), re.IGNORECASE):
-        settings.translate_to_key(
+        settings.translate_setting_to_agent_key(
             "stdout_logfile_maxbytes", "logMaxMegabytes", quantities.parse_megabytes, quantities.parse_megabytes("50MB")
         )
-        settings.translate_to_key("stdout_logfile_backups", "logFiles", quantities.parse_integer, 10)
+        settings.translate_setting_to_agent_key("stdout_logfile_backups", "logFiles", quantities.parse_integer, 10)
 
 
 def _add_priority_dependencies(tiers: list[list[tuple[ImportedAgent, SourceLine]]]) -> None:

@@ -13,14 +13,14 @@ from typing import Final
 from quaestor_actors.config.keys.value_rules import RLIMIT_NAMES
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import set_command
+from quaestor_actors.importing.commands import set_agent_command_keys
 from quaestor_actors.importing.formats.unit_file import split_raw_words, unquote_word
 from quaestor_actors.importing.references import UntranslatableSettingError
-from quaestor_actors.importing.schedules import convert_interval_to_schedule, convert_on_calendar_to_schedule
+from quaestor_actors.importing.schedules import convert_interval_to_cron, convert_on_calendar_to_schedule
 from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings
 from quaestor_actors.importing.source import SourceLine
 from quaestor_actors.importing.tools.systemd_units import SystemdUnit, find_timer_service, read_units
-from quaestor_actors.importing.variables import read_dotenv
+from quaestor_actors.importing.variables import read_dotenv_file
 
 _RESTART_TYPES: Final = {
     "no": "temporary",
@@ -120,8 +120,8 @@ def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: Imp
             "runs once at each start of the cluster; with schedule: manual by hand",
         )
     _keep_description_as_comment(agent, unit_settings, result)
-    unit_settings.mark_translated(*_DEPENDENCY_SETTINGS)
-    service.mark_translated("RemainAfterExit")
+    unit_settings.mark_settings_as_used(*_DEPENDENCY_SETTINGS)
+    service.mark_settings_as_used("RemainAfterExit")
     for settings in (unit_settings, service):
         settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
     _warn_about_other_sections(agent, unit, ("Unit", "Service"))
@@ -130,7 +130,7 @@ def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: Imp
 
 def _keep_description_as_comment(agent: ImportedAgent, unit_settings: SourceSettings, result: ImportResult) -> None:
     """Keep a unit's Description= as a comment in the generated configuration."""
-    if node := unit_settings.consume_node("Description"):
+    if node := unit_settings.consume_setting_node("Description"):
         comments = result.sources.files[agent.origin.file].comments.setdefault(agent.origin.line, [])
         if node.value not in comments:
             comments.append(str(node.value))
@@ -149,14 +149,16 @@ def _warn_about_other_sections(agent: ImportedAgent, unit: SystemdUnit, known_se
 def _translate_environment(
     agent: ImportedAgent, service: SourceSettings, unit: SystemdUnit, result: ImportResult
 ) -> None:
-    user = service.consume_text("User")
+    user = service.consume_setting_text("User")
     if user:
         agent.set_key("user", user, service.find_origin("User"))
-    directory = (service.consume_text("WorkingDirectory") or ("~" if unit.is_user_unit else "/")).removeprefix("-")
+    directory = (service.consume_setting_text("WorkingDirectory") or ("~" if unit.is_user_unit else "/")).removeprefix(
+        "-"
+    )
     if directory == "~":
         directory = os.path.expanduser(f"~{user or ('' if unit.is_user_unit else 'root')}")  # noqa: PTH111 - never raises
     agent.set_key("workingDirectory", directory, service.find_origin("WorkingDirectory"))
-    service.translate_to_key("UMask", "umask", quantities.parse_umask)
+    service.translate_setting_to_agent_key("UMask", "umask", quantities.parse_umask)
     for item in service.consume_list("Environment"):
         with service.catch_translation_errors("Environment", item.origin):
             for word in split_raw_words(str(item.value)):
@@ -185,7 +187,7 @@ def _translate_env_file(
     to those of Environment=.
     """
     with service.catch_translation_errors("EnvironmentFile", item.origin):
-        text = service.expand_node(item)
+        text = service.expand_node_to_text(item)
         file = text.removeprefix("-")
         if text != file and not os.path.exists(file):  # noqa: PTH110 - Path's raises in a closed directory
             raise UntranslatableSettingError("is optional, and missing on this machine; add `envFile` when it exists")
@@ -194,7 +196,7 @@ def _translate_env_file(
                 item.origin, "EnvironmentFile", "environmentVariables wins over it here; remove names that both have"
             )
         elif agent.environment_variables:
-            for name in read_dotenv(result.sources, Path(file)).keys() & agent.environment_variables.keys():
+            for name in read_dotenv_file(result.sources, Path(file)).keys() & agent.environment_variables.keys():
                 del agent.environment_variables[name]
         return file
     return None
@@ -224,14 +226,14 @@ def _translate_command(agent: ImportedAgent, service: SourceSettings, unit: Syst
     known = {name: str(entry.value) for name, entry in agent.environment_variables.items()}
     lines = [_expand_variables(words, known, is_literal=":" in prefixes) for prefixes, words in commands]
     if len(lines) == 1 and not any(needs_shell for _, needs_shell in lines[0]):
-        set_command(agent, [word for word, _ in lines[0]], origin)
+        set_agent_command_keys(agent, [word for word, _ in lines[0]], origin)
         return
     texts = [" ".join(word if needs_shell else shlex.quote(word) for word, needs_shell in line) for line in lines]
     steps = [
         f"{{ {text} || true; }}" if "-" in prefixes else text
         for text, (prefixes, _) in zip(texts, commands, strict=True)
     ]
-    set_command(agent, ["sh", "-c", " && ".join([*steps[:-1], f"exec {texts[-1]}"])], origin)
+    set_agent_command_keys(agent, ["sh", "-c", " && ".join([*steps[:-1], f"exec {texts[-1]}"])], origin)
 
 
 def _split_commands(words: list[str]) -> list[list[str]]:
@@ -303,7 +305,9 @@ def _translate_limits(agent: ImportedAgent, service: SourceSettings) -> None:
     for name in ("MemoryLimit", "MemoryMax"):
         if megabytes := service.consume_resolved_value(name, _parse_memory_limit, 0):
             agent.set_key("memoryLimitMegabytes", megabytes, service.find_origin(name))
-    service.translate_to_key("CPUQuota", "cpuLimit", lambda text: quantities.parse_number(text.removesuffix("%")) / 100)
+    service.translate_setting_to_agent_key(
+        "CPUQuota", "cpuLimit", lambda text: quantities.parse_number(text.removesuffix("%")) / 100
+    )
 
 
 def _parse_rlimit(limit: str, text: str) -> str:
@@ -320,7 +324,9 @@ def _parse_timeout(text: str) -> float:
 
 
 def _translate_lifecycle(agent: ImportedAgent, service: SourceSettings, unit_settings: SourceSettings) -> None:
-    service.translate_to_key("Restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary")
+    service.translate_setting_to_agent_key(
+        "Restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary"
+    )
     if service.consume_resolved_value("Restart", str, "") in {"on-success", "on-abnormal", "on-abort", "on-watchdog"}:
         service.add_warning(
             "Restart", f"became {agent.get_key_value('restart')}, which also restarts after an exit code other than 0"
@@ -340,9 +346,9 @@ def _translate_lifecycle(agent: ImportedAgent, service: SourceSettings, unit_set
         if burst and burst * delay < period:
             agent.set_key("intensity", burst, unit_settings.find_origin("StartLimitBurst"))
             agent.set_key("periodSeconds", period, unit_settings.find_origin("StartLimitIntervalSec"))
-    service.translate_to_key("KillSignal", "stopSignal", quantities.parse_signal_name)
-    service.translate_to_key("TimeoutSec", "maxShutdownTimeSeconds", _parse_timeout, 90)
-    service.translate_to_key("TimeoutStopSec", "maxShutdownTimeSeconds", _parse_timeout)
+    service.translate_setting_to_agent_key("KillSignal", "stopSignal", quantities.parse_signal_name)
+    service.translate_setting_to_agent_key("TimeoutSec", "maxShutdownTimeSeconds", _parse_timeout, 90)
+    service.translate_setting_to_agent_key("TimeoutStopSec", "maxShutdownTimeSeconds", _parse_timeout)
 
 
 def _translate_timer(agent: ImportedAgent, service: SourceSettings, timer: SystemdUnit, *, is_oneshot: bool) -> None:
@@ -357,7 +363,7 @@ def _translate_timer(agent: ImportedAgent, service: SourceSettings, timer: Syste
                     schedules.append((*convert_on_calendar_to_schedule(str(item.value)), item.origin))
                 else:
                     schedules.append(
-                        (convert_interval_to_schedule(quantities.parse_duration_s(str(item.value))), "", item.origin)
+                        (convert_interval_to_cron(quantities.parse_duration_s(str(item.value))), "", item.origin)
                     )
                     agent.add_warning(item.origin, name, "became times on the clock that are as far apart")
     schedule, zone, origin = schedules[0] if schedules else ("manual", "", settings.node.origin)
@@ -370,8 +376,8 @@ def _translate_timer(agent: ImportedAgent, service: SourceSettings, timer: Syste
         if (seconds := service.consume_resolved_value(name, _parse_timeout, _INFINITY_SECONDS)) < _INFINITY_SECONDS:
             agent.set_key("maxRunSeconds", seconds, service.find_origin(name))
     unit_settings = SourceSettings(timer.get_section("Unit"), agent)
-    unit_settings.mark_translated("Description")
-    settings.mark_translated("Unit")
+    unit_settings.mark_settings_as_used("Description")
+    settings.mark_settings_as_used("Unit")
     for each in (settings, unit_settings):
         each.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
     _warn_about_other_sections(agent, timer, ("Unit", "Timer"))
@@ -388,7 +394,7 @@ def _translate_dependencies(
     for name in _DEPENDENCY_SETTINGS:
         for item in unit_settings.consume_list(name):
             with unit_settings.catch_translation_errors(name, item.origin):
-                for other in unit_settings.expand_node(item).split():
+                for other in unit_settings.expand_node_to_text(item).split():
                     if other not in agents:
                         agent.add_warning(item.origin, f"{name}={other}", _EXTERNAL_DEPENDENCY_WARNING)
                     elif name in {"After", "Before"}:

@@ -17,17 +17,17 @@ from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.cluster import Cluster, ClusterError
 from quaestor_actors.cluster.join_request import ETCD_VARIABLE
 from quaestor_actors.core.backup import changes, elections
-from quaestor_actors.core.backup.contents import Backup, JobName
+from quaestor_actors.core.backup.contents import Backup, JobHistoryKey
 from quaestor_actors.core.job.record import JobHistory, format_job_record, merge_restored_history
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.peers.group import RESTORE_CANDIDATE_NAME
+from quaestor_actors.core.peers.group import BACKUP_RESTORE_CANDIDATE_NAME
 from quaestor_actors.core.states import (
     HostConnectionState,
 )
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.queries.backup import list_floating_members, list_members
-from quaestor_actors.operations.queries.backup_etcd import BackupEtcd, find_cluster_etcd, list_daemon_etcds
-from quaestor_actors.operations.queries.hosts import ask_hosts, explain_unreachable_host, fetch_host_views
+from quaestor_actors.operations.queries.backup_etcd import EtcdToBackUpOrRestore, find_cluster_etcd, list_daemon_etcds
+from quaestor_actors.operations.queries.hosts import explain_unreachable_host, fetch_host_views, send_requests_to_hosts
 from quaestor_actors.operations.views.backup import RestorePlan
 
 RESTORE_REQUESTER_NAME = "a restore"
@@ -39,17 +39,17 @@ ETCD_FULL_REMEDY = "delete data, raise its --quota-backend-bytes, or restore one
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RestoreTarget:
+class RestoreDestination:
     """The cluster and the etcd into which a backup is restored."""
 
     cluster: Path | None
     """The cluster's runtime directory, or None if only groups are restored."""
-    etcd: BackupEtcd | None
+    etcd: EtcdToBackUpOrRestore | None
     """The etcd to restore into, or None if only jobs are restored."""
 
 
 @contextmanager
-def open_restore_target(backup: Backup, cluster: Path | None) -> Iterator[RestoreTarget]:
+def open_restore_target(backup: Backup, cluster: Path | None) -> Iterator[RestoreDestination]:
     """Yield the target of a restore, with the cluster's etcd or else the etcd of the backup's groups.
 
     If no member of these groups runs here, this process connects to the default etcd, provided that it may be the right
@@ -64,32 +64,32 @@ def open_restore_target(backup: Backup, cluster: Path | None) -> Iterator[Restor
     etcd = None if cluster is None else find_cluster_etcd(cluster, etcds)
     with ExitStack() as stack:
         if etcd is None and (backup.groups or cluster is None):
-            found = [each for each in etcds.values() if each.groups & backup.groups]
+            found = [each for each in etcds.values() if each.group_names & backup.groups]
             if len(found) > 1:
                 raise ConflictError("the backup's groups now use several etcds: restore each one with --group")
             etcd = found[0] if found else _join_default_etcd(backup, stack)
-        if etcd is not None and etcd.old_daemon_pid:
+        if etcd is not None and etcd.outdated_peers_daemon_pid:
             raise ConflictError(
                 "the peers daemon runs since before the upgrade, and would hand out low tokens after a restore: end it "
-                f"with `kill {etcd.old_daemon_pid}`; the next one starts at once"
+                f"with `kill {etcd.outdated_peers_daemon_pid}`; the next one starts at once"
             )
-        yield RestoreTarget(cluster=cluster, etcd=etcd)
+        yield RestoreDestination(cluster=cluster, etcd=etcd)
 
 
-def _join_default_etcd(backup: Backup, stack: ExitStack) -> BackupEtcd:
+def _join_default_etcd(backup: Backup, stack: ExitStack) -> EtcdToBackUpOrRestore:
     if not backup.is_from_local_etcd and not os.environ.get(ETCD_VARIABLE):
         groups = ", ".join(sorted(backup.groups)) or "a group"
         raise NotRunningError(
             f"no member of {groups} runs here, so its etcd is not known: start one, or name the etcd in {ETCD_VARIABLE}"
         )
     try:
-        stack.enter_context(Cluster(RESTORE_CANDIDATE_NAME, leader=False))
+        stack.enter_context(Cluster(BACKUP_RESTORE_CANDIDATE_NAME, leader=False))
     except ClusterError as error:
         raise OperationError(str(error)) from error
-    return next(each for each in list_daemon_etcds().values() if RESTORE_CANDIDATE_NAME in each.groups)
+    return next(each for each in list_daemon_etcds().values() if BACKUP_RESTORE_CANDIDATE_NAME in each.group_names)
 
 
-def plan_restore(backup: Backup, target: RestoreTarget) -> RestorePlan:
+def plan_restore(backup: Backup, target: RestoreDestination) -> RestorePlan:
     """Return what a restore would change now.
 
     Raises:
@@ -103,7 +103,7 @@ def plan_restore(backup: Backup, target: RestoreTarget) -> RestorePlan:
     # A cluster without etcd needs no gRPC.
     from quaestor_actors.adapters.etcd.backup import read_snapshot
 
-    stored = etcd.run_with_store(lambda store: read_snapshot(store, etcd.cluster))
+    stored = etcd.connect_and_run(lambda store: read_snapshot(store, etcd.cluster))
     here = next((name for name, host in hosts.items() if host.state == HostConnectionState.HERE), "")
     if here and stored.hosts and here not in stored.hosts:
         listed = ", ".join(sorted(stored.hosts))
@@ -116,36 +116,40 @@ def plan_restore(backup: Backup, target: RestoreTarget) -> RestorePlan:
         raise ConflictError(f"{space_problem}: {ETCD_FULL_REMEDY}; nothing was restored")
     # Each claim gets a new token, also that of a member which has ended, or whose host does not answer.
     jobs = {*stored.job_records, *(name.agent for name, each, _ in list_members(hosts) if each.job is not None)}
-    claimed = {slot.member_name for slot in stored.claimed_floating_members if slot.agent not in jobs}
+    claimed = {slot.member_name for slot in stored.floating_members_held_by_hosts if slot.agent not in jobs}
     return replace(
         plan,
-        members_to_start_again=tuple(sorted(claimed - plan.restarted_members.keys())),
-        etcd_name=etcd.name,
-        value_changes=changes.count_changes(backup, stored.values),
+        inactive_members_to_start=tuple(sorted(claimed - plan.pids_of_members_to_restart.keys())),
+        target_etcd_name=etcd.name,
+        changed_key_counts=changes.count_changes(backup, stored.values),
         leaders_by_group=elections.find_leaders_to_replace(stored.groups),
     )
 
 
-def _plan_cluster_restore(backup: Backup, hosts: Mapping[str, HostView], etcd: BackupEtcd | None) -> RestorePlan:
+def _plan_cluster_restore(
+    backup: Backup, hosts: Mapping[str, HostView], etcd: EtcdToBackUpOrRestore | None
+) -> RestorePlan:
     members = list_members({name: host for name, host in hosts.items() if host.is_current})
     on_hosts = [name for name, each, floats in members if each.job is not None and not floats]
     # A floating job may be between two hosts, where it has a place and no member.
     services = {each.member for _, each, _ in members if each.job is None}
-    floating = {JobName(MemberName.parse(member).agent) for member in list_floating_members(hosts) - services}
+    floating = {JobHistoryKey(MemberName.parse(member).agent) for member in list_floating_members(hosts) - services}
     restored = {name.agent for name in (*on_hosts, *floating)}
     return RestorePlan(
-        job_histories=changes.assign_job_histories(backup.job_histories, on_hosts),
-        floating_job_histories=changes.assign_job_histories(backup.job_histories, sorted(floating)),
+        job_histories=changes.choose_job_histories_to_restore(backup.job_histories, on_hosts),
+        floating_job_histories=changes.choose_job_histories_to_restore(backup.job_histories, sorted(floating)),
         steps=tuple(backup.steps) if etcd is not None and etcd.cluster else (),
-        restarted_members={
+        pids_of_members_to_restart={
             each.member: each.pid for _, each, floats in members if floats and each.pid and each.job is None
         },
         unknown_jobs=tuple(sorted({name.agent for name in backup.job_histories} - restored)),
-        unresponsive_hosts=tuple(explain_unreachable_host(host) for host in hosts.values() if not host.is_current),
+        unresponsive_host_messages=tuple(
+            explain_unreachable_host(host) for host in hosts.values() if not host.is_current
+        ),
     )
 
 
-def restore_backup(backup: Backup, target: RestoreTarget, plan: RestorePlan) -> None:
+def restore_backup(backup: Backup, target: RestoreDestination, plan: RestorePlan) -> None:
     """Restore a backup.
 
     Raises:
@@ -156,14 +160,14 @@ def restore_backup(backup: Backup, target: RestoreTarget, plan: RestorePlan) -> 
     if target.cluster is None:
         return
     try:
-        for request in _build_job_requests(plan.job_histories):
-            if not ask_hosts(target.cluster, request)[1]:
+        for request in _build_job_restore_requests(plan.job_histories):
+            if not send_requests_to_hosts(target.cluster, request)[1]:
                 raise OperationError(f"{', '.join(request)} does not answer")
     except QuaestorError as error:
         raise OperationError(f"{error}; {INCOMPLETE_RESTORE_MESSAGE}") from error
 
 
-def _restore_etcd(backup: Backup, etcd: BackupEtcd, plan: RestorePlan) -> None:
+def _restore_etcd(backup: Backup, etcd: EtcdToBackUpOrRestore, plan: RestorePlan) -> None:
     # A cluster without etcd needs no gRPC.
     from quaestor_actors.adapters.etcd.restore import BackupRestorer
 
@@ -172,14 +176,14 @@ def _restore_etcd(backup: Backup, etcd: BackupEtcd, plan: RestorePlan) -> None:
         name.agent: merge_restored_history(record, JobHistory()) for name, record in plan.floating_job_histories.items()
     }
     try:
-        etcd.run_with_store(lambda store: restore.run(store, etcd.cluster, jobs))
+        etcd.connect_and_run(lambda store: restore.run(store, etcd.cluster, jobs))
     except QuaestorError as error:
         raise OperationError(
             f"{error}; {INCOMPLETE_RESTORE_MESSAGE if restore.has_begun_writing else 'nothing was restored'}"
         ) from error
 
 
-def _build_job_requests(jobs: Mapping[JobName, JobHistory]) -> Iterator[dict[str, CommandRequest]]:
+def _build_job_restore_requests(jobs: Mapping[JobHistoryKey, JobHistory]) -> Iterator[dict[str, CommandRequest]]:
     """Yield the requests that restore job records and pause or resume the jobs, each keyed by its host."""
     by_command: dict[tuple[str, MemberCommand], list[tuple[str, str]]] = {}
     for name, record in jobs.items():
@@ -208,9 +212,11 @@ def wait_for_restored_cluster(directory: Path, plan: RestorePlan, timeout_s: flo
         late = []
         hosts = {name: host for name, host in fetch_host_views(directory).items() if host.is_current}
         for name, each, floats in list_members(hosts):
-            record = plan.floating_job_histories.get(JobName(name.agent)) if floats else plan.job_histories.get(name)
+            record = (
+                plan.floating_job_histories.get(JobHistoryKey(name.agent)) if floats else plan.job_histories.get(name)
+            )
             is_behind = record is not None and each.job is not None and each.job.paused != bool(record.paused)
-            if is_behind or (each.pid is not None and plan.restarted_members.get(each.member) == each.pid):
+            if is_behind or (each.pid is not None and plan.pids_of_members_to_restart.get(each.member) == each.pid):
                 late.append(str(name))
         if not late or time.monotonic() > give_up_at:
             return late

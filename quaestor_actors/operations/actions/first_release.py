@@ -8,11 +8,11 @@ from pathlib import Path
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ReloadReply, ReloadRequest
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.operations.actions.trial import wait_for_launcher
+from quaestor_actors.operations.actions.trial import wait_until_launcher_has_reloaded
 from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status
 
 
-def send_to_legacy_launcher(
+def send_config_request_to_old_launcher(
     directory: Path, request: ConfigurationRequest, read_spec: Callable[[], ClusterSpec]
 ) -> ConfigurationReply:
     """Perform a configuration request with the messages of version 0.1.0, and return a current-style reply.
@@ -31,5 +31,5 @@ def send_to_legacy_launcher(
         return ConfigurationReply(request_id="", plan=planned.plan)
     reloads = fetch_local_status(directory).tree.reloads
     ask_root(directory, lambda request_id: ReloadRequest(request_id=request_id), ReloadReply)
-    wait_for_launcher(directory, lambda tree: tree.reloads != reloads)
+    wait_until_launcher_has_reloaded(directory, lambda tree: tree.reloads != reloads)
     return ConfigurationReply(request_id="")

@@ -8,8 +8,12 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
-from quaestor_actors.core.changes.confirmation import compute_plan_digest, explain_digest_mismatch, split_digest
-from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN
+from quaestor_actors.core.changes.confirmation import (
+    compute_plan_digest,
+    explain_digest_mismatch,
+    split_plan_digest_by_host,
+)
+from quaestor_actors.core.changes.history import APPLIED_BY_FILE_WATCHER_TEXT
 from quaestor_actors.core.changes.plan import CANARY_ACTION_SUBJECT, ChangePlan
 from quaestor_actors.core.changes.verdict import try_parse_canary
 from quaestor_actors.core.hosts.rollout_order import plan_host_rollout
@@ -19,22 +23,22 @@ from quaestor_actors.core.states import (
     PlanActionKind,
 )
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.actions.first_release import send_to_legacy_launcher
+from quaestor_actors.operations.actions.first_release import send_config_request_to_old_launcher
 from quaestor_actors.operations.queries.hosts import (
-    THIS_HOST,
-    ask_hosts,
+    LOCAL_HOST_PLACEHOLDER,
     explain_unreachable_host,
     fetch_host_views,
     read_own_host_name,
+    send_requests_to_hosts,
 )
 from quaestor_actors.operations.waiting.goals import build_plan_goals
 from quaestor_actors.operations.waiting.outcome import (
     FAILED_CONFIG_OUTCOMES,
+    AwaitedConfiguration,
     RequestedChange,
-    WantedConfiguration,
-    explain_late_canary,
+    explain_why_canary_is_too_late,
 )
-from quaestor_actors.operations.waiting.polling import fetch_affected_hosts
+from quaestor_actors.operations.waiting.polling import fetch_status_of_affected_hosts
 
 CONFIG_READ_TIMEOUT_S = 35.0
 """The seconds within which a launcher reads its configuration, or gives up."""
@@ -66,7 +70,7 @@ class HostRollout:
     """The cluster's runtime directory on this host."""
     request: ConfigurationRequest
     """The request to change the configuration, which is sent to each host."""
-    host_order: tuple[str, ...] = (THIS_HOST,)
+    host_order: tuple[str, ...] = (LOCAL_HOST_PLACEHOLDER,)
     """The hosts that get the request, in order."""
     skipped_hosts: tuple[str, ...] = ()
     """The hosts that are skipped, each with the reason."""
@@ -109,9 +113,9 @@ def fetch_plans(rollout: HostRollout) -> dict[str, ChangePlan]:
     Raises:
         ConfigurationRefusedError: a host cannot use the configuration.
     """
-    replies = _send_request(rollout, rollout.host_order, replace(rollout.request, only_plans=True))
-    if THIS_HOST in replies and replies[THIS_HOST].refusal:
-        raise ConfigurationRefusedError(f"{replies[THIS_HOST].refusal}\nnothing was done")
+    replies = _send_config_request_to_hosts(rollout, rollout.host_order, replace(rollout.request, only_plans=True))
+    if LOCAL_HOST_PLACEHOLDER in replies and replies[LOCAL_HOST_PLACEHOLDER].refusal:
+        raise ConfigurationRefusedError(f"{replies[LOCAL_HOST_PLACEHOLDER].refusal}\nnothing was done")
     if found := [f"{host}: {reply.refusal}" for host, reply in replies.items() if reply.refusal]:
         raise ConfigurationRefusedError("\n".join([*found, "nothing was done on any host"]))
     return {host: reply.plan or ChangePlan() for host, reply in replies.items()}
@@ -127,7 +131,7 @@ def check_confirmed_plan_digest(rollout: HostRollout, plans: Mapping[str, Change
         # `plan` shows the whole change, of which a canary is a part. That plan is the later one here, so the launcher
         # refuses the canary's own digest if something has changed between the two.
         plans = fetch_plans(replace(rollout, request=replace(rollout.request, canary="")))
-    digests = split_digest(digest)
+    digests = split_plan_digest_by_host(digest)
     if len(digests) != len(plans):
         raise OutdatedPlanError(plans, "", f"it was made for {len(digests)} hosts, and there are {len(plans)}")
     for (host, plan), confirmed in zip(plans.items(), digests, strict=True):
@@ -154,19 +158,19 @@ def request_host_config_change(
     """
     # A launcher of an earlier version checks no digest. And a canary must know whether the change has begun meanwhile.
     plan = (
-        _refresh_plan(rollout, host, confirmed_plan)
+        _fetch_plan_and_check_unchanged(rollout, host, confirmed_plan)
         if is_binding and (rollout.request.canary or not confirmed_plan.digest)
         else confirmed_plan
     )
     for _ in range(MAX_CHANGE_REQUEST_ATTEMPTS):
-        before = fetch_affected_hosts(rollout.directory, has_others=bool(host))[host].tree
-        _reject_late_canary(rollout.request, plan, before)
-        reply = _send_request(rollout, (host,), replace(rollout.request, digest=plan.digest if is_binding else ""))[
-            host
-        ]
+        before = fetch_status_of_affected_hosts(rollout.directory, has_others=bool(host))[host].tree
+        _reject_canary_if_rollout_is_ahead(rollout.request, plan, before)
+        reply = _send_config_request_to_hosts(
+            rollout, (host,), replace(rollout.request, digest=plan.digest if is_binding else "")
+        )[host]
         if not reply.is_outdated:
             break
-        plan = _refresh_plan(rollout, host, confirmed_plan)
+        plan = _fetch_plan_and_check_unchanged(rollout, host, confirmed_plan)
     else:
         raise OutdatedPlanError(
             {host: plan}, host, f"it was another one at each of {MAX_CHANGE_REQUEST_ATTEMPTS} attempts"
@@ -174,16 +178,16 @@ def request_host_config_change(
     if reply.refusal:
         raise ConfigurationRefusedError(reply.refusal)
     return RequestedChange(
-        title=f"{command} on {host}" if host else command,
-        host=host,
+        display_name=f"{command} on {host}" if host else command,
+        reconfigured_host=host,
         goals=() if before is None else build_plan_goals(plan, ClusterSpec(name=before.cluster), before, host=host),
-        configuration=_build_wanted_configuration(rollout.request, plan, before, reply.number),
+        configuration=_build_configuration_to_wait_for(rollout.request, plan, before, reply.number),
     )
 
 
-def _refresh_plan(rollout: HostRollout, host: str, confirmed_plan: ChangePlan) -> ChangePlan:
+def _fetch_plan_and_check_unchanged(rollout: HostRollout, host: str, confirmed_plan: ChangePlan) -> ChangePlan:
     """Fetch a host's current plan, and raise an error unless the operator's confirmation still holds for it."""
-    reply = _send_request(rollout, (host,), replace(rollout.request, only_plans=True))[host]
+    reply = _send_config_request_to_hosts(rollout, (host,), replace(rollout.request, only_plans=True))[host]
     if reply.refusal or reply.plan is None:
         raise ConfigurationRefusedError(reply.refusal)
     if reason := explain_digest_mismatch(reply.plan, compute_plan_digest(confirmed_plan)):
@@ -191,36 +195,38 @@ def _refresh_plan(rollout: HostRollout, host: str, confirmed_plan: ChangePlan) -
     return reply.plan
 
 
-def _reject_late_canary(request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None) -> None:
+def _reject_canary_if_rollout_is_ahead(
+    request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None
+) -> None:
     """Refuse `--canary` if the change has already begun, and has reached more members than the canary allows."""
     canary = try_parse_canary(request.canary)
     # Another number of canaries is no new configuration. An agent named `canary` has `changes` in its action.
     is_new = any(each.subject != CANARY_ACTION_SUBJECT or each.changes for each in plan.actions)
     if canary is None or is_new or before is None or before.change is None:
         return
-    if _is_canary_applicable(before.change) and (reason := explain_late_canary(before, canary)):
+    if _can_canary_apply_to_last_config(before.change) and (reason := explain_why_canary_is_too_late(before, canary)):
         raise ConflictError(reason)
 
 
-def _is_canary_applicable(last: ConfigurationView) -> bool:
+def _can_canary_apply_to_last_config(last: ConfigurationView) -> bool:
     """Return whether a canary request with no new changes still applies to the cluster's latest configuration.
 
     It does not if an operator has applied that configuration and it has passed its trial: nothing is left to try out.
     """
-    return last.result != ConfigurationOutcome.GOOD or last.how == FILES_SAVED_ORIGIN
+    return last.result != ConfigurationOutcome.GOOD or last.how == APPLIED_BY_FILE_WATCHER_TEXT
 
 
-def _build_wanted_configuration(
+def _build_configuration_to_wait_for(
     request: ConfigurationRequest, plan: ChangePlan, before: TreeView | None, number: int
-) -> WantedConfiguration:
+) -> AwaitedConfiguration:
     """Return which configuration the command must wait for, and whether that must pass a trial.
 
     `number` comes from the launcher's reply. It names a new configuration, or the latest one if nothing has changed.
     """
-    wanted = WantedConfiguration(
+    wanted = AwaitedConfiguration(
         number=number,
         canary=try_parse_canary(request.canary),
-        new_agents=frozenset(action.subject for action in plan.actions if action.verb == PlanActionKind.START),
+        added_agent_names=frozenset(action.subject for action in plan.actions if action.verb == PlanActionKind.START),
     )
     last = None if before is None else before.change
     if last is None or last.number != number:
@@ -229,10 +235,12 @@ def _build_wanted_configuration(
     is_tried = last.former is not None and (
         last.result not in FAILED_CONFIG_OUTCOMES or last.result == ConfigurationOutcome.PAUSED
     )
-    return replace(wanted, needs_successful_trial=is_tried, has_trial_begun_before_canary=_is_canary_applicable(last))
+    return replace(
+        wanted, must_pass_trial=is_tried, was_on_trial_at_canary_request=_can_canary_apply_to_last_config(last)
+    )
 
 
-def _send_request(
+def _send_config_request_to_hosts(
     rollout: HostRollout, hosts: tuple[str, ...], request: ConfigurationRequest
 ) -> dict[str, ConfigurationReply]:
     """Send a configuration request to hosts, and return each host's reply.
@@ -241,22 +249,25 @@ def _send_request(
     """
     if rollout.read_spec_for_legacy_launcher is not None:
         return {
-            THIS_HOST: _with_refusal(
-                send_to_legacy_launcher(rollout.directory, request, rollout.read_spec_for_legacy_launcher)
+            LOCAL_HOST_PLACEHOLDER: _with_refusal_copied_from_plan(
+                send_config_request_to_old_launcher(rollout.directory, request, rollout.read_spec_for_legacy_launcher)
             )
         }
     asks = dict.fromkeys(hosts, request)
-    views, replies = ask_hosts(
+    views, replies = send_requests_to_hosts(
         rollout.directory, asks, timeout_s=CONFIG_READ_TIMEOUT_S, others_timeout_s=CONFIG_READ_TIMEOUT_S
     )
     return {
-        host: _with_refusal(replies[host]) if host in replies else _build_no_answer_reply(views[host]) for host in hosts
+        host: _with_refusal_copied_from_plan(replies[host])
+        if host in replies
+        else _build_refusal_for_silent_host(views[host])
+        for host in hosts
     }
 
 
-def _with_refusal(reply: ConfigurationReply) -> ConfigurationReply:
+def _with_refusal_copied_from_plan(reply: ConfigurationReply) -> ConfigurationReply:
     return replace(reply, refusal=reply.refusal or (reply.plan.refusal if reply.plan is not None else None) or "")
 
 
-def _build_no_answer_reply(host: HostView) -> ConfigurationReply:
+def _build_refusal_for_silent_host(host: HostView) -> ConfigurationReply:
     return ConfigurationReply(request_id="", refusal=host.reason or "does not answer")

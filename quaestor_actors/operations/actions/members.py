@@ -9,10 +9,15 @@ from pathlib import Path
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.core.hosts.selector import HostMembers, MultiHostSelection, select_members_on_hosts
+from quaestor_actors.core.hosts.selector import MembersKnownOnHost, MultiHostMemberSelection, select_members_on_hosts
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, explain_unreachable_host, fetch_host_views
+from quaestor_actors.operations.queries.hosts import (
+    LOCAL_HOST_PLACEHOLDER,
+    explain_unreachable_host,
+    fetch_host_views,
+    send_requests_to_hosts,
+)
 from quaestor_actors.operations.queries.selection import build_unknown_member_error
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
@@ -31,7 +36,7 @@ WANTED_STATE_BY_COMMAND = {
 class CommandOutcome:
     """The outcome of sending a command to members."""
 
-    goals: tuple[MemberGoal, ...]
+    member_states_to_wait_for: tuple[MemberGoal, ...]
     """The states to wait for, one for each member whose host has received the command."""
     has_failed: bool = False
     """Whether some host has failed to carry out the command.
@@ -61,7 +66,7 @@ def run_member_command(
     chosen = _select_members(hosts, selectors, directory.name)
     if command is MemberCommand.RUN_NOW:
         _require_only_jobs(hosts, chosen)
-    answers = send_command(directory, command, chosen.members_by_host, by=by)
+    answers = send_member_command_to_hosts(directory, command, chosen.members_by_host, by=by)
     for host in chosen.skipped_hosts:
         emit_remark(f"left out: {explain_unreachable_host(hosts[host])}")
     goals: list[MemberGoal] = []
@@ -76,10 +81,10 @@ def run_member_command(
             goals += build_goals(
                 tree, answers[host].members, WANTED_STATE_BY_COMMAND[command], host=host, is_rolling=is_rolling
             )
-    return CommandOutcome(goals=tuple(goals), has_failed=has_failed)
+    return CommandOutcome(member_states_to_wait_for=tuple(goals), has_failed=has_failed)
 
 
-def _require_only_jobs(hosts: Mapping[str, HostView], chosen: MultiHostSelection) -> None:
+def _require_only_jobs(hosts: Mapping[str, HostView], chosen: MultiHostMemberSelection) -> None:
     for host, names in chosen.members_by_host.items():
         tree = hosts[host].tree
         for member in () if tree is None else tree.members:
@@ -89,7 +94,7 @@ def _require_only_jobs(hosts: Mapping[str, HostView], chosen: MultiHostSelection
                 raise ConflictError(f"{agent} has no schedule, so it is no job; nothing was done; {remedy}")
 
 
-def _select_members(hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str) -> MultiHostSelection:
+def _select_members(hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str) -> MultiHostMemberSelection:
     """Resolve selectors to the members on the reachable hosts.
 
     Raises:
@@ -97,7 +102,7 @@ def _select_members(hosts: Mapping[str, HostView], selectors: Iterable[str], clu
         OperationError: a selector names only members of a host that cannot be reached.
     """
     known = {
-        name: HostMembers(
+        name: MembersKnownOnHost(
             members=None if host.tree is None else tuple(member.member for member in host.tree.members),
             is_reachable=host.is_current,
         )
@@ -112,7 +117,7 @@ def _select_members(hosts: Mapping[str, HostView], selectors: Iterable[str], clu
     return chosen
 
 
-def send_command(
+def send_member_command_to_hosts(
     directory: Path, command: MemberCommand, members: Mapping[str, tuple[str, ...]], *, by: str = ""
 ) -> dict[str, CommandReply]:
     """Send a command to the hosts of the given members, and return the replies by host.
@@ -124,8 +129,8 @@ def send_command(
     requests = {
         host: CommandRequest(request_id="", command=command, selectors=names, by=by) for host, names in members.items()
     }
-    _, answers = ask_hosts(directory, requests)
-    if (reply := answers.get(THIS_HOST)) is not None and reply.unknown:
+    _, answers = send_requests_to_hosts(directory, requests)
+    if (reply := answers.get(LOCAL_HOST_PLACEHOLDER)) is not None and reply.unknown:
         names = ", ".join(map(repr, reply.unknown))
         raise ConflictError(
             f"the cluster {directory.name!r} has no member {names}; nothing was done. Its configuration has changed"

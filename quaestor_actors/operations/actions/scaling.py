@@ -9,11 +9,16 @@ from quaestor_actors.actors.messages.operator import ScaleReply, ScaleRequest
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.changes.plan import PlanAction
-from quaestor_actors.core.hosts.selector import match_name_ignoring_case, qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name, match_name_ignoring_case
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, explain_unreachable_host, read_own_host_name
+from quaestor_actors.operations.queries.hosts import (
+    LOCAL_HOST_PLACEHOLDER,
+    explain_unreachable_host,
+    read_own_host_name,
+    send_requests_to_hosts,
+)
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_plan_goals
 
 
@@ -30,7 +35,7 @@ class ScaleOutcome:
 
     The tuple is empty if the agent already has the requested number of members, or if the scaling was refused.
     """
-    goals: tuple[MemberGoal, ...] = ()
+    member_states_to_wait_for: tuple[MemberGoal, ...] = ()
     refusal: str = ""
     """The message that says why the agent was not scaled, or an empty string."""
 
@@ -55,7 +60,7 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
     agents = [each.agent for each in before.agents]
     agent = match_name_ignoring_case(agent, agents)
     reply = _send_scale_request(directory, other_host, ScaleRequest(request_id="", agent=agent, count=count, by=by))
-    scaled = ScaleOutcome(agent=qualify_with_host(agent, host), host=other_host)
+    scaled = ScaleOutcome(agent=append_host_to_member_name(agent, host), host=other_host)
     if (refused := reply.refused) is not None:
         if refused.is_unknown:
             # Only a wrong name needs this.
@@ -70,7 +75,7 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
     goals = tuple(
         each if each.outcome is WantedState.GONE else replace(each, outcome=WantedState.SERVING) for each in found
     )
-    return replace(scaled, actions=reply.plan.actions, goals=goals)
+    return replace(scaled, actions=reply.plan.actions, member_states_to_wait_for=goals)
 
 
 def _split_agent_and_host(text: str, here: str) -> tuple[str, str]:
@@ -100,14 +105,15 @@ def _find_agent_host(directory: Path, other_host: str, agent: str) -> tuple[str,
         NotRunningError: this host's root has ended, or does not answer.
     """
     status = StatusRequest(request_id="")
-    hosts, _ = ask_hosts(directory, status if other_host else {THIS_HOST: status})
+    hosts, _ = send_requests_to_hosts(directory, status if other_host else {LOCAL_HOST_PLACEHOLDER: status})
     host = next((each for each in hosts.values() if each.name.lower() == other_host.lower()), None)
     if host is None:
         hint = f"`{format_advised_command('hosts')}` shows them"
         raise ConflictError(f"the cluster {directory.name!r} has no host {other_host!r}; nothing was done ({hint})")
     if not host.is_current or host.tree is None:
         raise OperationError(
-            f"{qualify_with_host(agent, other_host)!r} is on {explain_unreachable_host(host)}; nothing was done"
+            f"{append_host_to_member_name(agent, other_host)!r} is on {explain_unreachable_host(host)}; "
+            "nothing was done"
         )
     return host.name, host.tree
 
@@ -119,7 +125,7 @@ def _send_scale_request(directory: Path, host: str, request: ScaleRequest) -> Sc
         OperationError: the host does not answer.
         NotRunningError: this host's root has ended, or does not answer.
     """
-    _, answers = ask_hosts(directory, {host: request})
+    _, answers = send_requests_to_hosts(directory, {host: request})
     reply = answers.get(host)
     if not isinstance(reply, ScaleReply):
         who = host or "the cluster"

@@ -19,21 +19,21 @@ from quaestor_actors.core.states import (
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status
-from quaestor_actors.operations.views.changes import IN_TRIAL_OUTCOMES
+from quaestor_actors.operations.views.changes import CONFIG_OUTCOMES_DURING_TRIAL
 from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
-from quaestor_actors.operations.waiting.outcome import RequestedChange, WantedConfiguration
+from quaestor_actors.operations.waiting.outcome import AwaitedConfiguration, RequestedChange
 from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
 from quaestor_actors.transport.running_clusters import format_launch_command
 
-LAUNCHER_TIMEOUT_S = 35.0
+LAUNCHER_RELOAD_TIMEOUT_S = 35.0
 """The seconds that a command waits for the launcher to reread the configuration and pass it to the root."""
-_REVERTED_RESULTS = frozenset({ConfigurationOutcome.ABORTED, ConfigurationOutcome.ROLLED_BACK})
+_ABORTED_OR_ROLLED_BACK_OUTCOMES = frozenset({ConfigurationOutcome.ABORTED, ConfigurationOutcome.ROLLED_BACK})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TrialDecision:
+class PromoteOrAbortDecision:
     """A decision to promote or abort a configuration on trial, and what it changes."""
 
     action: ConfigurationAction
@@ -41,7 +41,7 @@ class TrialDecision:
     """The status of the configuration on trial that is to be promoted or aborted."""
     affected_members: tuple[str, ...]
     """The members that get another configuration."""
-    goals: tuple[MemberGoal, ...]
+    member_states_to_wait_for: tuple[MemberGoal, ...]
     """The states that members must reach before the promotion or abort is complete.
 
     A member that an operator has stopped has no entry, because it stays stopped.
@@ -54,7 +54,7 @@ class TrialDecision:
     """
 
 
-def prepare_promotion(directory: Path) -> TrialDecision:
+def prepare_promotion(directory: Path) -> PromoteOrAbortDecision:
     """Return the decision to give all members the configuration that the canaries have.
 
     Raises:
@@ -71,18 +71,20 @@ def prepare_promotion(directory: Path) -> TrialDecision:
     removed_members = tuple(each.member for each in sort_members(before) if each.member in before.to_remove)
     decision = _build_decision(ConfigurationAction.PROMOTE, before, change, others)
     goals = (
-        *decision.goals,
+        *decision.member_states_to_wait_for,
         *build_goals(before, before.to_add, WantedState.REPLACED),
         *build_goals(before, removed_members, WantedState.GONE),
     )
-    return replace(decision, goals=goals, added_members=before.to_add, removed_members=removed_members)
+    return replace(
+        decision, member_states_to_wait_for=goals, added_members=before.to_add, removed_members=removed_members
+    )
 
 
 def _can_promote(change: ConfigurationView) -> bool:
-    return bool(change.canary) and change.result in IN_TRIAL_OUTCOMES
+    return bool(change.canary) and change.result in CONFIG_OUTCOMES_DURING_TRIAL
 
 
-def prepare_abort(directory: Path) -> TrialDecision:
+def prepare_abort(directory: Path) -> PromoteOrAbortDecision:
     """Return the decision to restore the last good configuration.
 
     Raises:
@@ -93,7 +95,7 @@ def prepare_abort(directory: Path) -> TrialDecision:
     if (
         change is None
         or change.former is None
-        or change.result not in {*IN_TRIAL_OUTCOMES, ConfigurationOutcome.PAUSED}
+        or change.result not in {*CONFIG_OUTCOMES_DURING_TRIAL, ConfigurationOutcome.PAUSED}
     ):
         back = f"`{format_advised_command('rollback')}` restores a previous one"
         raise ConflictError(f"no configuration is on trial in the cluster {directory.name!r}; {back}")
@@ -109,19 +111,19 @@ def _list_affected_members(tree: TreeView) -> list[MemberView]:
 
 def _build_decision(
     step: ConfigurationAction, before: TreeView, change: ConfigurationView, affected_members: Iterable[MemberView]
-) -> TrialDecision:
+) -> PromoteOrAbortDecision:
     members = tuple(affected_members)
     restarted = [each.member for each in members if each.state != MemberState.STOPPED or each.completed]
-    return TrialDecision(
+    return PromoteOrAbortDecision(
         action=step,
         change=change,
         affected_members=tuple(each.member for each in members),
-        goals=build_goals(before, restarted, WantedState.RESTARTED),
+        member_states_to_wait_for=build_goals(before, restarted, WantedState.RESTARTED),
     )
 
 
 def submit_decision(
-    directory: Path, decision: TrialDecision, *, by: str, confirm: Callable[[], None] | None = None
+    directory: Path, decision: PromoteOrAbortDecision, *, by: str, confirm: Callable[[], None] | None = None
 ) -> RequestedChange:
     """Send a promote or abort decision to the launcher, and return the change to wait for once it is accepted.
 
@@ -144,46 +146,48 @@ def submit_decision(
         confirm()
     step, number = decision.action, decision.change.number
     # A launcher of 0.2.0 does not check the number.
-    if not _is_undecided(decision, now := fetch_local_status(directory).tree.change):
+    if not _is_trial_still_undecided(decision, now := fetch_local_status(directory).tree.change):
         raise _build_conflict_error(decision, now)
     ask_root(
         directory, lambda request_id: ReloadRequest(request_id=request_id, step=step, by=by, entry=number), ReloadReply
     )
-    now = wait_for_launcher(directory, lambda tree: not _is_undecided(decision, tree.change)).change
+    now = wait_until_launcher_has_reloaded(
+        directory, lambda tree: not _is_trial_still_undecided(decision, tree.change)
+    ).change
     is_promotion = step is ConfigurationAction.PROMOTE
-    if now is None or now.number != number or not (is_promotion or now.result in _REVERTED_RESULTS):
+    if now is None or now.number != number or not (is_promotion or now.result in _ABORTED_OR_ROLLED_BACK_OUTCOMES):
         raise _build_conflict_error(decision, now)
-    wanted = WantedConfiguration(
-        number=number, needs_successful_trial=is_promotion, needs_all_members_serving=is_promotion
+    wanted = AwaitedConfiguration(
+        number=number, must_pass_trial=is_promotion, must_untouched_members_serve=is_promotion
     )
-    return RequestedChange(title=step.value, goals=decision.goals, configuration=wanted)
+    return RequestedChange(display_name=step.value, goals=decision.member_states_to_wait_for, configuration=wanted)
 
 
-def _is_undecided(decision: TrialDecision, now: ConfigurationView | None) -> bool:
+def _is_trial_still_undecided(decision: PromoteOrAbortDecision, now: ConfigurationView | None) -> bool:
     """Return whether the configuration that `decision` is about still awaits that promotion or abort."""
     if now is None or now.number != decision.change.number:
         return False
     return (
         _can_promote(now)
         if decision.action is ConfigurationAction.PROMOTE
-        else now.result in {*IN_TRIAL_OUTCOMES, ConfigurationOutcome.PAUSED}
+        else now.result in {*CONFIG_OUTCOMES_DURING_TRIAL, ConfigurationOutcome.PAUSED}
     )
 
 
-def _build_conflict_error(decision: TrialDecision, now: ConfigurationView | None) -> ConflictError:
+def _build_conflict_error(decision: PromoteOrAbortDecision, now: ConfigurationView | None) -> ConflictError:
     current = (
         "" if now is None else f": configuration {now.number} is {format_state(now.result)} ({now.how} by {now.by})"
     )
     return ConflictError(f"configuration {decision.change.number} no longer waits for {decision.action.value}{current}")
 
 
-def wait_for_launcher(directory: Path, is_done: Callable[[TreeView], bool]) -> TreeView:
+def wait_until_launcher_has_reloaded(directory: Path, is_done: Callable[[TreeView], bool]) -> TreeView:
     """Poll the supervision tree until `is_done` shows that the launcher has acted, and return that tree.
 
     Raises:
         OperationError: the launcher has not done it in time.
     """
-    deadline = time.monotonic() + LAUNCHER_TIMEOUT_S
+    deadline = time.monotonic() + LAUNCHER_RELOAD_TIMEOUT_S
     while time.monotonic() < deadline:
         # The root may be replaced meanwhile; its successor answers.
         with contextlib.suppress(NotRunningError):

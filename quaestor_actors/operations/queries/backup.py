@@ -8,11 +8,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.view import HostView, JobView, MemberView
-from quaestor_actors.core.backup.contents import Backup, JobName, select_group
+from quaestor_actors.core.backup.contents import Backup, JobHistoryKey, select_group
 from quaestor_actors.core.job.record import JobHistory, parse_job_record
 from quaestor_actors.core.peers import keys
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.queries.backup_etcd import BackupEtcd, find_cluster_etcd, list_daemon_etcds
+from quaestor_actors.operations.queries.backup_etcd import EtcdToBackUpOrRestore, find_cluster_etcd, list_daemon_etcds
 from quaestor_actors.operations.queries.hosts import explain_unreachable_host, fetch_host_views, find_running_cluster
 from quaestor_actors.operations.remarks import emit_remark
 
@@ -38,8 +38,10 @@ def collect_backup(cluster: str | None, group: str | None) -> Backup:
         if cluster is not None:
             raise
         return _read_backup_from_etcd(_find_only_etcd(etcds, error), keys.build_backup_source_key("", ""))
-    etcd = find_cluster_etcd(directory, etcds) or min(etcds.values(), key=lambda each: not each.is_local, default=None)
-    for name in sorted(name for each in etcds.values() if etcd and each.name != etcd.name for name in each.groups):
+    etcd = find_cluster_etcd(directory, etcds) or min(
+        etcds.values(), key=lambda each: not each.is_single_machine_etcd, default=None
+    )
+    for name in sorted(name for each in etcds.values() if etcd and each.name != etcd.name for name in each.group_names):
         emit_remark(f"left out: the group {name} uses another etcd, so it needs a backup with --group")
     backup = (
         Backup(taken_at=time.time())
@@ -57,56 +59,56 @@ def list_floating_members(hosts: Mapping[str, HostView]) -> set[str]:
     return {place.member for view in views if view is not None for place in view.places}
 
 
-def list_members(hosts: Mapping[str, HostView]) -> list[tuple[JobName, MemberView, bool]]:
+def list_members(hosts: Mapping[str, HostView]) -> list[tuple[JobHistoryKey, MemberView, bool]]:
     """Return a tuple for each member: its agent and host, its last reported view, and whether it floats."""
     trees, floating = (
         {name: host.tree for name, host in hosts.items() if host.tree is not None},
         list_floating_members(hosts),
     )
     return [
-        (JobName(each.agent, host), each, each.member in floating)
+        (JobHistoryKey(each.agent, host), each, each.member in floating)
         for host, tree in trees.items()
         for each in tree.members
     ]
 
 
-def _find_group_etcd(group: str, etcds: Mapping[str, BackupEtcd]) -> BackupEtcd:
+def _find_group_etcd(group: str, etcds: Mapping[str, EtcdToBackUpOrRestore]) -> EtcdToBackUpOrRestore:
     if not etcds:
         raise NotRunningError(f"no process here has joined a group: run this on a machine with a member of {group}")
     for etcd in etcds.values():
-        if group in etcd.groups:
+        if group in etcd.group_names:
             return etcd
     raise ConflictError(f"there is no group {group!r} (`quaestor peers` shows the groups here)")
 
 
-def _find_only_etcd(etcds: Mapping[str, BackupEtcd], no_cluster: NotRunningError) -> BackupEtcd:
-    used = [each for each in etcds.values() if each.groups] or list(etcds.values())
+def _find_only_etcd(etcds: Mapping[str, EtcdToBackUpOrRestore], no_cluster: NotRunningError) -> EtcdToBackUpOrRestore:
+    used = [each for each in etcds.values() if each.group_names] or list(etcds.values())
     if not used:
         raise NotRunningError(f"no process here has joined a group, and {no_cluster}")
     if len(used) > 1:
-        groups = ", ".join(sorted(name for each in used for name in each.groups))
+        groups = ", ".join(sorted(name for each in used for name in each.group_names))
         raise OperationError(f"the groups here use several etcds; name one of them with --group: {groups}")
     return used[0]
 
 
-def _read_backup_from_etcd(etcd: BackupEtcd, source_key: str) -> Backup:
+def _read_backup_from_etcd(etcd: EtcdToBackUpOrRestore, source_key: str) -> Backup:
     # The backup of a cluster without etcd needs no gRPC.
     from quaestor_actors.adapters.etcd.backup import ensure_backup_source_id, read_snapshot
 
-    if refusal := etcd.run_with_store(lambda store: ensure_backup_source_id(store, source_key)):
+    if refusal := etcd.connect_and_run(lambda store: ensure_backup_source_id(store, source_key)):
         emit_remark(f"replacing this backup may need --force, because its source cannot be noted in etcd: {refusal}")
-    stored = etcd.run_with_store(lambda store: read_snapshot(store, etcd.cluster))
+    stored = etcd.connect_and_run(lambda store: read_snapshot(store, etcd.cluster))
     jobs = {}
     for agent, text in stored.job_records.items():
         try:
-            jobs[JobName(agent)] = parse_job_record(text)
+            jobs[JobHistoryKey(agent)] = parse_job_record(text)
         except ValueError as error:
             emit_remark(f"left out: the record of {agent} in etcd cannot be read: {error}")
     joined = {name for name, group in stored.groups.items() if group.members}
     return Backup(
         taken_at=time.time(),
-        source_id=stored.backup_source_ids.get(source_key, ""),
-        is_from_local_etcd=etcd.is_local,
+        source_id=stored.data_set_ids_by_key.get(source_key, ""),
+        is_from_local_etcd=etcd.is_single_machine_etcd,
         highest_revision=stored.highest_revision,
         groups=frozenset(joined | {name.group for name in stored.values}),
         values=stored.values,
@@ -115,7 +117,7 @@ def _read_backup_from_etcd(etcd: BackupEtcd, source_key: str) -> Backup:
     )
 
 
-def _collect_job_records(directory: Path) -> dict[JobName, JobHistory]:
+def _collect_job_records(directory: Path) -> dict[JobHistoryKey, JobHistory]:
     """Return the history of each job that does not float, built from the status that its host reports.
 
     Hosts keep these histories in files, but their status includes all that a restore needs.
@@ -137,7 +139,7 @@ def _build_job_record(job: JobView) -> JobHistory:
     return JobHistory(
         runs=job.runs,
         paused="stopped before the backup" if job.paused else "",
-        last_conclusive_run=job.verdict,
+        last_succeeded_or_failed_run=job.verdict,
         last_success_at=job.succeeded_at,
         totals=dict(job.totals),
     )

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import quote
 
 from quaestor_actors.adapters.records import store_file
-from quaestor_actors.cluster.control_socket import open_short_address
+from quaestor_actors.cluster.control_socket import open_unix_socket_address
 from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES, DatabaseSpace, EtcdQuotaSettings
 from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, ClientTls, join_address, split_address
 from quaestor_actors.core.peers import keys
@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BackupEtcd:
+class EtcdToBackUpOrRestore:
     """An etcd to back up or restore, with its connection settings and the cluster and groups that use it."""
 
     name: str
@@ -37,16 +37,16 @@ class BackupEtcd:
     """The connection settings. A Unix socket in them is relative to the peers daemon's directory."""
     cluster: str = ""
     """The name of the cluster whose records this etcd holds, or an empty string if only groups use it."""
-    is_local: bool = False
+    is_single_machine_etcd: bool = False
     """Whether this is the peers daemon's own etcd, for this machine alone."""
-    groups: frozenset[str] = frozenset()
+    group_names: frozenset[str] = frozenset()
     """The names of the groups that the local peers daemon reports as using this etcd."""
-    old_daemon_pid: int = 0
+    outdated_peers_daemon_pid: int = 0
     """The pid of the peers daemon, if it uses this etcd and is too old to support restores."""
 
-    def run_with_store(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
+    def connect_and_run(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
         """Connect to the etcd, call `work` with the store, and return its result."""
-        return asyncio.run(self._run_with_store(work))
+        return asyncio.run(self._connect_and_run_async(work))
 
     def read_database_usage(self) -> DatabaseSpace | None:
         """Return the database usage of the fullest etcd server, or None if no server reports it.
@@ -55,15 +55,15 @@ class BackupEtcd:
         """
         return asyncio.run(self._read_database_usage())
 
-    async def _run_with_store(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
+    async def _connect_and_run_async(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
         # The backup of a cluster without etcd needs no gRPC.
         from quaestor_actors.adapters.etcd.store import EtcdStore
 
         # The adapter logs its errors, and a command raises them.
         log = logging.getLogger("quaestor.backup")
         log.addHandler(logging.NullHandler())
-        with self._resolve_spec() as spec:
-            store = EtcdStore(spec, environ=os.environ, log=log, readable_key=keys.PREFIX)
+        with self._open_spec_with_usable_socket_path() as spec:
+            store = EtcdStore(spec, environ=os.environ, log=log, readable_key=keys.GROUP_KEYS_PREFIX)
             try:
                 return await work(store)
             finally:
@@ -73,32 +73,38 @@ class BackupEtcd:
         # This import needs gRPC, too.
         from quaestor_actors.adapters.etcd.space import DatabaseSizeReader
 
-        rules = EtcdQuotaSettings(is_managed=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_local else 0)
-        with self._resolve_spec() as spec:
+        rules = EtcdQuotaSettings(
+            is_managed=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_single_machine_etcd else 0
+        )
+        with self._open_spec_with_usable_socket_path() as spec:
             async with aclosing(DatabaseSizeReader([spec], rules, environ=os.environ)) as reader:
                 return await reader.read()
 
     @contextmanager
-    def _resolve_spec(self) -> Iterator[StoreSpec]:
+    def _open_spec_with_usable_socket_path(self) -> Iterator[StoreSpec]:
         host = self.spec.endpoints[0][0]
         if not host.startswith(UNIX_SOCKET_PREFIX):
             yield self.spec
             return
-        with open_short_address(get_daemon_directory(), host.removeprefix(UNIX_SOCKET_PREFIX)) as path:
+        with open_unix_socket_address(get_daemon_directory(), host.removeprefix(UNIX_SOCKET_PREFIX)) as path:
             yield replace(self.spec, endpoints=((UNIX_SOCKET_PREFIX + quote(os.fsencode(path), safe="/:"), 0),))
 
 
-def find_cluster_etcd(directory: Path, daemon_etcds: Mapping[str, BackupEtcd]) -> BackupEtcd | None:
+def find_cluster_etcd(
+    directory: Path, daemon_etcds: Mapping[str, EtcdToBackUpOrRestore]
+) -> EtcdToBackUpOrRestore | None:
     """Return the etcd of the running cluster with this runtime directory, or None if it has none."""
-    found = store_file.read_stores(directory)
+    found = store_file.read_cluster_etcd_settings(directory)
     if found is None or not found.stores:
         return None
     spec = found.stores[0]
     name = ", ".join(join_address(*each) for each in spec.endpoints)
-    return replace(daemon_etcds.get(name) or BackupEtcd(name=name, spec=spec), spec=spec, cluster=directory.name)
+    return replace(
+        daemon_etcds.get(name) or EtcdToBackUpOrRestore(name=name, spec=spec), spec=spec, cluster=directory.name
+    )
 
 
-def list_daemon_etcds() -> dict[str, BackupEtcd]:
+def list_daemon_etcds() -> dict[str, EtcdToBackUpOrRestore]:
     """Return each etcd that this user's peers daemon uses, keyed by its name; empty if no daemon runs.
 
     Raises:
@@ -109,12 +115,12 @@ def list_daemon_etcds() -> dict[str, BackupEtcd]:
         return {}
     # Members with different leases have a store each, in the same etcd.
     return {
-        store["etcd"]: BackupEtcd(
+        store["etcd"]: EtcdToBackUpOrRestore(
             name=store["etcd"],
             spec=_build_store_spec(store),
-            is_local=store["is_own"] and not store["hosts"],
-            groups=frozenset(each["group"] for each in store["groups"]),
-            old_daemon_pid=0 if "offset" in store else daemon_status["pid"],
+            is_single_machine_etcd=store["is_own"] and not store["hosts"],
+            group_names=frozenset(each["group"] for each in store["groups"]),
+            outdated_peers_daemon_pid=0 if "offset" in store else daemon_status["pid"],
         )
         for store in daemon_status["stores"]
     }
@@ -126,7 +132,7 @@ def _build_store_spec(store: DaemonEtcdSnapshot) -> StoreSpec:
         from quaestor_actors.peers import own_etcd, stores
 
         here = [split_address(each["address"]) for each in store["hosts"] if each["is_here"]]
-        return stores.build_multi_host_etcd_spec(here[0]) if here else own_etcd.OWN_ETCD_SPEC
+        return stores.build_multi_host_etcd_spec(here[0]) if here else own_etcd.STANDALONE_ETCD_SPEC
     files = store["tls"]
     return StoreSpec(
         endpoints=tuple(map(split_address, store["endpoints"])),

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.records.event_log import ClusterEventReader
 from quaestor_actors.operations.queries.hosts import index_hosts_by_name
-from quaestor_actors.operations.queries.records import open_host_records, require_log_directory
+from quaestor_actors.operations.queries.records import create_remote_log_fetcher, require_log_directory
 from quaestor_actors.operations.views.canary import CanaryCohort, build_canary_cohorts
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.util.bounded import UnresponsiveError
@@ -30,7 +30,7 @@ def compare_canary_members(directory: Path, status: ClusterStatus) -> list[Canar
     }
     agents = {name: tuple(each.agent for each in tree.agents if each.affected) for name, tree in trees.items()}
     since = {name: tree.change.at for name, tree in trees.items() if tree.change is not None and agents[name]}
-    others = open_host_records(directory).fetch_events({name: agents[name] for name in since}, since)
+    others = create_remote_log_fetcher(directory).fetch_events({name: agents[name] for name in since}, since)
     events = {name: reply.events for name, reply in others.items()}
     if (begun := since.get(status.own_host)) is not None:
         # `status` has a line for that.

@@ -27,7 +27,7 @@ from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
 from quaestor_actors.util.directory_names import find_current_directory
 
 REAP_TIMEOUT_S = 1.0
-PATH_TIMEOUT_S = 4.0
+FILE_OR_NAME_LOOKUP_TIMEOUT_S = 4.0
 """The seconds that the process which reads the configuration waits for one file access or name lookup.
 
 The limit is generous, because a file system may have to be mounted first, and no agent is delayed meanwhile.
@@ -37,7 +37,7 @@ CRASH_EXIT_CODE = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConfigurationReading:
+class ConfigurationReadResult:
     """The result of reading a configuration: the parsed settings (`spec`), the files, and the warnings."""
 
     spec: ClusterSpec
@@ -46,9 +46,9 @@ class ConfigurationReading:
 
     Some may not exist yet.
     """
-    loaded_files: tuple[Path, ...] = ()
+    loaded_file_paths: tuple[Path, ...] = ()
     """The files that were read."""
-    remarks: tuple[str, ...]
+    warnings: tuple[str, ...]
     """Warnings about settings that may not do what the user expects."""
     configuration: Configuration
     """The raw contents of the configuration files, for the configuration history."""
@@ -64,13 +64,13 @@ class ConfigurationReading:
 class ConfigurationReader:
     """A child process that reads a configuration while its parent does other work."""
 
-    def __init__(self, read: Callable[[Path | None], ConfigurationReading], directory: Path | None) -> None:
+    def __init__(self, read: Callable[[Path | None], ConfigurationReadResult], directory: Path | None) -> None:
         """Fork a child process that reads the configuration in a directory, or in the default locations if None.
 
         Raises:
             OperationError: the child process does not start.
         """
-        self.began_at_ns = time.time_ns()
+        self.reading_started_at_ns = time.time_ns()
         try:
             self._result_pipe, child_end = Pipe(duplex=False)
             sys.stdout.flush()
@@ -86,7 +86,7 @@ class ConfigurationReader:
         """Return a descriptor that becomes readable when `wait_for_result` has an answer."""
         return self._result_pipe.fileno()
 
-    def wait_for_result(self, *, allow_missing: bool = False) -> ConfigurationReading:
+    def wait_for_result(self, *, allow_missing: bool = False) -> ConfigurationReadResult:
         """Wait for the child process to finish reading, and return the configuration.
 
         Args:
@@ -110,14 +110,14 @@ class ConfigurationReader:
             if answer.spec is None or not allow_missing:
                 raise answer
             file, remarks = Path(answer.leading_file), tuple(map(str, answer.faults))
-            return ConfigurationReading(
+            return ConfigurationReadResult(
                 spec=answer.spec,
                 watched_files=(file,),
-                remarks=remarks,
+                warnings=remarks,
                 configuration=answer.configuration,
                 prerequisite_error=answer,
             )
-        reading: ConfigurationReading = answer
+        reading: ConfigurationReadResult = answer
         return reading
 
     def cancel(self) -> None:
@@ -147,14 +147,14 @@ class ConfigurationReader:
 
 
 def _read_config_and_exit(
-    answer: Connection, read: Callable[[Path | None], ConfigurationReading], directory: Path | None
+    answer: Connection, read: Callable[[Path | None], ConfigurationReadResult], directory: Path | None
 ) -> NoReturn:
     code = CRASH_EXIT_CODE
     try:
         # Ctrl+C reaches the parent, too, which reports it.
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-        bounded.set_max_timeout(PATH_TIMEOUT_S)
-        _read_and_send_result(answer, read, directory)
+        bounded.set_max_timeout(FILE_OR_NAME_LOOKUP_TIMEOUT_S)
+        _read_config_and_send_to_parent(answer, read, directory)
         code = 0
     except Exception:  # noqa: BLE001 - nothing above this function may run in the child
         sys.excepthook(*sys.exc_info())
@@ -165,11 +165,11 @@ def _read_config_and_exit(
         os._exit(code)
 
 
-def _read_and_send_result(
-    answer: Connection, read: Callable[[Path | None], ConfigurationReading], directory: Path | None
+def _read_config_and_send_to_parent(
+    answer: Connection, read: Callable[[Path | None], ConfigurationReadResult], directory: Path | None
 ) -> None:
     try:
-        outcome: ConfigurationReading | ConfigError = read(directory)
+        outcome: ConfigurationReadResult | ConfigError = read(directory)
     except ConfigError as error:
         outcome = error
     except UnresponsiveError as error:
@@ -183,8 +183,8 @@ def _read_and_send_result(
 
 
 def read_with_launcher_environment(
-    read: Callable[[Path | None], ConfigurationReading], directory: Path | None, *, cluster: str | None = None
-) -> ConfigurationReading:
+    read: Callable[[Path | None], ConfigurationReadResult], directory: Path | None, *, cluster: str | None = None
+) -> ConfigurationReadResult:
     """Read a configuration with the environment of the cluster's launcher, if one is running.
 
     Call this in a separate process.
@@ -198,12 +198,12 @@ def read_with_launcher_environment(
             cluster.
         cluster: its name, needed if several run.
     """
-    from quaestor_actors.adapters.records.launchers import adopt_process_environment, find_launched_cluster
+    from quaestor_actors.adapters.records.launchers import copy_env_and_cwd_from_process, find_launched_cluster
     from quaestor_actors.adapters.records.launchers import find_config_directory as find_launch_directory
 
     if directory is None and not _has_configuration(find_current_directory()):
         directory = find_launch_directory(os.environ, cluster)
-    here: ConfigurationReading | ConfigError
+    here: ConfigurationReadResult | ConfigError
     name: str | None
     try:
         here = read(directory)
@@ -214,14 +214,14 @@ def read_with_launcher_environment(
     if launched is not None:
         # The launcher may have ended meanwhile, or belong to another user.
         with contextlib.suppress(OSError):
-            adopt_process_environment(launched.launcher_pid)
+            copy_env_and_cwd_from_process(launched.launcher_pid)
             return _with_limit_warnings(_with_open_file_warnings(read(launched.directory)), launched.launcher_pid)
     if isinstance(here, ConfigError):
         raise here
     return _with_limit_warnings(_with_open_file_warnings(here), None if launched is None else launched.launcher_pid)
 
 
-def _with_open_file_warnings(reading: ConfigurationReading) -> ConfigurationReading:
+def _with_open_file_warnings(reading: ConfigurationReadResult) -> ConfigurationReadResult:
     """Return the result with a warning for each configuration file that a process still has open for writing.
 
     Such a file may be incomplete, so a launcher would not apply it yet.
@@ -230,25 +230,28 @@ def _with_open_file_warnings(reading: ConfigurationReading) -> ConfigurationRead
     from quaestor_actors.core.changes.unfinished_files import describe_open_file
 
     open_files = filter(FileWriteDetector().is_open_for_writing, reading.configuration.contents_with_env_files)
-    return replace(reading, remarks=(*reading.remarks, *map(describe_open_file, open_files)))
+    return replace(reading, warnings=(*reading.warnings, *map(describe_open_file, open_files)))
 
 
-def _with_limit_warnings(reading: ConfigurationReading, launcher: int | None) -> ConfigurationReading:
+def _with_limit_warnings(reading: ConfigurationReadResult, launcher: int | None) -> ConfigurationReadResult:
     """Return the result with a warning for each CPU or memory limit that the launcher is not allowed to set.
 
     `launcher` is its pid. If it is None, no launcher runs, and the permissions of this command are checked instead.
     """
     if not any(agent.has_limits for agent in reading.spec.agents):
         return reading
-    from quaestor_actors.adapters.members.limit_rights import detect_cgroup_rights, find_unenforceable_limits
+    from quaestor_actors.adapters.members.limit_rights import (
+        detect_launcher_cgroup_permissions,
+        find_unenforceable_limits,
+    )
     from quaestor_actors.adapters.records.runtime_directory import find_runtime_base_directory
 
     # The command is the parent of this process.
-    rights = detect_cgroup_rights(
+    rights = detect_launcher_cgroup_permissions(
         launcher or os.getppid(), find_runtime_base_directory(os.environ) / reading.spec.name / "agents"
     )
     warnings = map(str, find_unenforceable_limits(reading.spec, rights, is_running=launcher is not None))
-    return replace(reading, remarks=(*reading.remarks, *warnings))
+    return replace(reading, warnings=(*reading.warnings, *warnings))
 
 
 def _has_configuration(directory: Path) -> bool:
@@ -268,7 +271,7 @@ def read_cluster_config(
     environ: Mapping[str, str] | None = None,
     is_tolerant: bool = False,
     previous: Configuration | None = None,
-) -> ConfigurationReading:
+) -> ConfigurationReadResult:
     """Read a cluster's configuration files from a directory or the default locations.
 
     Args:
@@ -296,11 +299,11 @@ def read_cluster_config(
         previous=previous,
         find_in_force=_find_config_in_force,
     )
-    return ConfigurationReading(
+    return ConfigurationReadResult(
         spec=loaded.spec,
         watched_files=list_files_to_watch(loaded.files, CLUSTER_FILE, LOAD_BALANCER_FILE),
-        loaded_files=(*loaded.files, *loaded.included_files),
-        remarks=loaded.warnings,
+        loaded_file_paths=(*loaded.files, *loaded.included_files),
+        warnings=loaded.warnings,
         configuration=loaded.configuration,
     )
 
@@ -311,13 +314,13 @@ def _find_config_in_force(cluster: str) -> Configuration | None:
 
     directory = runtime_directory.find_runtime_base_directory(os.environ) / cluster
     entry = (
-        history.HistoryStore(
+        history.ConfigurationHistoryStore(
             runtime_directory.find_log_directory(os.environ, directory) / history.HISTORY_DIRECTORY_NAME
         )
         .read()
         .entry_in_force
     )
-    return None if entry is None else kept_secrets.restore_secrets(entry.configuration, directory)
+    return None if entry is None else kept_secrets.fill_in_saved_secrets(entry.configuration, directory)
 
 
 def _find_config_directory(directory: Path | None, file_name: str, previous: Configuration | None) -> Path:
@@ -330,7 +333,7 @@ def _find_config_directory(directory: Path | None, file_name: str, previous: Con
     )
 
 
-def read_cluster_or_balancer_config(directory: Path | None, *, host: str | None = None) -> ConfigurationReading:
+def read_cluster_or_balancer_config(directory: Path | None, *, host: str | None = None) -> ConfigurationReadResult:
     """Read a cluster's configuration files, or else those of a standalone balancer.
 
     The arguments are those of `read_cluster_config`.
@@ -347,7 +350,7 @@ def read_cluster_or_balancer_config(directory: Path | None, *, host: str | None 
 
 def read_load_balancer_config(
     directory: Path | None, *, is_tolerant: bool = False, previous: Configuration | None = None
-) -> ConfigurationReading:
+) -> ConfigurationReadResult:
     """Read the configuration file of a standalone balancer.
 
     The arguments are those of `read_cluster_config`.
@@ -357,10 +360,10 @@ def read_load_balancer_config(
     found = _find_config_directory(directory, LOAD_BALANCER_FILE, previous)
     loaded = load_standalone_balancer(found, environ=os.environ, is_tolerant=is_tolerant, previous=previous)
     files = list_files_to_watch(loaded.files, LOAD_BALANCER_FILE)
-    return ConfigurationReading(
+    return ConfigurationReadResult(
         spec=loaded.spec,
         watched_files=files,
-        loaded_files=loaded.files,
-        remarks=loaded.warnings,
+        loaded_file_paths=loaded.files,
+        warnings=loaded.warnings,
         configuration=loaded.configuration,
     )

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.disk_errors import find_disk_error, list_write_errors
 from quaestor_actors.core.diagnosis.remedies import DISK_ERROR_REMEDY
-from quaestor_actors.operations.queries.records import read_log_write_error, require_log_directory
+from quaestor_actors.operations.queries.records import read_launcher_log_disk_error, require_log_directory
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.mounts import is_on_root_disk
 
@@ -26,4 +26,7 @@ def find_disk_errors(directory: Path) -> list[str]:
     if is_on_root_disk(str(logs)):
         return list_write_errors((directory, logs))
     # A write to a frozen file system would keep this process from ending.
-    return [*list_write_errors((directory,)), *filter(None, [read_log_write_error(directory) or find_disk_error(logs)])]
+    return [
+        *list_write_errors((directory,)),
+        *filter(None, [read_launcher_log_disk_error(directory) or find_disk_error(logs)]),
+    ]

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 from quaestor_actors.adapters.records.event_log import ClusterEventReader, filter_events
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.near_names import find_nearest_name, format_name_list
-from quaestor_actors.core.hosts.selector import ALL_SELECTORS, expand_selectors
+from quaestor_actors.core.hosts.selector import ALL_SELECTORS, expand_wildcard_selectors
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.group_events import GroupEventReader
-from quaestor_actors.operations.queries.host_records import HostRecords
-from quaestor_actors.operations.queries.records import MULTI_HOST_POLL_INTERVAL_S, POLL_INTERVAL_S
+from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
+from quaestor_actors.operations.queries.records import MULTI_HOST_FOLLOW_POLL_INTERVAL_S, POLL_INTERVAL_S
 from quaestor_actors.operations.views.events import HostEvent
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 MAX_EVENT_DELAY_S = 5.0
 """The seconds by which requests for a host's new events overlap, to catch events that are written late."""
-DEFAULT_EVENT_COUNT = 50
+DEFAULT_EVENT_DISPLAY_LIMIT = 50
 """The number of newest events to show if the user gives neither a number nor a period."""
 _NON_AGENT_FILE_STEMS = frozenset({"cluster", "hosts"})
 """The stems of the event files that belong to the root actor and the hosts actor instead of an agent."""
@@ -37,7 +37,7 @@ class AllHostsEventReader:
     All times are by the clock of this host.
     """
 
-    def __init__(self, logs: Path | None, records: HostRecords, selectors: Sequence[str]) -> None:
+    def __init__(self, logs: Path | None, records: RemoteLogFetcher, selectors: Sequence[str]) -> None:
         """Create a reader that starts at the oldest event.
 
         Args:
@@ -46,19 +46,19 @@ class AllHostsEventReader:
             selectors: members, agents, actors or groups, with or without a host. An empty sequence selects all.
         """
         self._log_directory = logs
-        self._cluster_events = None if logs is None else ClusterEventReader(logs)
-        self._group_events = GroupEventReader()
-        self._host_records = records
-        self._agents = [] if logs is None else list_agents_with_events(logs)
+        self._local_cluster_event_reader = None if logs is None else ClusterEventReader(logs)
+        self._group_event_reader = GroupEventReader()
+        self._remote_log_fetcher = records
+        self._names_of_agents_with_events = [] if logs is None else list_agents_with_events(logs)
         self._selectors_by_host = {
-            host: self._normalize_selectors(names) for host, names in records.group_selectors_by_host(selectors).items()
+            host: self._normalize_selectors(names) for host, names in records.split_selectors_by_host(selectors).items()
         }
         self._last_answered_at_by_host: dict[str, float] = {}
         """The monotonic time of the last request that each host has answered, by host."""
         self._recent_remote_events: dict[HostEvent, None] = {}
         """The recent events of other hosts, kept to drop duplicates because successive requests overlap."""
         self.warnings: tuple[str, ...] = ()
-        self.poll_interval_s = MULTI_HOST_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
+        self.poll_interval_s = MULTI_HOST_FOLLOW_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
         self.has_other_hosts = records.has_other_hosts
 
     def read_newest_events(self, period: Period, count: int | None) -> list[HostEvent]:
@@ -72,17 +72,17 @@ class AllHostsEventReader:
             NotRunningError: this host's root has ended, or does not answer.
         """
         since, until = period.since or 0.0, period.until
-        answers = self._host_records.fetch_events(
+        answers = self._remote_log_fetcher.fetch_events(
             self._selectors_by_host, dict.fromkeys(self._selectors_by_host, since), count, until=until
         )
-        self._host_records.report_unresponsive_hosts(self._selectors_by_host, answers)
+        self._remote_log_fetcher.warn_about_unresponsive_hosts(self._selectors_by_host, answers)
         self._last_answered_at_by_host = dict.fromkeys(self._selectors_by_host, time.monotonic())
         warnings = [f"there are older events on {host} itself" for host, reply in answers.items() if reply.is_cut]
         # A host of an earlier version does not know the end of the period.
         others = [host_event for host_event in _extract_events(answers) if period.contains(host_event.event.at)]
         self._recent_remote_events = dict.fromkeys(others)
         found = _sort_by_time([*self._read_local_events(since=since, until=until, count=count), *others])
-        self.warnings = (*warnings, *(() if found else self._suggest_names()))
+        self.warnings = (*warnings, *(() if found else self._suggest_agents_for_unknown_names()))
         return found if count is None else found[max(0, len(found) - count) :]
 
     def _normalize_selectors(self, selectors: Sequence[str]) -> tuple[str, ...]:
@@ -90,32 +90,37 @@ class AllHostsEventReader:
 
         If one of them is `all` or `*`, return an empty tuple, which selects all events.
         """
-        if any(each.lower() in ALL_SELECTORS and each not in self._agents for each in selectors):
+        if any(each.lower() in ALL_SELECTORS and each not in self._names_of_agents_with_events for each in selectors):
             return ()
         # A group of services may have the name as it was typed.
-        return tuple(dict.fromkeys((*selectors, *expand_selectors(selectors, self._agents))))
+        return tuple(
+            dict.fromkeys((*selectors, *expand_wildcard_selectors(selectors, self._names_of_agents_with_events)))
+        )
 
-    def _suggest_names(self) -> Iterator[str]:
+    def _suggest_agents_for_unknown_names(self) -> Iterator[str]:
         """Yield a suggestion for each selected name that has no events."""
         for name in dict.fromkeys(
             MemberName.parse(name).agent or name for names in self._selectors_by_host.values() for name in names
         ):
-            if self._agents and name not in self._agents:
-                near = find_nearest_name(name, self._agents)
+            if self._names_of_agents_with_events and name not in self._names_of_agents_with_events:
+                near = find_nearest_name(name, self._names_of_agents_with_events)
                 meant = "" if near is None else f"did you mean {near}? "
-                yield f"nothing is known of {name!r}: {meant}the agents are {format_name_list(self._agents)}"
+                yield (
+                    f"nothing is known of {name!r}: "
+                    f"{meant}the agents are {format_name_list(self._names_of_agents_with_events)}"
+                )
 
     def list_watched_paths(self) -> list[Path]:
         """Return the local event files to watch for new events, and the directory where new files may appear."""
         rings = () if self._log_directory is None else (self._log_directory, *self._log_directory.glob("*.events"))
-        return [*rings, self._group_events.path]
+        return [*rings, self._group_event_reader.path]
 
     def is_selected(self, host_event: HostEvent) -> bool:
         """Return whether an event is about one of the selected members, agents, actors or groups."""
         selectors = self._selectors_by_host.get(host_event.host)
         return selectors is not None and bool(filter_events([host_event.event], selectors))
 
-    def compute_watermarks_by_host(self) -> dict[str, float]:
+    def compute_read_up_to_times_by_host(self) -> dict[str, float]:
         """Return for each host the time up to which all its events have been read.
 
         The times are in seconds since the epoch.
@@ -134,16 +139,16 @@ class AllHostsEventReader:
             changed: of `list_watched_paths`, those that have changed since the last call. It is empty if this is not
                 known.
         """
-        self._last_answered_at_by_host[self._host_records.own_host] = time.monotonic()
+        self._last_answered_at_by_host[self._remote_log_fetcher.own_host] = time.monotonic()
         return self._read_local_events(among=() if self._log_directory in changed else changed)
 
     def fetch_new_remote_events(self) -> list[HostEvent]:
         """Ask the other hosts for their new events."""
-        since, asked_at = self.compute_watermarks_by_host(), time.monotonic()
+        since, asked_at = self.compute_read_up_to_times_by_host(), time.monotonic()
         answers: dict[str, EventsReply] = {}
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            answers = self._host_records.fetch_events(self._selectors_by_host, since)
+            answers = self._remote_log_fetcher.fetch_events(self._selectors_by_host, since)
         self._last_answered_at_by_host |= dict.fromkeys(answers, asked_at)
         others = [host_event for host_event in _extract_events(answers) if host_event not in self._recent_remote_events]
         self._recent_remote_events = {
@@ -161,17 +166,17 @@ class AllHostsEventReader:
         count: int | None = None,
         among: Collection[Path] = (),
     ) -> list[HostEvent]:
-        own = self._host_records.own_host
+        own = self._remote_log_fetcher.own_host
         if own not in self._selectors_by_host:
             return []
         selectors, found = self._selectors_by_host[own], list[Event]()
-        rings = [path for path in among if path != self._group_events.path]
-        if self._cluster_events is not None and (rings or not among):
-            found += self._cluster_events.read_new_events(
+        rings = [path for path in among if path != self._group_event_reader.path]
+        if self._local_cluster_event_reader is not None and (rings or not among):
+            found += self._local_cluster_event_reader.read_new_events(
                 selectors, since=since, until=until, count=count, changed_rings=rings
             )
-        if self._group_events.path in among or not among:
-            found += self._group_events.read_new_events(selectors, since=since, until=until, count=count)
+        if self._group_event_reader.path in among or not among:
+            found += self._group_event_reader.read_new_events(selectors, since=since, until=until, count=count)
         return [HostEvent(host=own, event=event) for event in found]
 
 

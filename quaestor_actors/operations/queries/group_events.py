@@ -19,7 +19,7 @@ class GroupEventReader:
     def __init__(self) -> None:
         """Create a reader that starts at the oldest event."""
         self.path = Path(get_daemon_directory()) / EVENTS_FILE_NAME
-        self._follower = EventLogReader(self.path)
+        self._event_file_reader = EventLogReader(self.path)
 
     @property
     def has_event_file(self) -> bool:
@@ -40,7 +40,9 @@ class GroupEventReader:
         `count`.
         """
         newest = (
-            event for line in reversed(self._follower.read_new_lines()) if (event := parse_event(line)) is not None
+            event
+            for line in reversed(self._event_file_reader.read_new_lines())
+            if (event := parse_event(line)) is not None
         )
         found = islice(
             (event for event in newest if filter_events([event], selectors, since=since, until=until)), count

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConflictError
@@ -28,7 +28,7 @@ def load_cluster_history(name: str | None) -> tuple[Path, ConfigurationHistory]:
 
 def read_history(logs: Path) -> ConfigurationHistory:
     """Return the history of the cluster with this log directory."""
-    return HistoryStore(logs / HISTORY_DIRECTORY_NAME).read()
+    return ConfigurationHistoryStore(logs / HISTORY_DIRECTORY_NAME).read()
 
 
 def require_history_entry(history: ConfigurationHistory, number: int) -> HistoryEntry:

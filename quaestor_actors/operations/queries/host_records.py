@@ -1,6 +1,6 @@
 """Defines how commands fetch events and member output from the other hosts of a cluster.
 
-The base class here serves clusters on one host. `MultiHostRecords` implements the fetching for several hosts.
+The base class here serves clusters on one host. `RemoteEventAndOutputReader` implements the fetching for several hosts.
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ if TYPE_CHECKING:
     from quaestor_actors.adapters.output.member_output import OutputPosition
 
 
-class HostRecords:
+class RemoteLogFetcher:
     """The interface for fetching events and member output from a cluster's other hosts.
 
-    This base class is used if there are no other hosts, so its methods fetch nothing. The subclass `MultiHostRecords`
+    This base class is used if there are no other hosts, so its methods fetch nothing. The subclass
+    `RemoteEventAndOutputReader`
 
     is for clusters with several hosts.
     """
@@ -29,7 +30,7 @@ class HostRecords:
     """The names of all hosts, in the order of the configuration."""
     has_other_hosts = False
 
-    def group_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
+    def split_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
         """Group selectors by the host that they apply to, with the `@host` suffix removed.
 
         Without selectors, every host is meant.
@@ -81,5 +82,5 @@ class HostRecords:
         """
         return {}
 
-    def report_unresponsive_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
+    def warn_about_unresponsive_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
         """Emit a remark for the other hosts that did not answer."""

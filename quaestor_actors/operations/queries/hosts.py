@@ -27,7 +27,7 @@ from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.transport import settings
-from quaestor_actors.transport.actor_system import ActorSystemConnection, attach
+from quaestor_actors.transport.actor_system import ActorSystemConnection, attach_to_actor_system
 from quaestor_actors.transport.running_clusters import (
     find_cluster_of_user,
     format_launch_command,
@@ -36,26 +36,26 @@ from quaestor_actors.transport.running_clusters import (
     require_system_record,
 )
 
-THIS_HOST = ""
+LOCAL_HOST_PLACEHOLDER = ""
 """The host name that stands for the host on which the command runs.
 
 On a single machine it is the only host.
 """
 
-ANSWER_TIMEOUT_S = 3.0
+ROOT_REPLY_TIMEOUT_S = 3.0
 ACTOR_RESTART_TIMEOUT_S = 3.0
 """The seconds that a command waits for the restart of the actor that tracks the other hosts."""
 POLL_INTERVAL_S = 0.1
 LIVENESS_CHECK_INTERVAL_S = 0.25
 """The seconds between two checks whether the actors have exited, while a command waits for a reply."""
 
-Reply = TypeVar("Reply")
+ReplyT = TypeVar("ReplyT")
 
-RootSender = Callable[[Any, float], Any]
+SendRequestToRootFunction = Callable[[Any, float], Any]
 """A function that sends a request to the root and returns the reply, or None after the given seconds."""
 
-_root_sender: list[RootSender] = []
-"""A list with at most one item: the function from `set_root_sender` that sends requests to the root actor.
+_custom_send_to_root_function: list[SendRequestToRootFunction] = []
+"""A list with at most one item: the function from `set_send_to_root_function` that sends requests to the root actor.
 
 It is set in a process that is itself an actor of the cluster. In other processes the list is empty, and each request
 
@@ -63,9 +63,9 @@ opens its own connection.
 """
 
 
-def set_root_sender(sender: RootSender) -> None:
+def set_send_to_root_function(sender: SendRequestToRootFunction) -> None:
     """Make `ask_root` send requests with this function, in a process that is itself an actor of the cluster."""
-    _root_sender[:] = [sender]
+    _custom_send_to_root_function[:] = [sender]
 
 
 def find_running_cluster(name: str | None) -> Path:
@@ -100,10 +100,10 @@ def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection,
         NotRunningError: the cluster has stopped.
     """
     record = require_system_record(directory)
-    settings.configure(
+    settings.configure_transport(
         cookie=load_cluster_cookie(directory, record), interface=settings.NetworkInterface(address=record.address)
     )
-    connection = ActorSystemConnection(attach(record.admin_port))
+    connection = ActorSystemConnection(attach_to_actor_system(record.admin_port))
     try:
         yield connection, record
     finally:
@@ -111,8 +111,8 @@ def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection,
 
 
 def ask_root(
-    directory: Path, request: Callable[[str], Any], reply_type: type[Reply], *, timeout_s: float = ANSWER_TIMEOUT_S
-) -> Reply:
+    directory: Path, request: Callable[[str], Any], reply_type: type[ReplyT], *, timeout_s: float = ROOT_REPLY_TIMEOUT_S
+) -> ReplyT:
     """Send a request to the root actor of this host, and return its reply.
 
     Args:
@@ -126,8 +126,8 @@ def ask_root(
     """
     # As good as a UUID, and saves an import.
     request_id = os.urandom(16).hex()
-    if _root_sender:
-        reply = _root_sender[0](request(request_id), timeout_s)
+    if _custom_send_to_root_function:
+        reply = _custom_send_to_root_function[0](request(request_id), timeout_s)
         if isinstance(reply, reply_type):
             return reply
         raise _build_no_answer_error(directory, timeout_s)
@@ -152,19 +152,19 @@ def _build_no_answer_error(directory: Path, timeout_s: float) -> NotRunningError
     )
 
 
-def ask_hosts(
+def send_requests_to_hosts(
     directory: Path,
     requests: WireMessage | Mapping[str, Any],
     *,
-    timeout_s: float = ANSWER_TIMEOUT_S,
+    timeout_s: float = ROOT_REPLY_TIMEOUT_S,
     others_timeout_s: float | None = None,
 ) -> tuple[dict[str, HostView], dict[str, Any]]:
     """Send requests to the hosts of a cluster, and return the hosts' views and their replies.
 
     Args:
         directory: the cluster's runtime directory.
-        requests: one request for all hosts; or requests by host, where `THIS_HOST` must be alone. This function sets
-            the id of each request.
+        requests: one request for all hosts; or requests by host, where `LOCAL_HOST_PLACEHOLDER` must be alone. This
+            function sets the id of each request.
         timeout_s: how long the command waits for this host, if it sends the request itself.
         others_timeout_s: how long it waits for several hosts, or None for one second.
 
@@ -175,29 +175,29 @@ def ask_hosts(
     Raises:
         NotRunningError: this host's root has ended or does not answer, or does not know the others at the moment.
     """
-    may_concern_others = isinstance(requests, WireMessage) or THIS_HOST not in requests
+    may_concern_others = isinstance(requests, WireMessage) or LOCAL_HOST_PLACEHOLDER not in requests
     if may_concern_others and read_own_host_name(directory):
-        return _ask_hosts_through_root(directory, requests, others_timeout_s)
-    return _ask_this_host(
+        return _send_requests_via_local_root(directory, requests, others_timeout_s)
+    return _send_requests_to_local_host_only(
         directory, [requests] if isinstance(requests, WireMessage) else list(requests.values()), timeout_s
     )
 
 
-def _ask_this_host(
+def _send_requests_to_local_host_only(
     directory: Path, requests: list[Any], timeout_s: float
 ) -> tuple[dict[str, HostView], dict[str, Any]]:
-    """Send requests directly to this host's root, and return the host's view and replies like `ask_hosts`."""
+    """Send requests directly to this host's root, and return its view and replies like `send_requests_to_hosts`."""
     host, answers = _build_local_host_view(None), {}
     for request in requests:
-        reply = _ask_own_root(directory, request, timeout_s)
+        reply = _send_request_to_local_root(directory, request, timeout_s)
         if isinstance(reply, StatusReply):
             host = _build_local_host_view(reply.tree)
         else:
-            answers[THIS_HOST] = reply
-    return {THIS_HOST: host}, answers
+            answers[LOCAL_HOST_PLACEHOLDER] = reply
+    return {LOCAL_HOST_PLACEHOLDER: host}, answers
 
 
-def _ask_own_root(directory: Path, request: Any, timeout_s: float) -> WireMessage:
+def _send_request_to_local_root(directory: Path, request: Any, timeout_s: float) -> WireMessage:
     return ask_root(
         directory, lambda request_id: replace(request, request_id=request_id), WireMessage, timeout_s=timeout_s
     )
@@ -206,7 +206,7 @@ def _ask_own_root(directory: Path, request: Any, timeout_s: float) -> WireMessag
 def _build_local_host_view(tree: TreeView | None) -> HostView:
     now = time.time()
     return HostView(
-        name=THIS_HOST,
+        name=LOCAL_HOST_PLACEHOLDER,
         address="",
         state=HostConnectionState.HERE.value,
         since=now,
@@ -217,7 +217,7 @@ def _build_local_host_view(tree: TreeView | None) -> HostView:
     )
 
 
-def _ask_hosts_through_root(
+def _send_requests_via_local_root(
     directory: Path, requests: WireMessage | Mapping[str, Any], hosts_timeout_s: float | None
 ) -> tuple[dict[str, HostView], dict[str, Any]]:
     """Have this host's root forward the requests to the hosts, and return their views and replies."""
@@ -225,7 +225,7 @@ def _ask_hosts_through_root(
     from quaestor_actors.actors.messages.hosts import ALL_HOSTS_WILDCARD, HOST_REPLY_TIMEOUT_S, HostsReply, HostsRequest
 
     hosts_timeout_s = HOST_REPLY_TIMEOUT_S if hosts_timeout_s is None else hosts_timeout_s
-    timeout_s = hosts_timeout_s + ANSWER_TIMEOUT_S - HOST_REPLY_TIMEOUT_S
+    timeout_s = hosts_timeout_s + ROOT_REPLY_TIMEOUT_S - HOST_REPLY_TIMEOUT_S
     wanted = tuple(({ALL_HOSTS_WILDCARD: requests} if isinstance(requests, WireMessage) else requests).items())
     give_up_at = time.monotonic() + ACTOR_RESTART_TIMEOUT_S
     while True:
@@ -251,13 +251,13 @@ def fetch_host_views(directory: Path) -> dict[str, HostView]:
     Raises:
         NotRunningError: this host's root has ended, or does not answer.
     """
-    hosts, _ = ask_hosts(directory, StatusRequest(request_id=""))
+    hosts, _ = send_requests_to_hosts(directory, StatusRequest(request_id=""))
     if hosts[read_own_host_name(directory)].tree is None:
         raise NotRunningError(f"the cluster {directory.name!r} does not answer on this host")
     return hosts
 
 
-def fetch_status_by_name(name: str | None) -> ClusterStatus:
+def fetch_status_by_cluster_name(name: str | None) -> ClusterStatus:
     """Return the status of a running cluster, on all its hosts.
 
     Raises:
@@ -281,13 +281,13 @@ def fetch_cluster_status(directory: Path) -> ClusterStatus:
         except NotRunningError as error:
             # A launcher replaces actors that have ended within about a second.
             if time.monotonic() >= give_up_at or runtime_directory.find_launcher_pid(directory) is None:
-                status = fall_back_to_local_status(directory, error)
+                status = fetch_local_status_as_fallback(directory, error)
                 emit_remark(f"this host alone answers, without the others ({error})")
                 return status
         time.sleep(POLL_INTERVAL_S)
 
 
-def fall_back_to_local_status(directory: Path, error: NotRunningError) -> ClusterStatus:
+def fetch_local_status_as_fallback(directory: Path, error: NotRunningError) -> ClusterStatus:
     """Return only this host's status after querying all hosts has failed.
 
     If there are no other hosts, raise the error instead.
@@ -306,7 +306,7 @@ def fetch_status_of_all_hosts(directory: Path) -> ClusterStatus:
     return _build_cluster_status(directory, fetch_host_views(directory), read_own_host_name(directory))
 
 
-def fetch_local_status_by_name(name: str | None) -> ClusterStatus:
+def fetch_local_status_by_cluster_name(name: str | None) -> ClusterStatus:
     """Return the named running cluster's status on this host only.
 
     Raises:
@@ -318,10 +318,10 @@ def fetch_local_status_by_name(name: str | None) -> ClusterStatus:
 def fetch_local_status(directory: Path) -> ClusterStatus:
     """Return a running cluster's status on this host only, given its runtime directory.
 
-    See `fetch_local_status_by_name`.
+    See `fetch_local_status_by_cluster_name`.
     """
-    hosts, _ = ask_hosts(directory, {THIS_HOST: StatusRequest(request_id="")})
-    return _build_cluster_status(directory, hosts, THIS_HOST)
+    hosts, _ = send_requests_to_hosts(directory, {LOCAL_HOST_PLACEHOLDER: StatusRequest(request_id="")})
+    return _build_cluster_status(directory, hosts, LOCAL_HOST_PLACEHOLDER)
 
 
 def _build_cluster_status(directory: Path, hosts: Mapping[str, HostView], own: str) -> ClusterStatus:
@@ -343,7 +343,7 @@ def index_hosts_by_name(status: ClusterStatus) -> dict[str, HostView]:
 
     On a single machine there is one host, with an empty name.
     """
-    return {host.name: host for host in status.hosts} or {THIS_HOST: _build_local_host_view(status.tree)}
+    return {host.name: host for host in status.hosts} or {LOCAL_HOST_PLACEHOLDER: _build_local_host_view(status.tree)}
 
 
 def explain_unreachable_host(host: HostView) -> str:

@@ -6,10 +6,10 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.hosts import ask_hosts, fetch_cluster_status, index_hosts_by_name
-from quaestor_actors.operations.views.status import ClusterStatus, with_loads
+from quaestor_actors.operations.queries.hosts import fetch_cluster_status, index_hosts_by_name, send_requests_to_hosts
+from quaestor_actors.operations.views.status import ClusterStatus, with_member_loads
 
-BALANCER_TIMEOUT_S = 1.0
+BALANCER_LOADS_REPLY_TIMEOUT_S = 1.0
 """The seconds that a command waits for a balancer's answer."""
 
 
@@ -37,9 +37,9 @@ def add_member_loads(directory: Path, status: ClusterStatus) -> ClusterStatus:
     if not asks or not any(tree.balancer_address for tree in trees.values()):
         return status
     try:
-        _, answers = ask_hosts(directory, asks, timeout_s=BALANCER_TIMEOUT_S)
+        _, answers = send_requests_to_hosts(directory, asks, timeout_s=BALANCER_LOADS_REPLY_TIMEOUT_S)
     except NotRunningError:
         answers = {}
     replies = {name: reply for name, reply in answers.items() if isinstance(reply, LoadsReply)}
     is_complete = len(replies) == len(asks) and all(reply.is_complete for reply in replies.values())
-    return with_loads(status, {name: reply.loads for name, reply in replies.items()}, is_complete=is_complete)
+    return with_member_loads(status, {name: reply.loads for name, reply in replies.items()}, is_complete=is_complete)

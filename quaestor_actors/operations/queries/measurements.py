@@ -7,7 +7,7 @@ import os
 from quaestor_actors.adapters.machine.proc_stat import read_small_file
 from quaestor_actors.adapters.members.session_usage import SessionUsageMeter
 from quaestor_actors.operations.views.status import ClusterStatus
-from quaestor_actors.operations.views.top import MachineLoad, TopMeasurements
+from quaestor_actors.operations.views.top import MachineLoadAndMemory, TopMeasurements
 
 
 class UsageSampler:
@@ -15,16 +15,17 @@ class UsageSampler:
 
     def __init__(self) -> None:
         """Create a sampler that has no baseline measurement yet."""
-        self._meter = SessionUsageMeter()
+        self._cpu_and_memory_meter = SessionUsageMeter()
 
     def record_baseline(self, status: ClusterStatus) -> None:
         """Record the CPU time of the members, for the next measurement."""
-        self._meter.measure(_list_local_pids(status))
+        self._cpu_and_memory_meter.measure(_list_local_pids(status))
 
     def measure(self, status: ClusterStatus) -> TopMeasurements:
         """Measure the resource usage of this host's members, and the machine's load."""
         return TopMeasurements(
-            usage_by_pid=self._meter.measure(_list_local_pids(status)), machine=_measure_machine_load()
+            usage_by_pid=self._cpu_and_memory_meter.measure(_list_local_pids(status)),
+            machine_usage=_measure_machine_load(),
         )
 
 
@@ -32,8 +33,8 @@ def _list_local_pids(status: ClusterStatus) -> list[int]:
     return [member.pid for member in status.tree.members if member.pid is not None]
 
 
-def _measure_machine_load() -> MachineLoad:
-    return MachineLoad(
+def _measure_machine_load() -> MachineLoadAndMemory:
+    return MachineLoadAndMemory(
         load_average=os.getloadavg()[0], cpu_count=os.cpu_count() or 1, memory_percent=_read_memory_percent()
     )
 

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 from quaestor_actors.actors.hosts.record_replies import answer_events_or_output_request
 from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.hosts import ask_hosts, find_running_cluster
+from quaestor_actors.operations.queries.hosts import find_running_cluster, send_requests_to_hosts
 from quaestor_actors.operations.queries.records import find_log_directory
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.output.member_output import OutputPosition, TimedLine
 
-INITIAL_LINE_COUNT = 2000
+MAX_RECENT_LOG_LINES = 2000
 
 
 @dataclass(slots=True, kw_only=True)
@@ -40,12 +40,12 @@ class MemberLogReader:
         request = OutputRequest(
             request_id="",
             selectors=(self.member,),
-            count=INITIAL_LINE_COUNT,
+            count=MAX_RECENT_LOG_LINES,
             positions=() if self._position is None else ((self.member, self._position),),
             asked_at=time.time(),
         )
         reply = (
-            self._ask_remote_host(request)
+            self._fetch_output_from_remote_host(request)
             if self.host
             else answer_events_or_output_request(find_log_directory(self.cluster), request)
         )
@@ -59,6 +59,6 @@ class MemberLogReader:
         times = output.times or (None,) * len(output.lines)
         return list(zip(times, output.lines, strict=True))
 
-    def _ask_remote_host(self, request: OutputRequest) -> object:
-        _, answers = ask_hosts(find_running_cluster(self.cluster), {self.host: request})
+    def _fetch_output_from_remote_host(self, request: OutputRequest) -> object:
+        _, answers = send_requests_to_hosts(find_running_cluster(self.cluster), {self.host: request})
         return answers.get(self.host)

@@ -4,29 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-Reporter = Callable[[str], None]
+MessagePrinter = Callable[[str], None]
 
 
 class OutageReporter:
     """Reports once that a server has stopped answering, and once that it answers again."""
 
-    def __init__(self, get_server_name: Callable[[], str], report: Reporter) -> None:
+    def __init__(self, get_server_name: Callable[[], str], report: MessagePrinter) -> None:
         """Create a reporter that passes its messages to `report`, and assumes that the server is up.
 
         `get_server_name` is called for each recovery message, because the server's address may change.
         """
         self._get_server_name = get_server_name
-        self._report = report
+        self._print_message = report
         self._is_down = False
 
     def report_down(self, reason: str) -> None:
         """Report that the server does not answer, unless this outage was already reported."""
         if not self._is_down:
             self._is_down = True
-            self._report(f"{reason}; waiting until it answers again")
+            self._print_message(f"{reason}; waiting until it answers again")
 
     def report_recovered(self) -> None:
         """Report that the server answers again, if an outage was reported."""
         if self._is_down:
             self._is_down = False
-            self._report(f"{self._get_server_name()} answers again")
+            self._print_message(f"{self._get_server_name()} answers again")

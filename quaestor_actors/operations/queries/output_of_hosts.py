@@ -16,25 +16,29 @@ from typing import TYPE_CHECKING
 from quaestor_actors.adapters.output.log_parts import MAX_LINE_BYTES, LogLineQuery, read_lines_in_order
 from quaestor_actors.adapters.output.member_output import MAX_READ_BYTES, LogTailReader, OutputPosition, find_log_paths
 from quaestor_actors.core.hosts.near_names import format_name_list, suggest_names
-from quaestor_actors.core.hosts.selector import qualify_with_host, select_members, split_selector
+from quaestor_actors.core.hosts.selector import append_host_to_member_name, select_members, split_selector
 from quaestor_actors.errors import ConflictError, NotRunningError
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
-from quaestor_actors.operations.queries.host_records import HostRecords
-from quaestor_actors.operations.queries.records import MULTI_HOST_POLL_INTERVAL_S, POLL_INTERVAL_S, is_cluster_running
+from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
+from quaestor_actors.operations.queries.records import (
+    MULTI_HOST_FOLLOW_POLL_INTERVAL_S,
+    POLL_INTERVAL_S,
+    is_cluster_running,
+)
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.text import format_timestamp
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import MemberOutput, OutputReply
-    from quaestor_actors.operations.views.documents.listings import LogLineFields
+    from quaestor_actors.operations.views.documents.listings import LogLineMetadataFields
 
 DEFAULT_LINE_COUNT = 100
 LINE_COUNT_WITHOUT_SELECTOR = 10
 """The default number of lines of each member if the user selects no member."""
-_MIN_BUFFER_BYTES, _MAX_BUFFER_BYTES, _TOTAL_BUFFER_BYTES = 4096, 65536, 2 << 20
+_MIN_READ_BUFFER_BYTES_PER_LOG, _MAX_READ_BUFFER_BYTES_PER_LOG, _READ_BUFFER_BYTES_FOR_ALL_LOGS = 4096, 65536, 2 << 20
 """The buffer sizes for merging logs: the minimum and maximum for each log, and the total for all logs."""
 _ALL_MEMBERS = ("*",)
-_START_POSITION = OutputPosition(offset=0, rotated=None)
+_START_OF_LOG_POSITION = OutputPosition(offset=0, rotated=None)
 """The position at the start of a log, used for a member for which there is no position to resume from."""
 
 
@@ -43,7 +47,7 @@ class OutputLines:
     """Lines that a member has written at the same time."""
 
     member: str
-    at: float | None
+    written_at: float | None
     """The time at which the lines were written, in seconds since the epoch, or None if unknown."""
     texts: Sequence[bytes]
 
@@ -61,7 +65,7 @@ class AllHostsOutputReader:
     def __init__(
         self,
         logs: Path,
-        records: HostRecords,
+        records: RemoteLogFetcher,
         selectors: Sequence[str],
         *,
         count: int | None = None,
@@ -78,7 +82,7 @@ class AllHostsOutputReader:
             count: the greatest number of lines of each member, or None for all of this host, and as many as each other
                 sends.
             period: the time range of the lines.
-            positions: what `collect_positions` returned to another reader, which this one replaces.
+            positions: what `collect_read_positions_by_member` returned to another reader, which this one replaces.
             optional_selectors: the selectors that need not name a member.
 
         Raises:
@@ -86,34 +90,41 @@ class AllHostsOutputReader:
             NotRunningError: this host's root has ended, or does not answer.
         """
         selected = selectors or _ALL_MEMBERS
-        self._cluster, self._host_records, self._count, self._period = logs.name, records, count, period
+        self._cluster_name, self._remote_log_fetcher, self._max_lines_per_member, self._time_range = (
+            logs.name,
+            records,
+            count,
+            period,
+        )
         self._resume_positions = positions
         known: dict[str, dict[str, OutputPosition]] = {host: {} for host in records.host_names}
         for name, position in (positions or {}).items():
             member, host = split_selector(name, records.host_names)
             known.get(host or records.own_host, {})[member] = position
-        by_host = records.group_selectors_by_host(selected)
+        by_host = records.split_selectors_by_host(selected)
         replies = records.fetch_output(by_host, count=count, period=period, positions=known)
         self.local_files = _find_local_files(logs, records, selected, replies, optional_selectors)
         """The log files of the selected members on this host, by member name."""
-        records.report_unresponsive_hosts(by_host, replies)
+        records.warn_about_unresponsive_hosts(by_host, replies)
         self._remote_outputs = {host: _index_outputs_by_member(host, reply) for host, reply in replies.items()}
-        self.remote_positions = {
+        self.remote_log_read_positions = {
             host: {output.member: output.position for output in outputs.values()}
             for host, outputs in self._remote_outputs.items()
         }
         """The position after the last returned line of each member on other hosts, by host."""
-        self._followers: dict[str, LogTailReader] = {}
+        self._tail_readers_by_member: dict[str, LogTailReader] = {}
         self.has_other_hosts = records.has_other_hosts
-        self.poll_interval_s = MULTI_HOST_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
+        self.new_lines_poll_interval_s = (
+            MULTI_HOST_FOLLOW_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
+        )
 
     @property
     def members(self) -> list[str]:
         """The names of all members, in the order of their hosts."""
         found = {host: list(outputs) for host, outputs in self._remote_outputs.items()} | {
-            self._host_records.own_host: list(self.local_files)
+            self._remote_log_fetcher.own_host: list(self.local_files)
         }
-        return [name for host in self._host_records.host_names for name in found.get(host, ())]
+        return [name for host in self._remote_log_fetcher.host_names for name in found.get(host, ())]
 
     def read_newest_lines(
         self, *, has_times: bool, is_following: bool = False, max_line_bytes: int = MAX_LINE_BYTES
@@ -128,39 +139,44 @@ class AllHostsOutputReader:
         if is_following:
             known = self._resume_positions
             at_once = min(max_line_bytes, MAX_READ_BYTES)
-            self._followers = {
+            self._tail_readers_by_member = {
                 member: LogTailReader(
-                    path, None if known is None else known.get(member, _START_POSITION), max_read_bytes=at_once
+                    path, None if known is None else known.get(member, _START_OF_LOG_POSITION), max_read_bytes=at_once
                 )
                 for member, path in self.local_files.items()
             }
         wanted = LogLineQuery(
-            count=self._count,
-            since=self._period.since,
-            until=self._period.until,
+            count=self._max_lines_per_member,
+            since=self._time_range.since,
+            until=self._time_range.until,
             includes_times=has_times,
-            is_watched=is_cluster_running(self._cluster),
+            is_log_watched_by_supervisor=is_cluster_running(self._cluster_name),
             max_line_bytes=max_line_bytes,
-            block_bytes=max(
-                _MIN_BUFFER_BYTES, min(_MAX_BUFFER_BYTES, _TOTAL_BUFFER_BYTES // max(1, len(self.local_files)))
+            read_block_bytes=max(
+                _MIN_READ_BUFFER_BYTES_PER_LOG,
+                min(_MAX_READ_BUFFER_BYTES_PER_LOG, _READ_BUFFER_BYTES_FOR_ALL_LOGS // max(1, len(self.local_files))),
             ),
         )
         found: list[Iterable[OutputLines]] = []
-        for host in self._host_records.host_names:
+        for host in self._remote_log_fetcher.host_names:
             for member, path in (
                 self.local_files.items()
-                if host == self._host_records.own_host and self._resume_positions is None
+                if host == self._remote_log_fetcher.own_host and self._resume_positions is None
                 else ()
             ):
-                end = self._followers[member].start_offset if is_following else None
+                end = self._tail_readers_by_member[member].start_offset if is_following else None
                 lines = _read_local_lines(member, path, replace(wanted, end=end))
                 # A few lines are read at once: there may be more members than this process may open files.
-                found.append(lines if self._count is None or self._count > DEFAULT_LINE_COUNT else list(lines))
+                found.append(
+                    lines
+                    if self._max_lines_per_member is None or self._max_lines_per_member > DEFAULT_LINE_COUNT
+                    else list(lines)
+                )
             found += [
-                extract_remote_lines(member, output, self._period)
+                extract_remote_lines(member, output, self._time_range)
                 for member, output in self._remote_outputs.get(host, {}).items()
             ]
-        _raise_open_file_limit(len(self.local_files))
+        _increase_open_file_limit(len(self.local_files))
         return merge_by_time(found)
 
     def read_new_lines(self) -> Iterator[OutputLines]:
@@ -171,7 +187,7 @@ class AllHostsOutputReader:
     def read_new_local_lines(self, members: Iterable[str]) -> Iterator[OutputLines]:
         """Yield the new lines of members on this host."""
         for member in members:
-            follower = self._followers[member]
+            follower = self._tail_readers_by_member[member]
             texts = follower.read_new_lines()
             if follower.has_missed_lines:
                 emit_remark(f"lines of {member} are missing here: they were rotated away before they could be sent")
@@ -182,7 +198,9 @@ class AllHostsOutputReader:
         """Ask the other hosts, and yield the new lines of their members."""
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            yield from self.extract_lines_from_replies(fetch_output_after(self._host_records, self.remote_positions))
+            yield from self.extract_lines_from_replies(
+                fetch_output_after(self._remote_log_fetcher, self.remote_log_read_positions)
+            )
 
     def extract_lines_from_replies(self, replies: Mapping[str, OutputReply]) -> Iterator[OutputLines]:
         """Yield the log lines of the selected members from other hosts' replies, and remember how far each log is read.
@@ -191,30 +209,30 @@ class AllHostsOutputReader:
         """
         for host, reply in replies.items():
             for member, output in _index_outputs_by_member(host, reply).items():
-                if output.member in self.remote_positions.get(host, ()):
+                if output.member in self.remote_log_read_positions.get(host, ()):
                     yield from extract_remote_lines(member, output, UNLIMITED_PERIOD)
-                    self.remote_positions[host][output.member] = output.position
+                    self.remote_log_read_positions[host][output.member] = output.position
 
     @property
-    def members_with_backlog(self) -> list[str]:
+    def members_with_unread_lines(self) -> list[str]:
         """The members on this host whose logs still have unread lines after `read_new_lines`."""
-        return [member for member, follower in self._followers.items() if follower.has_unread_output]
+        return [member for member, follower in self._tail_readers_by_member.items() if follower.has_unread_output]
 
     @property
-    def members_in_rotation(self) -> list[str]:
+    def members_with_rotating_logs(self) -> list[str]:
         """The members on this host whose logs are being rotated, and must be checked again soon."""
-        return [member for member, follower in self._followers.items() if follower.position.is_rotating]
+        return [member for member, follower in self._tail_readers_by_member.items() if follower.position.is_rotating]
 
-    def collect_positions(self) -> dict[str, OutputPosition]:
+    def collect_read_positions_by_member(self) -> dict[str, OutputPosition]:
         """Return the position after the last returned line of each member."""
-        found = {member: follower.position for member, follower in self._followers.items()}
-        for host, positions in self.remote_positions.items():
-            found |= {qualify_with_host(member, host): position for member, position in positions.items()}
+        found = {member: follower.position for member, follower in self._tail_readers_by_member.items()}
+        for host, positions in self.remote_log_read_positions.items():
+            found |= {append_host_to_member_name(member, host): position for member, position in positions.items()}
         return found
 
 
 def fetch_output_after(
-    records: HostRecords, positions: Mapping[str, Mapping[str, OutputPosition]]
+    records: RemoteLogFetcher, positions: Mapping[str, Mapping[str, OutputPosition]]
 ) -> Mapping[str, OutputReply]:
     """Fetch from other hosts each member's log lines that follow its read position in `positions`.
 
@@ -225,7 +243,7 @@ def fetch_output_after(
     return records.fetch_output(selectors, positions=positions)
 
 
-def _raise_open_file_limit(members: int) -> None:
+def _increase_open_file_limit(members: int) -> None:
     """Allow this process to open the files of many members at the same time."""
     least, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     if members > DEFAULT_LINE_COUNT and least < most:
@@ -267,18 +285,18 @@ def _add_sort_keys(found: Iterable[OutputLines]) -> Iterator[tuple[float, Output
     """
     latest = 0.0
     for lines in found:
-        latest = max(latest, lines.at or 0.0)
+        latest = max(latest, lines.written_at or 0.0)
         yield latest, lines
 
 
 def _index_outputs_by_member(host: str, reply: OutputReply) -> dict[str, MemberOutput]:
     """Return the member outputs in another host's reply by qualified member name, such as `Worker/2@a3`."""
-    return {qualify_with_host(output.member, host): output for output in reply.outputs}
+    return {append_host_to_member_name(output.member, host): output for output in reply.outputs}
 
 
 def _find_local_files(
     directory: Path,
-    records: HostRecords,
+    records: RemoteLogFetcher,
     selectors: Sequence[str],
     replies: Mapping[str, OutputReply],
     optional_selectors: Collection[str],
@@ -289,7 +307,7 @@ def _find_local_files(
         ConflictError: a selector names no member that has ever written anything, here or on another host.
     """
     files = find_log_paths(directory)
-    chosen = select_members(records.group_selectors_by_host(selectors).get(records.own_host, ()), files)
+    chosen = select_members(records.split_selectors_by_host(selectors).get(records.own_host, ()), files)
     if not records.has_other_hosts:
         if missing := [each for each in chosen.unknown_selectors if each not in optional_selectors]:
             if not files:
@@ -305,7 +323,7 @@ def _find_local_files(
         # A host that does not answer may have such a member.
         if text not in optional_selectors and all(name in unknown.get(host, ()) for host in asked):
             raise ConflictError(f"no member {text!r} has written anything on {', '.join(asked)}")
-    return {qualify_with_host(member, records.own_host): files[member] for member in chosen.members}
+    return {append_host_to_member_name(member, records.own_host): files[member] for member in chosen.members}
 
 
 def encode_json_lines(lines: OutputLines) -> str:
@@ -313,6 +331,9 @@ def encode_json_lines(lines: OutputLines) -> str:
 
     For speed, the time and the member are encoded only once, because millions of lines may share them.
     """
-    fields: LogLineFields = {"time": None if lines.at is None else format_timestamp(lines.at), "member": lines.member}
+    fields: LogLineMetadataFields = {
+        "time": None if lines.written_at is None else format_timestamp(lines.written_at),
+        "member": lines.member,
+    }
     begin = json.dumps(fields)[:-1]
     return "".join([f'{begin}, "text": {json.dumps(text.decode(errors="replace"))}}}\n' for text in lines.texts])

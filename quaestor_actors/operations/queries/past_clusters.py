@@ -15,7 +15,7 @@ from quaestor_actors.operations.queries.records import find_log_directory
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.text import format_clock_time
 
-_LAST_EVENT_COUNT = 100
+_EVENTS_TO_SEARCH_FOR_STOP_REASON = 100
 """The number of recent events to read from each event file to find why a cluster stopped.
 
 The event with the reason is not the last one: a few more for each agent follow while the cluster stops.
@@ -35,7 +35,7 @@ def describe_last_shutdown(name: str | None) -> str:
         directory = find_log_directory(name)
     except QuaestorError:
         return ""
-    events = ClusterEventReader(directory).read_new_events(count=_LAST_EVENT_COUNT)
+    events = ClusterEventReader(directory).read_new_events(count=_EVENTS_TO_SEARCH_FOR_STOP_REASON)
     own = [event for event in events if event.kind is EventKind.CLUSTER]
     if not own:
         return ""

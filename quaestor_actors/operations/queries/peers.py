@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonSnapshot
     from quaestor_actors.operations.views.peers import GroupView
 
-ANSWER_TIMEOUT_S = 3.0
+PEERS_DAEMON_REPLY_TIMEOUT_S = 3.0
 HAND_OVER_TIMEOUT_S = 15.0
 """The seconds to wait for a leadership hand-over.
 
@@ -27,7 +27,10 @@ class HandOverTimeoutError(OperationError):
     """A group's leader has not finished its work in time, and will hand over the leadership later."""
 
 
-_HAND_OVER_ERRORS: dict[FailureKind, type[OperationError]] = {"timeout": HandOverTimeoutError, "etcd": OperationError}
+_HAND_OVER_ERRORS_BY_FAILURE_KIND: dict[FailureKind, type[OperationError]] = {
+    "timeout": HandOverTimeoutError,
+    "etcd": OperationError,
+}
 """The exception class for each kind of failed leadership hand-over, other than a conflict."""
 
 
@@ -45,7 +48,7 @@ def fetch_daemon_status() -> DaemonSnapshot | None:
         NotRunningError: it does not answer.
         OperationError: it belongs to another user.
     """
-    answer = _ask_daemon({"show": {}}, ANSWER_TIMEOUT_S)
+    answer = _ask_daemon({"show": {}}, PEERS_DAEMON_REPLY_TIMEOUT_S)
     return None if answer is None else answer["shown"]
 
 
@@ -82,7 +85,7 @@ def hand_over_leadership(group: str, to: str | None) -> str | None:
     if answer is None or "handed" in answer:
         return None if answer is None else answer["handed"]["to"]
     kind, reason = answer["failed"]["kind"], answer["failed"]["reason"]
-    if (error := _HAND_OVER_ERRORS.get(kind)) is not None:
+    if (error := _HAND_OVER_ERRORS_BY_FAILURE_KIND.get(kind)) is not None:
         raise error(reason)
     raise ConflictError(f"{reason} (`quaestor peers` shows the groups here)")
 

@@ -11,16 +11,16 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.launchers import STANDALONE_BALANCER_PATTERN
+from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAME_PATTERN
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.operations.queries.host_records import HostRecords
+from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.transport.running_clusters import find_cluster_of_user, get_owner_name, require_system_record
 from quaestor_actors.util.bounded import UnresponsiveError
 
 POLL_INTERVAL_S = 0.25
 """The seconds between two polls for new events or output with `--follow`."""
-MULTI_HOST_POLL_INTERVAL_S = 0.5
+MULTI_HOST_FOLLOW_POLL_INTERVAL_S = 0.5
 """The seconds between two polls for new events or output in a cluster with several hosts."""
 
 
@@ -58,13 +58,13 @@ def require_log_directory(directory: Path) -> Path:
         UnresponsiveError: the directory does not respond.
     """
     logs = runtime_directory.find_log_directory(os.environ, directory)
-    if read_log_write_error(directory) == str(UnresponsiveError(logs)):
+    if read_launcher_log_disk_error(directory) == str(UnresponsiveError(logs)):
         raise UnresponsiveError(logs)
     remote_disks.require_responsive_disk(logs)
     return logs
 
 
-def read_log_write_error(directory: Path) -> str:
+def read_launcher_log_disk_error(directory: Path) -> str:
     """Return the error that a running launcher has recorded on writing to its log directory, or an empty string."""
     try:
         error_text = os.fsdecode((directory / runtime_directory.LOG_DIRECTORY_ERROR_FILE_NAME).read_bytes())
@@ -73,7 +73,7 @@ def read_log_write_error(directory: Path) -> str:
     return "" if runtime_directory.find_launcher_pid(directory) is None else error_text
 
 
-def describe_cluster_choice(directory: Path) -> str:
+def explain_default_cluster_choice(directory: Path) -> str:
     """Return a remark that names the stopped cluster chosen by default and the alternatives.
 
     It is empty if there is no choice.
@@ -106,7 +106,7 @@ def _list_clusters_latest_first(base: Path) -> list[str]:
     rings = {each.name: [ring.stat().st_mtime for ring in each.glob("*.events")] for each in readable}
     names = sorted((name for name, times in rings.items() if times), key=lambda name: max(rings[name]), reverse=True)
     # A balancer that runs alone is meant only if there is nothing else.
-    return sorted(names, key=lambda name: STANDALONE_BALANCER_PATTERN.fullmatch(name) is not None)
+    return sorted(names, key=lambda name: BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(name) is not None)
 
 
 def _build_unreadable_logs_error(directory: Path) -> OperationError:
@@ -122,7 +122,7 @@ def is_cluster_running(cluster: str) -> bool:
     return True
 
 
-def open_host_records_by_name(cluster: str) -> HostRecords:
+def create_remote_log_fetcher_by_name(cluster: str) -> RemoteLogFetcher:
     """Return an object that fetches events and output from the named cluster's other hosts.
 
     Raises:
@@ -132,11 +132,11 @@ def open_host_records_by_name(cluster: str) -> HostRecords:
         directory = find_cluster_of_user(os.environ, cluster)
         require_system_record(directory)
     except NotRunningError:
-        return HostRecords()
-    return open_host_records(directory)
+        return RemoteLogFetcher()
+    return create_remote_log_fetcher(directory)
 
 
-def open_host_records(directory: Path) -> HostRecords:
+def create_remote_log_fetcher(directory: Path) -> RemoteLogFetcher:
     """Return an object that fetches events and output from a cluster's other hosts, given its runtime directory.
 
     Raises:
@@ -144,8 +144,8 @@ def open_host_records(directory: Path) -> HostRecords:
     """
     own = require_system_record(directory).host
     if not own:
-        return HostRecords()
+        return RemoteLogFetcher()
     # A cluster on one machine does not need this.
-    from quaestor_actors.operations.queries.several_host_records import MultiHostRecords
+    from quaestor_actors.operations.queries.several_host_records import RemoteEventAndOutputReader
 
-    return MultiHostRecords(directory, own)
+    return RemoteEventAndOutputReader(directory, own)

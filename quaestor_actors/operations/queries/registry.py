@@ -10,7 +10,7 @@ from quaestor_actors.actors.messages.view import RegistryView
 from quaestor_actors.operations.queries.hosts import ask_root
 from quaestor_actors.operations.views.registry import RegistryContents, sort_entries, to_registry_entry
 
-CONTENTS_TIMEOUT_S = 30.0
+REGISTRY_LISTING_TIMEOUT_S = 30.0
 """The seconds to wait for the registry's contents.
 
 A reply with tens of thousands of locations takes seconds.
@@ -29,7 +29,7 @@ def fetch_registry_contents(directory: Path) -> RegistryContents:
         directory,
         lambda request_id: RegistryRequest(request_id=request_id),
         RegistryReply,
-        timeout_s=CONTENTS_TIMEOUT_S,
+        timeout_s=REGISTRY_LISTING_TIMEOUT_S,
     )
     return RegistryContents(
         source=f"cluster {directory.name}",

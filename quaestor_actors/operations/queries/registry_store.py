@@ -74,7 +74,7 @@ async def query_first_available_store(
     for spec in specs:
         store = EtcdStore(spec, environ=os.environ, log=log)
         try:
-            answer = await _query_with_retries(
+            answer = await _query_etcd_with_retries(
                 store, query, tries=ATTEMPTS_PER_ENDPOINT * len(spec.endpoints), failures=failures
             )
             if answer is not None:
@@ -91,7 +91,7 @@ async def query_first_available_store(
     raise OperationError(f"no etcd answers at {endpoints}: {'; '.join(dict.fromkeys(failures))}")
 
 
-async def _query_with_retries(
+async def _query_etcd_with_retries(
     store: Store, query: Callable[[Store], Awaitable[T]], *, tries: int, failures: list[str]
 ) -> T | None:
     for _ in range(tries):
@@ -104,7 +104,7 @@ async def _query_with_retries(
 
 async def read_registry_contents(store: Store) -> RegistryContents:
     """Return all entries of the registry in an etcd store, with their owners and leases."""
-    listing = await store.range(location_key.PREFIX)
+    listing = await store.range(location_key.LOCATION_KEY_PREFIX)
     owners, leases = await asyncio.gather(read_lease_owners(store), _read_leases(store, listing))
     entries = []
     for stored in listing.entries:
@@ -112,12 +112,12 @@ async def read_registry_contents(store: Store) -> RegistryContents:
         # The lease has ended meanwhile, and its entries with it.
         if state is None and stored.lease != NO_LEASE:
             continue
-        if (entry := parse_stored_entry(stored, owners, _to_remaining_lease(state))) is not None:
+        if (entry := parse_stored_entry(stored, owners, _to_remaining_lease_time(state))) is not None:
             entries.append(entry)
     return RegistryContents(
         source=f"etcd at {store.address}",
         entries=sort_entries(entries),
-        foreign_keys=_list_non_location_keys(listing),
+        unparsable_etcd_keys=_list_non_location_keys(listing),
         has_leases=True,
     )
 
@@ -127,7 +127,7 @@ async def read_lease_owners(store: Store) -> dict[int, LeaseOwner]:
     owners: dict[int, LeaseOwner] = {}
     # A user of etcd who may read only locations sees no owners.
     with suppress(StoreDeniedError):
-        for stored in (await store.range(owner_record.PREFIX)).entries:
+        for stored in (await store.range(owner_record.LEASE_OWNER_KEY_PREFIX)).entries:
             lease, owner = owner_record.parse_owner_key(stored.key), owner_record.decode_owner(stored.value)
             # A record that is not under its own lease may have outlived its writer.
             if lease is not None and lease == stored.lease and owner is not None:
@@ -148,7 +148,7 @@ async def _read_lease(store: Store, lease: int) -> LeaseState | None:
         return None
 
 
-def _to_remaining_lease(state: LeaseState | None) -> RemainingLease | None:
+def _to_remaining_lease_time(state: LeaseState | None) -> RemainingLease | None:
     if state is None:
         return None
     return RemainingLease(lease=state.lease, left_s=state.remaining_s, ttl_s=state.ttl_s)
@@ -159,7 +159,7 @@ def _list_non_location_keys(listing: Listing) -> tuple[str, ...]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RemovalTarget:
+class RegistryEntryToRemove:
     """The registry entry that `quaestor registry remove` is asked to remove."""
 
     keys: tuple[str, ...]
@@ -171,33 +171,35 @@ class RemovalTarget:
     """The entry's name as shown in messages."""
 
 
-def build_removal_target_for_key(key: str) -> RemovalTarget:
+def build_removal_target_for_key(key: str) -> RegistryEntryToRemove:
     """Return a removal target for exactly this etcd key, even if it is not a location's key."""
-    return RemovalTarget(keys=(key,), name=f"the key {escape_unprintable(key)}")
+    return RegistryEntryToRemove(keys=(key,), name=f"the key {escape_unprintable(key)}")
 
 
-def build_removal_target_for_location(location: Location, *, use_tls: bool | None) -> RemovalTarget:
+def build_removal_target_for_location(location: Location, *, use_tls: bool | None) -> RegistryEntryToRemove:
     """Return a removal target for a service location.
 
     If `use_tls` is None, the target matches the location with or without TLS.
     """
     plain, secure = replace(location, use_tls=False), replace(location, use_tls=True)
     if use_tls is None:
-        return RemovalTarget(
+        return RegistryEntryToRemove(
             keys=(location_key.build_location_key(plain), location_key.build_location_key(secure)),
             name=format_location(plain),
         )
     chosen = secure if use_tls else plain
-    return RemovalTarget(keys=(location_key.build_location_key(chosen),), name=format_location(chosen))
+    return RegistryEntryToRemove(keys=(location_key.build_location_key(chosen),), name=format_location(chosen))
 
 
-async def find_entries_to_remove(store: Store, target: RemovalTarget) -> tuple[KeyValue, ...]:
+async def find_entries_to_remove(store: Store, target: RegistryEntryToRemove) -> tuple[KeyValue, ...]:
     """Return the etcd entries whose keys match a removal target."""
     listing = await store.range(target.keys[0])
     return tuple(entry for entry in listing.entries if entry.key in target.keys)
 
 
-async def remove_entry(store: Store, target: RemovalTarget, found: tuple[KeyValue, ...], *, is_forced: bool) -> str:
+async def remove_entry(
+    store: Store, target: RegistryEntryToRemove, found: tuple[KeyValue, ...], *, is_forced: bool
+) -> str:
     """Delete the matching registry entry from etcd, and return its key.
 
     Raises:
@@ -211,7 +213,7 @@ async def remove_entry(store: Store, target: RemovalTarget, found: tuple[KeyValu
         raise ConflictError(f"{target.name} is registered with TLS and without: choose one with --tls or --no-tls")
     entry = found[0]
     if not is_forced:
-        await _refuse_if_lease_alive(store, entry)
+        await _refuse_removal_if_lease_is_alive(store, entry)
     condition = HasRevision(key=entry.key, mod_revision=entry.mod_revision)
     try:
         outcome = await store.transact([Delete(key=entry.key)], conditions=[condition])
@@ -224,7 +226,7 @@ async def remove_entry(store: Store, target: RemovalTarget, found: tuple[KeyValu
     return entry.key
 
 
-async def _refuse_if_lease_alive(store: Store, entry: KeyValue) -> None:
+async def _refuse_removal_if_lease_is_alive(store: Store, entry: KeyValue) -> None:
     if entry.lease == NO_LEASE:
         return
     try:

@@ -24,7 +24,7 @@ from quaestor_actors.core.store import (
 )
 from quaestor_actors.core.store_requests import ClockAdvanced, ListOrWatchFailed
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.operations.queries.outage import OutageReporter, Reporter
+from quaestor_actors.operations.queries.outage import MessagePrinter, OutageReporter
 from quaestor_actors.operations.queries.registry_store import read_lease_owners
 from quaestor_actors.operations.views.registry import (
     RegistryChangeKind,
@@ -38,7 +38,7 @@ from quaestor_actors.operations.views.registry import (
 
 POLL_INTERVAL_S = 0.5
 
-ChangePrinter = Callable[[Sequence[RegistryEntryChange]], None]
+RegistryChangePrinter = Callable[[Sequence[RegistryEntryChange]], None]
 
 
 class EtcdRegistryWatcher:
@@ -47,7 +47,7 @@ class EtcdRegistryWatcher:
     After an outage it lists all entries again, and prints the differences.
     """
 
-    def __init__(self, store: Store, *, print_changes: ChangePrinter, report: Reporter) -> None:
+    def __init__(self, store: Store, *, print_changes: RegistryChangePrinter, report: MessagePrinter) -> None:
         """Create a watcher that knows no registry entries yet.
 
         Args:
@@ -57,12 +57,12 @@ class EtcdRegistryWatcher:
         """
         self._store = store
         self._print_changes = print_changes
-        self._report = report
-        self._outage = OutageReporter(lambda: f"etcd at {store.address}", report)
+        self._print_message = report
+        self._outage_reporter = OutageReporter(lambda: f"etcd at {store.address}", report)
         self._entries_by_key: dict[str, RegistryEntry] = {}
-        self._owners: Mapping[int, LeaseOwner] = {}
-        self._events: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue()
-        self._task_error: BaseException | None = None
+        self._owners_by_lease_id: Mapping[int, LeaseOwner] = {}
+        self._watch_event_queue: asyncio.Queue[follower.KeyWatcherEvent] = asyncio.Queue()
+        self._background_task_error: BaseException | None = None
 
     async def run(self, owners: Mapping[int, LeaseOwner]) -> NoReturn:
         """Print the current registry entries, and then each change, until an error occurs.
@@ -72,34 +72,34 @@ class EtcdRegistryWatcher:
         Raises:
             StoreDeniedError: the store refuses the login.
         """
-        events, self._owners = self._events, owners
+        events, self._owners_by_lease_id = self._watch_event_queue, owners
         performer = StoreRequestExecutor(
-            [self._store], prefix=location_key.PREFIX, owner=None, on_event=events.put_nowait
+            [self._store], prefix=location_key.LOCATION_KEY_PREFIX, owner=None, on_event=events.put_nowait
         )
         state, now = follower.KeyWatcherState(), asyncio.get_running_loop().time
         listing = Listing(revision=0, entries=())
         while True:
-            state, requests = follower.take_due_requests(state, now())
+            state, requests = follower.collect_due_etcd_requests(state, now())
             for request in requests:
                 performer.start_request(self, request)
             event = await receive_event(events, state)
-            if self._task_error is not None:
-                raise self._task_error
+            if self._background_task_error is not None:
+                raise self._background_task_error
             before, (state, update) = state, follower.handle_key_watcher_event(state, event, now())
             match update:
                 case ListOrWatchFailed(is_refused=True):
                     raise StoreDeniedError(update.reason)
                 case ListOrWatchFailed():
-                    self._outage.report_down(update.reason)
+                    self._outage_reporter.report_down(update.reason)
                 case Listing():
                     listing = update
                     if listing.revision < before.revision:
-                        self._report(f"etcd at {self._store.address} has lost data; listing what it has")
+                        self._print_message(f"etcd at {self._store.address} has lost data; listing what it has")
                 case WatchBatch() if not before.is_watching:
-                    await self._apply_listing(listing)
+                    await self._replace_entries_and_print_diff(listing)
                 case WatchBatch():
-                    await self._apply_batch(update)
-            state = follower.clear_resolved_outage(state)
+                    await self._apply_and_print_watch_events(update)
+            state = follower.clear_etcd_outage_if_recovered(state)
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run an etcd request as a background task. If the task fails unexpectedly, `run` raises its error."""
@@ -109,42 +109,48 @@ class EtcdRegistryWatcher:
 
     def _record_task_error(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            self._task_error = error
-            self._events.put_nowait(ClockAdvanced())
+            self._background_task_error = error
+            self._watch_event_queue.put_nowait(ClockAdvanced())
 
-    async def _apply_listing(self, listing: Listing) -> None:
-        self._outage.report_recovered()
-        await self._read_owners(listing.entries)
+    async def _replace_entries_and_print_diff(self, listing: Listing) -> None:
+        self._outage_reporter.report_recovered()
+        await self._refresh_lease_owners_if_needed(listing.entries)
         found = {
-            each.key: entry for each in listing.entries if (entry := parse_stored_entry(each, self._owners)) is not None
+            each.key: entry
+            for each in listing.entries
+            if (entry := parse_stored_entry(each, self._owners_by_lease_id)) is not None
         }
         self._print_changes(diff_entries(self._entries_by_key, found))
         self._entries_by_key = found
 
-    async def _apply_batch(self, batch: WatchBatch) -> None:
-        await self._read_owners(batch.events)
+    async def _apply_and_print_watch_events(self, batch: WatchBatch) -> None:
+        await self._refresh_lease_owners_if_needed(batch.events)
         changes = [self._apply_event(event) for event in batch.events]
         self._print_changes([change for change in changes if change is not None])
 
-    async def _read_owners(self, entries: Sequence[KeyValue | Deleted]) -> None:
-        if {each.lease for each in entries if isinstance(each, KeyValue)} - self._owners.keys() - {NO_LEASE}:
+    async def _refresh_lease_owners_if_needed(self, entries: Sequence[KeyValue | Deleted]) -> None:
+        if (
+            {each.lease for each in entries if isinstance(each, KeyValue)}
+            - self._owners_by_lease_id.keys()
+            - {NO_LEASE}
+        ):
             # The watch ends with the same error, and the next list brings the owners.
             with suppress(StoreUnavailableError):
-                self._owners = await read_lease_owners(self._store)
+                self._owners_by_lease_id = await read_lease_owners(self._store)
 
     def _apply_event(self, event: KeyValue | Deleted) -> RegistryEntryChange | None:
         before = self._entries_by_key.pop(event.key, None)
         if isinstance(event, Deleted):
             return None if before is None else RegistryEntryChange(kind=RegistryChangeKind.REMOVED, entry=before)
-        after = parse_stored_entry(event, self._owners)
+        after = parse_stored_entry(event, self._owners_by_lease_id)
         if after is None:
             return None
         self._entries_by_key[event.key] = after
         return diff_entry(before, after)
 
 
-def watch_cluster_registry(
-    ask: Callable[[], RegistryContents], *, print_changes: ChangePrinter, report: Reporter
+def poll_and_print_registry_changes(
+    ask: Callable[[], RegistryContents], *, print_changes: RegistryChangePrinter, report: MessagePrinter
 ) -> NoReturn:
     """Show the registry of a running cluster, then poll it and show the differences.
 
@@ -161,10 +167,12 @@ def watch_cluster_registry(
             print_changes(diff_entries(known, current))
             known = current
         time.sleep(POLL_INTERVAL_S)
-        contents = _poll_contents(ask, outage)
+        contents = _fetch_registry_or_report_outage(ask, outage)
 
 
-def _poll_contents(ask: Callable[[], RegistryContents], outage: OutageReporter) -> RegistryContents | None:
+def _fetch_registry_or_report_outage(
+    ask: Callable[[], RegistryContents], outage: OutageReporter
+) -> RegistryContents | None:
     try:
         return ask()
     except (NotRunningError, OperationError) as error:

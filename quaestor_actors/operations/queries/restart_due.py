@@ -14,13 +14,13 @@ CODE_REPLACED_MESSAGE = (
 )
 
 
-def is_restart_due(directory: Path) -> bool:
+def needs_restart_after_upgrade(directory: Path) -> bool:
     """Return whether the installed package was replaced since this cluster started."""
     record = runtime_directory.read_system_record(directory)
     if record is None:
         return False
-    if record.installation is not None:
-        return record.installation.is_replaced()
+    if record.quaestor_installation is not None:
+        return record.quaestor_installation.is_replaced()
     # Earlier versions record neither their boot nor their code.
     return record.boot is None and _uses_same_installation(directory)
 

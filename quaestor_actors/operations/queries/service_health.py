@@ -58,7 +58,7 @@ def check_services_health(
     return asyncio.run(_check_health_of_servers(servers)) if servers else {}
 
 
-def collect_tls_by_service(spec: ClusterSpec) -> dict[str, ClientTls]:
+def collect_tls_files_by_service(spec: ClusterSpec) -> dict[str, ClientTls]:
     """Return the client TLS files for each service that uses TLS in a cluster's configuration."""
     balanced = () if spec.balancer is None else spec.balancer.agents
     agents = (*spec.agents, *spec.static_agents, *balanced)
@@ -70,7 +70,7 @@ def collect_tls_by_service(spec: ClusterSpec) -> dict[str, ClientTls]:
     }
 
 
-def read_cluster_service_tls(directory: Path) -> dict[str, ClientTls]:
+def read_tls_files_of_cluster_services(directory: Path) -> dict[str, ClientTls]:
     """Return the client TLS files for each service of a running cluster.
 
     The result is empty if the cluster's configuration files are gone.
@@ -89,7 +89,7 @@ def read_cluster_service_tls(directory: Path) -> dict[str, ClientTls]:
     config_directory = find_config_directory(os.environ, directory.name)
     if config_directory is None:
         return {}
-    return collect_tls_by_service(
+    return collect_tls_files_by_service(
         ConfigurationReader(partial(read_with_launcher_environment, read_cluster_or_balancer_config), config_directory)
         .wait_for_result(allow_missing=True)
         .spec

@@ -12,12 +12,12 @@ from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.core.hosts.selector import split_selector
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
-from quaestor_actors.operations.queries.host_records import HostRecords
-from quaestor_actors.operations.queries.hosts import ask_hosts, explain_unreachable_host
+from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
+from quaestor_actors.operations.queries.hosts import explain_unreachable_host, send_requests_to_hosts
 from quaestor_actors.operations.remarks import emit_remark
 
 
-class MultiHostRecords(HostRecords):
+class RemoteEventAndOutputReader(RemoteLogFetcher):
     """The reader of other hosts' events and member output in a multi-host cluster."""
 
     has_other_hosts = True
@@ -32,12 +32,12 @@ class MultiHostRecords(HostRecords):
         Raises:
             NotRunningError: this host's root has ended, or does not answer.
         """
-        self._directory = directory
-        self._hosts, _ = ask_hosts(directory, {})
+        self._runtime_directory = directory
+        self._hosts, _ = send_requests_to_hosts(directory, {})
         self.own_host = own_host
         self.host_names = tuple(self._hosts)
 
-    def group_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
+    def split_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
         """Return the selectors that apply to each host. One without `@HOST` applies to every host."""
         named = [split_selector(text, self.host_names) for text in selectors]
         if not named:
@@ -66,7 +66,9 @@ class MultiHostRecords(HostRecords):
             for host, names in selectors.items()
         }
         return {
-            host: reply for host, reply in self._ask_other_hosts(requests).items() if isinstance(reply, EventsReply)
+            host: reply
+            for host, reply in self._send_requests_to_other_hosts(requests).items()
+            if isinstance(reply, EventsReply)
         }
 
     def fetch_output(
@@ -92,17 +94,19 @@ class MultiHostRecords(HostRecords):
             for host, names in selectors.items()
         }
         return {
-            host: reply for host, reply in self._ask_other_hosts(requests).items() if isinstance(reply, OutputReply)
+            host: reply
+            for host, reply in self._send_requests_to_other_hosts(requests).items()
+            if isinstance(reply, OutputReply)
         }
 
-    def _ask_other_hosts(self, requests: Mapping[str, Any]) -> dict[str, Any]:
+    def _send_requests_to_other_hosts(self, requests: Mapping[str, Any]) -> dict[str, Any]:
         others = {host: request for host, request in requests.items() if host != self.own_host}
         if not others:
             return {}
-        self._hosts, answers = ask_hosts(self._directory, others)
+        self._hosts, answers = send_requests_to_hosts(self._runtime_directory, others)
         return {host: answers[host] for host in self.host_names if host in answers}
 
-    def report_unresponsive_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
+    def warn_about_unresponsive_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
         """Tell the user about each remote host that was asked but did not answer."""
         for host in asked_hosts:
             if host != self.own_host and host not in answers:

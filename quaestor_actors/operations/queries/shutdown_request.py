@@ -11,13 +11,13 @@ from quaestor_actors.actors.messages.operator import EndReply, EndRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.hosts import ANSWER_TIMEOUT_S, connect_to_cluster
+from quaestor_actors.operations.queries.hosts import ROOT_REPLY_TIMEOUT_S, connect_to_cluster
 
 POLL_INTERVAL_S = 0.5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ShutdownAnswer:
+class ShutdownRequestResult:
     """The root actor's answer to a request to stop the cluster."""
 
     tree: TreeView
@@ -28,7 +28,7 @@ class ShutdownAnswer:
     """
 
 
-def request_shutdown(directory: Path, *, with_members: bool, force: bool) -> ShutdownAnswer:
+def request_shutdown(directory: Path, *, with_members: bool, force: bool) -> ShutdownRequestResult:
     """Ask this host's root actor to stop its cluster.
 
     Args:
@@ -40,17 +40,19 @@ def request_shutdown(directory: Path, *, with_members: bool, force: bool) -> Shu
         NotRunningError: the cluster has stopped, or does not answer.
     """
     request_id = os.urandom(16).hex()
-    deadline = time.monotonic() + ANSWER_TIMEOUT_S
+    deadline = time.monotonic() + ROOT_REPLY_TIMEOUT_S
     with connect_to_cluster(directory) as (connection, record):
         root = connection.parse_address(record.root_address)
         # Every version answers the second request. The answers come in the order of the requests.
-        connection.start_send(root, EndRequest(request_id=request_id, with_members=with_members, force=force))
-        has_ended = connection.start_send(root, StatusRequest(request_id=request_id))
+        connection.send_without_waiting(
+            root, EndRequest(request_id=request_id, stops_all_members=with_members, force=force)
+        )
+        has_ended = connection.send_without_waiting(root, StatusRequest(request_id=request_id))
         is_understood = False
         while (left_s := deadline - time.monotonic()) > 0 and not has_ended():
             match connection.receive(min(left_s, POLL_INTERVAL_S)):
                 case EndReply():
                     is_understood = True
                 case StatusReply(tree=tree):
-                    return ShutdownAnswer(tree=tree, is_shutdown_accepted=is_understood)
+                    return ShutdownRequestResult(tree=tree, is_shutdown_accepted=is_understood)
     raise NotRunningError(f"the root actor of {directory.name!r} does not answer")

@@ -7,7 +7,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.operator import XdsClientsReply, XdsClientsRequest
-from quaestor_actors.operations.queries.hosts import ask_hosts, explain_unreachable_host, index_hosts_by_name
+from quaestor_actors.operations.queries.hosts import (
+    explain_unreachable_host,
+    index_hosts_by_name,
+    send_requests_to_hosts,
+)
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.operations.views.xds import XdsClientRow
 
@@ -44,7 +48,7 @@ def fetch_xds_clients(directory: Path, status: ClusterStatus, about: Iterable[st
     ]
     if not serving:
         return XdsClientReport(rows=(), warnings=())
-    hosts, answers = ask_hosts(directory, dict.fromkeys(serving, request))
+    hosts, answers = send_requests_to_hosts(directory, dict.fromkeys(serving, request))
     rows, warnings = [], []
     for name in serving:
         reply = answers.get(name)

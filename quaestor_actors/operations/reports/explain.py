@@ -21,10 +21,10 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import (
-    ask_hosts,
     explain_unreachable_host,
     fetch_cluster_status,
     index_hosts_by_name,
+    send_requests_to_hosts,
 )
 from quaestor_actors.operations.queries.loads import add_member_loads, fetch_status_with_loads
 from quaestor_actors.operations.queries.peers import fetch_groups
@@ -159,14 +159,14 @@ def _fetch_service_explanation(directory: Path, subject: str) -> ServiceExplanat
         service=subject,
         entries=entries,
         loads={load.address: load for load in loads if load.service in names},
-        xds_clients=clients,
+        subscribed_xds_clients=clients,
         events=tuple(
             reversed(
                 ClusterEventReader(require_log_directory(directory)).read_new_events([subject], count=EVENTS_TO_FETCH)
             )
         ),
         now=time.time(),
-        similar_service_name=None if entries else find_nearest_name(subject, services),
+        suggested_service_name=None if entries else find_nearest_name(subject, services),
     )
 
 
@@ -215,7 +215,7 @@ def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | Acto
         OperationError: the host has never answered.
     """
     status = fetch_status_with_loads(directory)
-    subject, host = _resolve_subject_host(index_hosts_by_name(status), subject, status.own_host)
+    subject, host = _split_into_name_and_host(index_hosts_by_name(status), subject, status.own_host)
     if host.tree is None:
         raise OperationError(f"nothing is known of {explain_unreachable_host(host)}")
     subject = _match_name_ignoring_case(host.tree, subject)
@@ -249,7 +249,7 @@ def _find_rejecting_xds_clients(
     return tuple(row for row in found if row.client.rejections)
 
 
-def _resolve_subject_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, HostView]:
+def _split_into_name_and_host(hosts: dict[str, HostView], text: str, own: str) -> tuple[str, HostView]:
     """Split a name such as `Worker/2@a3` into the bare name and the host that runs it."""
     subject, name = split_selector(text, hosts)
     if name is not None:
@@ -347,12 +347,14 @@ def _add_remote_events_and_output(
     # Explaining a member of this host does not need this.
     from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 
-    _, events = ask_hosts(directory, {host: EventsRequest(request_id="", selectors=(subject,), count=EVENTS_TO_FETCH)})
+    _, events = send_requests_to_hosts(
+        directory, {host: EventsRequest(request_id="", selectors=(subject,), count=EVENTS_TO_FETCH)}
+    )
     if isinstance(reply := events.get(host), EventsReply):
         explanation = replace(explanation, events=tuple(reversed(reply.events)))
     if isinstance(explanation, ActorExplanation) or explanation.member is None:
         return explanation
-    _, outputs = ask_hosts(
+    _, outputs = send_requests_to_hosts(
         directory, {host: OutputRequest(request_id="", selectors=(subject,), count=OUTPUT_LINES_TO_FETCH)}
     )
     if isinstance(reply := outputs.get(host), OutputReply) and reply.outputs:

@@ -16,7 +16,7 @@ from quaestor_actors.operations.queries.peers import fetch_daemon_status
 from quaestor_actors.operations.queries.restart_due import (
     CODE_REPLACED_MESSAGE,
     describe_how_to_restart,
-    is_restart_due,
+    needs_restart_after_upgrade,
 )
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, build_status_listing
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import (
         CanaryCohortDocument,
         OrphanedMemberDocument,
-        StatusDocument,
+        StatusCommandDocument,
     )
 
 
@@ -39,13 +39,13 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
         width: of the terminal, for the lines that compare canaries; None: they are as long as they need.
     """
     listing = build_status_listing(status)
-    compared, canary = _describe_canary_comparison(directory, status, width)
+    compared, canary = _compare_canary_with_other_members(directory, status, width)
     lines, groups = ((), []) if status.selectors else _describe_peer_groups()
     orphan_lines, without_cluster = ((), []) if status.selectors else _describe_orphans()
-    is_due = is_restart_due(directory)
+    is_due = needs_restart_after_upgrade(directory)
     restart = (f"restart due: {CODE_REPLACED_MESSAGE}; {describe_how_to_restart(directory)}",) if is_due else ()
 
-    def build_document() -> StatusDocument:
+    def build_document() -> StatusCommandDocument:
         return {
             **build_cluster_document(status),
             "canary": canary,
@@ -68,7 +68,7 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
     )
 
 
-def _describe_canary_comparison(
+def _compare_canary_with_other_members(
     directory: Path, status: ClusterStatus, width: int | None
 ) -> tuple[tuple[str, ...], list[CanaryCohortDocument]]:
     """Compare the canary members with the other members, and return text lines and JSON data."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from quaestor_actors.core.backup.contents import Backup, JobName
+from quaestor_actors.core.backup.contents import Backup, JobHistoryKey
 from quaestor_actors.core.job.record import JobHistory
 from quaestor_actors.operations.views.text import escape_unprintable
 
@@ -16,9 +16,9 @@ from quaestor_actors.operations.views.text import escape_unprintable
 class RestorePlan:
     """The changes that restoring a backup makes."""
 
-    etcd_name: str = ""
+    target_etcd_name: str = ""
     """The name of the etcd that is restored; empty if there is none."""
-    value_changes: Mapping[tuple[str, str], Counter[str]] = field(default_factory=dict)
+    changed_key_counts: Mapping[tuple[str, str], Counter[str]] = field(default_factory=dict)
     """How many etcd keys the restore changes, counted per kind of change.
 
     The mapping's key is a peer group and the name of one of its stored states, which is empty for the group's
@@ -27,19 +27,19 @@ class RestorePlan:
     """
     leaders_by_group: Mapping[str, str] = field(default_factory=dict)
     """The name of each peer group's current leader, by group. The restore ends these leaders' terms."""
-    job_histories: Mapping[JobName, JobHistory] = field(default_factory=dict)
-    floating_job_histories: Mapping[JobName, JobHistory] = field(default_factory=dict)
+    job_histories: Mapping[JobHistoryKey, JobHistory] = field(default_factory=dict)
+    floating_job_histories: Mapping[JobHistoryKey, JobHistory] = field(default_factory=dict)
     steps: tuple[str, ...] = ()
-    restarted_members: Mapping[str, int] = field(default_factory=dict)
+    pids_of_members_to_restart: Mapping[str, int] = field(default_factory=dict)
     """The pids of the running floating members, by name, that the restore restarts with a new fencing token."""
-    members_to_start_again: tuple[str, ...] = ()
+    inactive_members_to_start: tuple[str, ...] = ()
     """The floating members that the restore starts with a new fencing token, although they are not known to run.
 
     They have ended, or their host does not answer.
     """
     unknown_jobs: tuple[str, ...] = ()
     """The jobs that are in the backup but are not configured on any host."""
-    unresponsive_hosts: tuple[str, ...] = ()
+    unresponsive_host_messages: tuple[str, ...] = ()
     """The hosts that do not answer, each as a text that includes the reason."""
 
 
@@ -61,26 +61,26 @@ def describe_backup(backup: Backup) -> str:
     )
 
 
-def describe_restore_changes(plan: RestorePlan) -> list[str]:
+def describe_restore_plan(plan: RestorePlan) -> list[str]:
     """Return one line of text for each change that restoring a backup makes."""
     return list(map(escape_unprintable, _iter_restore_change_lines(plan)))
 
 
 def _iter_restore_change_lines(plan: RestorePlan) -> Iterator[str]:
-    if plan.etcd_name:
-        yield f"raise all tokens and revisions in etcd ({plan.etcd_name})"
+    if plan.target_etcd_name:
+        yield f"raise all tokens and revisions in etcd ({plan.target_etcd_name})"
     for group, leader in sorted(plan.leaders_by_group.items()):
         yield f"end the term of {leader} in {group}"
-    for (group, state), counts in sorted(plan.value_changes.items()):
+    for (group, state), counts in sorted(plan.changed_key_counts.items()):
         what = ", ".join(f"{action} {_format_count(number, 'key')}" for action, number in sorted(counts.items()))
         yield f"restore {f'the state {state}' if state else 'the values'} of {group}: {what}"
     for name, record in sorted({**plan.job_histories, **plan.floating_job_histories}.items()):
         yield f"replace the record of the job {name}: {'paused' if record.paused else 'not paused'}"
     for agent in plan.steps:
         yield f"replace the record of the step {agent}"
-    for member in sorted(plan.restarted_members):
+    for member in sorted(plan.pids_of_members_to_restart):
         yield f"restart {member} with a new token"
-    for member in plan.members_to_start_again:
+    for member in plan.inactive_members_to_start:
         yield f"start {member} again with a new token, even if it has finished"
 
 

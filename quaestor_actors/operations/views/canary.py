@@ -22,12 +22,12 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import CanaryCohortDocument
 
 _STARTING_STATES = frozenset({MemberState.STARTING, f"successor {MemberState.STARTING}"})
-_FIRST_STATES_AFTER_CHANGE = frozenset({MemberState.STARTING, MemberState.SERVING})
+_FIRST_STATES_ON_NEW_CONFIG = frozenset({MemberState.STARTING, MemberState.SERVING})
 """The states that a member's first event can report after the member got a changed configuration.
 
 The state is `starting` if the member was restarted, and `serving` if a successor has replaced its process.
 """
-_REPLACED_PROCESS_STATE_PREFIX = "former "
+_OLD_PROCESS_EVENT_STATE_PREFIX = "former "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +54,7 @@ class CanaryCohort:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _FailureCounts:
-    failures: int = 0
+    failure_count: int = 0
     restarts: int = 0
 
 
@@ -99,7 +99,7 @@ def _build_cohort(
         is_canary=is_canary,
         members=tuple(each.member for each in members),
         serving_count=sum(each.state == MemberState.SERVING for each in members),
-        failures=sum(each.failures for each in counts),
+        failures=sum(each.failure_count for each in counts),
         restarts=sum(each.restarts for each in counts),
         load=_compute_mean(list(map_loads_to_members(members, loads).values())),
         error_rate=_compute_mean([each.error_rate for each in members if each.error_rate is not None]),
@@ -116,18 +116,18 @@ def _count_failures_and_restarts(member: MemberView, events: Sequence[Event]) ->
     own = [
         event
         for event in events
-        if event.subject == member.member and not event.after.startswith(_REPLACED_PROCESS_STATE_PREFIX)
+        if event.subject == member.member and not event.after.startswith(_OLD_PROCESS_EVENT_STATE_PREFIX)
     ]
     if member.is_changed:
         taken_on = (
             at
             for at, event in enumerate(own)
-            if event.reason == CONFIGURATION_CHANGED_REASON and event.after in _FIRST_STATES_AFTER_CHANGE
+            if event.reason == CONFIGURATION_CHANGED_REASON and event.after in _FIRST_STATES_ON_NEW_CONFIG
         )
         own = own[next(taken_on, -1) + 1 :]
     # The end of a process and the start of the next one may be one event.
     return _FailureCounts(
-        failures=sum(event.failed is True for event in own),
+        failure_count=sum(event.failed is True for event in own),
         restarts=sum(
             event.after in _STARTING_STATES and event.reason != CONFIGURATION_CHANGED_REASON and bool(event.restarts)
             for event in own
@@ -164,9 +164,7 @@ _COLUMNS: tuple[Column[CanaryCohort], ...] = (
         title="CONFIGURATION",
         text=lambda one: f"{one.configuration_number} canary" if one.is_canary else str(one.configuration_number),
     ),
-    Column(
-        title="HOST", text=lambda one: one.host or MISSING_VALUE_TEXT, has_content_to_show=lambda one: bool(one.host)
-    ),
+    Column(title="HOST", text=lambda one: one.host or MISSING_VALUE_TEXT, row_has_content=lambda one: bool(one.host)),
     Column(
         title="SERVING",
         text=lambda one: f"{one.serving_count}/{len(one.members)}",
@@ -178,7 +176,7 @@ _COLUMNS: tuple[Column[CanaryCohort], ...] = (
     replace(
         build_error_rate_column(lambda one: one.error_rate),
         min_detail_level=TableDetailLevel.MINI,
-        has_content_to_show=None,
+        row_has_content=None,
     ),
     Column(
         title="MEMBERS",

@@ -20,7 +20,7 @@ from quaestor_actors.operations.views.text import format_timestamp
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import ConfigurationDocument
 
-IN_TRIAL_OUTCOMES = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
+CONFIG_OUTCOMES_DURING_TRIAL = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
 """The results that a configuration has while it is on trial or a canary, when only some members may run it."""
 
 
@@ -45,7 +45,7 @@ def format_config_change_lines(
     """
     there = "there " if is_elsewhere else ""
     trial = []
-    if change is not None and change.result in IN_TRIAL_OUTCOMES and change.former is not None:
+    if change is not None and change.result in CONFIG_OUTCOMES_DURING_TRIAL and change.former is not None:
         trial = [_describe_trial(change, agents, now, there)]
     if change is not None and change.result == ConfigurationOutcome.PAUSED:
         back = f"{there}`{format_advised_command('abort')}` brings back {change.former}"
@@ -82,11 +82,11 @@ def describe_trial_progress(agents: Iterable[AgentView]) -> str:
 
     Return an empty string if that configuration changes no member.
     """
-    affected, changed = count_trial_members(agents)
+    affected, changed = count_affected_and_changed_members(agents)
     return f"{changed} of {affected} members {'has' if changed == 1 else 'have'} it" if affected else ""
 
 
-def count_trial_members(agents: Iterable[AgentView]) -> tuple[int, int]:
+def count_affected_and_changed_members(agents: Iterable[AgentView]) -> tuple[int, int]:
     """Count the members that the configuration on trial affects, and those that already run it."""
     affected = changed = 0
     for agent in agents:
@@ -94,7 +94,7 @@ def count_trial_members(agents: Iterable[AgentView]) -> tuple[int, int]:
     return affected, changed
 
 
-def find_first_settle_time(agents: Iterable[AgentView]) -> float | None:
+def find_earliest_settle_time_end(agents: Iterable[AgentView]) -> float | None:
     """Return the earliest time at which the settle time of one of the agents ends.
 
     Return None if no settle time is running: it has already ended, or no successor serves yet.
@@ -107,7 +107,7 @@ def describe_settle_time(agents: Iterable[AgentView], now: float) -> str:
 
     Return an empty string if the settle time has ended, or the successor does not serve yet.
     """
-    settles_at = find_first_settle_time(agents)
+    settles_at = find_earliest_settle_time_end(agents)
     return "" if settles_at is None else f"the first successor must serve for {max(1, ceil(settles_at - now))}s more"
 
 

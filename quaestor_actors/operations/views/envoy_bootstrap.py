@@ -35,7 +35,7 @@ def build_envoy_bootstrap(plane: ControlPlaneTarget) -> JsonObject:
         # A copy, because YAML would write an alias for the same object.
         "cluster_manager": {"load_stats_config": {"api_type": "GRPC", **deepcopy(services)}},
         "static_resources": {
-            "secrets": _build_tls_secrets(plane.service_tls),
+            "secrets": _build_envoy_tls_secrets(plane.service_tls),
             "clusters": [
                 {
                     "name": CONTROL_PLANE_CLUSTER_NAME,
@@ -85,7 +85,7 @@ def _build_health_checks(plane: ControlPlaneTarget) -> JsonObject:
     return {"health_checks": [{**times, "tcp_health_check": {}}]}
 
 
-def _build_tls_secrets(tls: ClientTls) -> list[JsonObject]:
+def _build_envoy_tls_secrets(tls: ClientTls) -> list[JsonObject]:
     """Return Envoy's static secrets for TLS services, under the names that the xDS clusters refer to."""
     secrets: list[JsonObject] = [{"name": CA_SECRET_NAME, "validation_context": _build_validation_context(tls)}]
     if tls.client_certificate is not None:

@@ -9,7 +9,7 @@ from datetime import datetime, tzinfo
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.states import (
     MemberState,
     PeerGroupEventState,
@@ -32,7 +32,7 @@ from quaestor_actors.operations.views.text import (
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import EventDocument, EventsDocument, HostEventDocument
+    from quaestor_actors.operations.views.documents.listings import EventDocument, EventsDocument, EventWithHostDocument
 
 _RESTART_REASON_PATTERN = re.compile(r"(.+); (restarted[^;]*)", re.DOTALL)
 _SUBJECT_WIDTH = 12
@@ -71,13 +71,15 @@ def build_host_events_listing(
         zone: of the times for people; None: of this machine.
         remarks: further remarks beside the list.
     """
-    events: list[HostEventDocument] = [
+    events: list[EventWithHostDocument] = [
         {**build_event_document(one.event), **build_host_field(one.host)} for one in host_events
     ]
     document: EventsDocument = {"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "events": events}
     return OutputListing(
         columns=build_event_columns(zone),
-        rows=[replace(one.event, subject=qualify_with_host(one.event.subject, one.host)) for one in host_events],
+        rows=[
+            replace(one.event, subject=append_host_to_member_name(one.event.subject, one.host)) for one in host_events
+        ],
         document=document,
         remarks=(*(() if host_events else ("no events",)), *remarks),
     )
@@ -89,26 +91,26 @@ def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
         Column(
             title="DATE",
             text=lambda one: f"{_to_local_time(one.at, zone):%b %d}",
-            tsv_text=lambda one: f"{_to_local_time(one.at, zone):%Y-%m-%d}",
+            format_tsv_cell=lambda one: f"{_to_local_time(one.at, zone):%Y-%m-%d}",
             min_detail_level=TableDetailLevel.CONDENSED,
         ),
         Column(
             title="TIME",
             text=lambda one: f"{_to_local_time(one.at, zone):%H:%M:%S}",
-            tsv_text=lambda one: format_timestamp(one.at),
+            format_tsv_cell=lambda one: format_timestamp(one.at),
         ),
         Column(title="KIND", text=lambda one: one.kind.value, min_detail_level=TableDetailLevel.WIDE),
         Column(title="WHO", text=lambda one: one.subject),
         Column(
             title="WAS",
             text=lambda one: format_event_state(one, one.before or MISSING_VALUE_TEXT),
-            tsv_text=lambda one: one.before or MISSING_VALUE_TEXT,
+            format_tsv_cell=lambda one: one.before or MISSING_VALUE_TEXT,
             min_detail_level=TableDetailLevel.CONDENSED,
         ),
         Column(
             title="IS",
             text=lambda one: format_event_state(one, one.after),
-            tsv_text=lambda one: one.after,
+            format_tsv_cell=lambda one: one.after,
             colour=choose_event_colour,
         ),
         Column(title="PID", text=lambda one: format_optional_number(one.pid), min_detail_level=TableDetailLevel.WIDE),
@@ -117,7 +119,7 @@ def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
             text=lambda one: format_optional_number(one.incarnation),
             min_detail_level=TableDetailLevel.WIDE,
         ),
-        Column(title="WHY", text=format_event_reason, tsv_text=lambda one: one.reason, has_flexible_width=True),
+        Column(title="WHY", text=format_event_reason, format_tsv_cell=lambda one: one.reason, has_flexible_width=True),
     )
 
 

@@ -19,7 +19,7 @@ from quaestor_actors.actors.messages.view import (
 )
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import (
     ActorState,
@@ -79,7 +79,7 @@ MAX_DISPLAYED_OUTPUT_LINES = 10
 _MAX_DISPLAYED_MEMBERS = 10
 """The maximum number of members that `quaestor explain` lists for an agent."""
 
-_NEXT_STEP_BY_ACTOR_STATE: dict[str, str] = {
+_WHAT_HAPPENS_NEXT_BY_ACTOR_STATE: dict[str, str] = {
     ActorState.FAILED: "nothing, until its configuration changes or the cluster is started again",
     ActorState.DONE: "nothing",
     ActorState.BACKING_OFF: "the next try",
@@ -189,7 +189,7 @@ def build_actor_explain_listing(
     `build_explain_listing` does the same for a member.
     """
     actor = explanation.actor
-    name = qualify_with_host(
+    name = append_host_to_member_name(
         actor.name.removeprefix("actor/"), "" if explanation.host is None else explanation.host.name
     )
     title = (
@@ -202,7 +202,7 @@ def build_actor_explain_listing(
         ("why", actor.reason or "started with the cluster"),
         ("process", "none" if actor.pid is None else f"pid {actor.pid}"),
         ("restarts", str(actor.restarts)),
-        ("next", _NEXT_STEP_BY_ACTOR_STATE.get(actor.state, "nothing")),
+        ("next", _WHAT_HAPPENS_NEXT_BY_ACTOR_STATE.get(actor.state, "nothing")),
     ]
     above = [title, *format_labelled_facts(facts, None if is_wide else width)]
     return OutputListing(
@@ -220,13 +220,13 @@ def _format_title(explanation: MemberExplanation) -> StyledLine:
     one = explanation.member
     if one is not None:
         return (
-            (f"{qualify_with_host(one.member, explanation.host_name)}: ", None),
+            (f"{append_host_to_member_name(one.member, explanation.host_name)}: ", None),
             (format_state(one.display_state), choose_state_colour(one.display_state)),
-            (f" for {format_duration(explanation.now - one.display_since)}", None),
+            (f" for {format_duration(explanation.now - one.display_state_since)}", None),
         )
     phase = explanation.agent.phase
     return (
-        (f"agent {qualify_with_host(explanation.agent.agent, explanation.host_name)}: ", None),
+        (f"agent {append_host_to_member_name(explanation.agent.agent, explanation.host_name)}: ", None),
         (format_state(phase), choose_state_colour(phase)),
         (f", {summarise_members([choose_summary_state(each) for each in explanation.members])}", None),
     )
@@ -330,7 +330,7 @@ def _list_agent_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
         label = "" if number else "members"
         state = (
             f"{format_state(one.display_state if one.job is None else one.state)} for "
-            f"{format_duration(explanation.now - one.display_since)}"
+            f"{format_duration(explanation.now - one.display_state_since)}"
         )
         errors = "" if one.error_rate is None else f", errors {describe_error_rate(one.error_rate)}"
         facts.append((label, f"{one.member} {state}{errors}: {describe_state_reason(one, agent)}"))
@@ -384,11 +384,11 @@ def _format_repeated_failures(each: FoldedEvent, now: float, *, has_subjects: bo
 
 def _format_advice_lines(explanation: MemberExplanation, width: int | None) -> list[StyledLine]:
     """Format the "what to do" section that ends the output of `quaestor explain`."""
-    lines = [line for text in _list_advice(explanation) for line in wrap_text(text, width, first="  ")]
+    lines = [line for text in _list_what_to_do_advice(explanation) for line in wrap_text(text, width, first="  ")]
     return [(("", None),), (("what to do", None),), *(((line, None),) for line in lines)] if lines else []
 
 
-def _list_advice(explanation: MemberExplanation) -> list[str]:
+def _list_what_to_do_advice(explanation: MemberExplanation) -> list[str]:
     if explanation.member is not None:
         return list_troubleshooting_advice(
             explanation.member, explanation.agent, explanation.now, host=explanation.host_name
@@ -434,7 +434,7 @@ def _build_explain_document(explanation: MemberExplanation) -> ExplainMemberDocu
         "members": [build_member_document(each, explanation.now) for each in explanation.members],
         "supervisor": None if explanation.supervisor is None else build_actor_fields(explanation.supervisor),
         "events": [build_event_document(event) for event in explanation.events[:MAX_DISPLAYED_EVENTS]],
-        "advice": _list_advice(explanation),
+        "advice": _list_what_to_do_advice(explanation),
         "output": list(explanation.output[-MAX_DISPLAYED_OUTPUT_LINES:]),
         "output_path": explanation.output_path,
         "change": build_config_change_document(explanation.change),
@@ -454,7 +454,7 @@ def _build_actor_document(explanation: ActorExplanation) -> ExplainActorDocument
         "subject": explanation.actor.name,
         "member": None,
         "process_started": None,
-        "next": _NEXT_STEP_BY_ACTOR_STATE.get(explanation.actor.state, "nothing"),
+        "next": _WHAT_HAPPENS_NEXT_BY_ACTOR_STATE.get(explanation.actor.state, "nothing"),
         "agent": None,
         "members": [],
         "supervisor": build_actor_fields(explanation.actor),

@@ -49,7 +49,7 @@ class GroupExplanation:
     """The current time, in seconds since the epoch."""
 
     @property
-    def subject(self) -> str:
+    def group_or_member_name(self) -> str:
         """The group's or member's name in the form that `quaestor explain` accepts, such as `shop/server_a`."""
         return self.group.group if self.peer is None else f"{self.group.group}/{self.peer.identifier}"
 
@@ -75,7 +75,7 @@ def build_group_explain_listing(
         _list_group_facts(explanation) if explanation.peer is None else _list_peer_facts(explanation, explanation.peer)
     )
     above = [_format_title(explanation), *format_labelled_facts(facts, None if is_wide else width)]
-    has_subjects = any(event.subject != explanation.subject for event in explanation.events)
+    has_subjects = any(event.subject != explanation.group_or_member_name for event in explanation.events)
     return OutputListing(
         columns=build_event_columns(zone),
         rows=explanation.events,
@@ -90,10 +90,12 @@ def build_group_explain_listing(
 def _format_title(explanation: GroupExplanation) -> tuple[TextSpan, ...]:
     peer = explanation.peer
     if peer is None:
-        return ((f"group {explanation.subject}: {summarise_group(explanation.group, explanation.now)}", None),)
+        return (
+            (f"group {explanation.group_or_member_name}: {summarise_group(explanation.group, explanation.now)}", None),
+        )
     since = "" if peer.since is None else f" for {format_duration(explanation.now - peer.since)}"
     return (
-        (f"{explanation.subject}: ", None),
+        (f"{explanation.group_or_member_name}: ", None),
         (peer.role, Colour.GREEN if peer.role == PeerRole.LEADS else None),
         (since, None),
     )
@@ -174,7 +176,7 @@ def _build_explain_document(explanation: GroupExplanation) -> GroupExplanationDo
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": "",
-        "subject": explanation.subject,
+        "subject": explanation.group_or_member_name,
         "member": None,
         "process_started": None,
         "next": None,

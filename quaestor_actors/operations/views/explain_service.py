@@ -34,13 +34,13 @@ class ServiceExplanation:
     """The registered locations of the service."""
     loads: Mapping[str, LoadView]
     """The loads of the locations that are members of this cluster, by address."""
-    xds_clients: tuple[XdsClientRow, ...]
+    subscribed_xds_clients: tuple[XdsClientRow, ...]
     """The xDS clients that subscribe to the service."""
     events: tuple[Event, ...]
     """The recent events, newest first."""
     now: float
     """The current time, in seconds since the epoch."""
-    similar_service_name: str | None = None
+    suggested_service_name: str | None = None
     """A registered service with a similar name, which the user or a client may have meant."""
 
 
@@ -52,10 +52,11 @@ def build_service_explain_listing(
     `build_explain_listing` does the same for a member.
     """
     title = f"service {explanation.service}: {_format_count(len(explanation.entries), 'location')}"
-    if explanation.xds_clients:
-        title += f", {_format_count(len(explanation.xds_clients), 'xDS client')}"
+    if explanation.subscribed_xds_clients:
+        title += f", {_format_count(len(explanation.subscribed_xds_clients), 'xDS client')}"
     entries = sorted(
-        explanation.entries, key=lambda each: _build_error_rate_sort_key(explanation.loads.get(each.location.address))
+        explanation.entries,
+        key=lambda each: _build_failing_first_sort_key(explanation.loads.get(each.location.address)),
     )
     locations = [_describe_location(each, explanation.loads) for each in entries[:MAX_DISPLAYED_LOCATIONS]]
     if (rest := len(explanation.entries) - MAX_DISPLAYED_LOCATIONS) > 0:
@@ -63,12 +64,12 @@ def build_service_explain_listing(
     if not locations:
         meant = (
             ""
-            if explanation.similar_service_name is None
-            else f"; did the clients mean {explanation.similar_service_name}?"
+            if explanation.suggested_service_name is None
+            else f"; did the clients mean {explanation.suggested_service_name}?"
         )
         locations = [f"none: no healthy member serves this name{meant}"]
     facts = [("" if number else "locations", text) for number, text in enumerate(locations)]
-    facts += list_rejection_facts(explanation.xds_clients)
+    facts += list_rejection_facts(explanation.subscribed_xds_clients)
     above = [((title, None),), *format_labelled_facts(facts, None if is_wide else width)]
     return OutputListing(
         columns=build_event_columns(zone),
@@ -85,7 +86,7 @@ def _format_count(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def _build_error_rate_sort_key(view: LoadView | None) -> tuple[bool, float]:
+def _build_failing_first_sort_key(view: LoadView | None) -> tuple[bool, float]:
     """Return a sort key that puts ejected locations first, then those that fail the most calls."""
     return (True, 0.0) if view is None else (view.ejected_at is None, -(view.error_rate or 0.0))
 
@@ -126,5 +127,5 @@ def _build_explain_document(explanation: ServiceExplanation) -> ExplainServiceDo
             }
             for each in explanation.loads.values()
         ],
-        "clients": [build_xds_client_document(each, explanation.now) for each in explanation.xds_clients],
+        "clients": [build_xds_client_document(each, explanation.now) for each in explanation.subscribed_xds_clients],
     }

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from quaestor_actors.core.event import Event
 
 _DIGITS_PATTERN = re.compile(r"\d+")
-_MIN_REPEATED_LINES = 3
+_MIN_LINES_IN_REPEATED_BLOCK = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,4 +84,4 @@ def count_repeated_tail_lines(lines: Sequence[str]) -> int:
             alike += 1
         if alike >= period and alike + period > covered:
             best, covered = period, alike + period
-    return best if best >= _MIN_REPEATED_LINES else 0
+    return best if best >= _MIN_LINES_IN_REPEATED_BLOCK else 0

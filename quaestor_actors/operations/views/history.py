@@ -166,7 +166,7 @@ def _build_columns(zone: tzinfo | None) -> tuple[Column[HistoryRow], ...]:
         Column(
             title="WHEN",
             text=lambda one: _format_time(one.entry.at, zone),
-            tsv_text=lambda one: format_timestamp(one.entry.at),
+            format_tsv_cell=lambda one: format_timestamp(one.entry.at),
             min_detail_level=TableDetailLevel.SMALL,
         ),
         Column(title="BY", text=lambda one: one.entry.by, min_detail_level=TableDetailLevel.CONDENSED),

@@ -28,7 +28,7 @@ from quaestor_actors.operations.views.status import (
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import HostRowDocument, HostsDocument
+    from quaestor_actors.operations.views.documents.status import HostsCommandDocument, HostsTableRowDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,7 +86,7 @@ def _build_listing(
     differences: tuple[str, ...],
     now: float,
 ) -> OutputListing[HostRow]:
-    document: HostsDocument = {
+    document: HostsCommandDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": cluster,
         "host": own,
@@ -95,7 +95,7 @@ def _build_listing(
         "hosts": [_build_row_document(row, now) for row in rows],
     }
     return OutputListing(
-        columns=_build_columns(now),
+        columns=_build_hosts_table_columns(now),
         rows=rows,
         document=document,
         header_lines=differences,
@@ -103,7 +103,7 @@ def _build_listing(
     )
 
 
-def _build_row_document(row: HostRow, now: float) -> HostRowDocument:
+def _build_row_document(row: HostRow, now: float) -> HostsTableRowDocument:
     members = None if row.view.tree is None else [each for each in row.view.tree.members if each.job is None]
     return {
         **build_host_document(row.view, now),
@@ -113,7 +113,7 @@ def _build_row_document(row: HostRow, now: float) -> HostRowDocument:
     }
 
 
-def _build_columns(now: float) -> tuple[Column[HostRow], ...]:
+def _build_hosts_table_columns(now: float) -> tuple[Column[HostRow], ...]:
     return (
         Column(title="HOST", text=lambda one: one.view.name),
         Column(title="ADDRESS", text=lambda one: one.view.address, min_detail_level=TableDetailLevel.FULL),

@@ -38,7 +38,7 @@ from quaestor_actors.operations.views.text import (
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import ClusterHostField
+    from quaestor_actors.operations.views.documents.status import OptionalHostNameField
 
 Row = TypeVar("Row")
 
@@ -53,7 +53,7 @@ MIN_FLEXIBLE_COLUMN_WIDTH = 16
 
 If the terminal leaves less space than this, the table drops other columns instead.
 """
-PRIORITY_PREFIX_WIDTHS = (48, 32, MIN_FLEXIBLE_COLUMN_WIDTH)
+MUST_SHOW_TEXT_WIDTHS = (48, 32, MIN_FLEXIBLE_COLUMN_WIDTH)
 """The widths, in characters, that a table tries to reserve for the text from `Column.get_must_show_text`.
 
 They are tried in order, and the first one that leaves space for more than the minimal set of columns is used.
@@ -124,20 +124,20 @@ class Column(Generic[Row]):
 
     At most one column of a table is flexible.
     """
-    priority_prefix: Callable[[Row], str] | None = None
+    get_must_show_text: Callable[[Row], str] | None = None
     """A function that returns the beginning of a row's cell text, which must stay visible in a narrow table.
 
     Other columns are dropped to make space for that text. Only the flexible-width column uses this function.
     """
-    tsv_text: Callable[[Row], str] | None = None
+    format_tsv_cell: Callable[[Row], str] | None = None
     """The function that returns a row's value in TSV output, or None to use the human-readable text."""
-    terminal_text: Callable[[Row], str] | None = None
+    format_terminal_cell: Callable[[Row], str] | None = None
     """A function that returns a row's cell text for a terminal, or None to use `text` there too.
 
     The text may differ from that of piped output, because no program parses a terminal.
     """
     colour: Callable[[Row], Colour | None] | None = None
-    has_content_to_show: Callable[[Row], bool] | None = None
+    row_has_content: Callable[[Row], bool] | None = None
     """A function that returns whether a row has anything worth showing in this column.
 
     The `table` format omits the column if the function is false for every row. None disables this check.
@@ -168,7 +168,7 @@ class OutputListing(Generic[Row]):
     """The remarks printed to standard error in the human-readable formats."""
 
 
-def build_host_field(host: str) -> ClusterHostField:
+def build_host_field(host: str) -> OptionalHostNameField:
     """Return the JSON field `cluster_host` for a host name, or no field if the name is empty.
 
     The name is empty in a cluster with a single host.
@@ -219,8 +219,8 @@ def build_state_column(state: Callable[[Row], str], *, text: Callable[[Row], str
     return Column(
         title="STATE",
         text=lambda row: format_state(state(row)),
-        terminal_text=text,
-        tsv_text=state,
+        format_terminal_cell=text,
+        format_tsv_cell=state,
         colour=lambda row: choose_state_colour(state(row)),
     )
 
@@ -233,7 +233,7 @@ def build_since_column(since: Callable[[Row], float | None], now: float, *, tier
     return Column(
         title="SINCE",
         text=lambda row: MISSING_VALUE_TEXT if (at := since(row)) is None else format_duration(now - at),
-        tsv_text=lambda row: MISSING_VALUE_TEXT if (at := since(row)) is None else format_timestamp(at),
+        format_tsv_cell=lambda row: MISSING_VALUE_TEXT if (at := since(row)) is None else format_timestamp(at),
         min_detail_level=tier,
     )
 
@@ -314,12 +314,12 @@ def render_table(
     The result is empty if there are no rows.
     """
     informative_columns = [
-        column for column in columns if column.has_content_to_show is None or any(map(column.has_content_to_show, rows))
+        column for column in columns if column.row_has_content is None or any(map(column.row_has_content, rows))
     ]
     cells = _build_cells(informative_columns, rows, in_terminal=width is not None)
     natural = _compute_content_widths(cells)
     indexes = _select_columns_that_fit(
-        informative_columns, natural, _measure_priority_prefix(informative_columns, rows), width
+        informative_columns, natural, _measure_widest_must_show_text(informative_columns, rows), width
     )
     visible_columns = [informative_columns[at] for at in indexes]
     cells = [tuple(line[at] for at in indexes) for line in cells]
@@ -332,12 +332,12 @@ def render_table(
     )
 
 
-def _measure_priority_prefix(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> int:
-    """Return the width of the longest `priority_prefix` of any cell, or 0 if no column defines one."""
+def _measure_widest_must_show_text(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> int:
+    """Return the width of the longest `get_must_show_text` of any cell, or 0 if no column defines one."""
     texts = (
-        escape_unprintable(column.priority_prefix(row))
+        escape_unprintable(column.get_must_show_text(row))
         for column in columns
-        if column.priority_prefix is not None
+        if column.get_must_show_text is not None
         for row in rows
     )
     return max(map(measure_display_width, texts), default=0)
@@ -347,7 +347,7 @@ def _select_columns_that_fit(
     columns: Sequence[Column[Row]], natural: Sequence[int], prefix_width: int, width: int | None
 ) -> list[int]:
     """Return the indexes of the columns to show, at the highest detail level that fits the width."""
-    for preferred_width in PRIORITY_PREFIX_WIDTHS:
+    for preferred_width in MUST_SHOW_TEXT_WIDTHS:
         least = max(MIN_FLEXIBLE_COLUMN_WIDTH, min(preferred_width, prefix_width))
         for tier in (TableDetailLevel.FULL, TableDetailLevel.CONDENSED, TableDetailLevel.SMALL):
             indexes = [at for at, column in enumerate(columns) if column.min_detail_level <= tier]
@@ -373,7 +373,7 @@ def render_tsv(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> list[str]
     columns = sorted(columns, key=lambda column: column.is_last_in_tsv)
     lines = ["\t".join(column.title for column in columns)]
     for row in rows:
-        values = ((column.tsv_text or column.text)(row) for column in columns)
+        values = ((column.format_tsv_cell or column.text)(row) for column in columns)
         lines.append("\t".join(escape_unprintable(value.replace("\\", "\\\\")) for value in values))
     return lines
 
@@ -385,7 +385,10 @@ def _apply_colour(text: str, colour: Colour | None) -> str:
 def _build_cells(columns: Sequence[Column[Row]], rows: Sequence[Row], *, in_terminal: bool) -> list[tuple[str, ...]]:
     """Return the text of every cell of a table, starting with the header row."""
     header = tuple(column.title for column in columns)
-    texts = [column.terminal_text if in_terminal and column.terminal_text else column.text for column in columns]
+    texts = [
+        column.format_terminal_cell if in_terminal and column.format_terminal_cell else column.text
+        for column in columns
+    ]
     return [header, *(tuple(escape_unprintable(text(row)) for text in texts) for row in rows)]
 
 

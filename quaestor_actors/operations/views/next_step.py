@@ -7,7 +7,7 @@ from collections.abc import Callable
 from quaestor_actors.actors.messages.view import AgentView, JobView, MemberView
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.duration import format_duration
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.states import (
     DisplayState,
     MemberState,
@@ -71,7 +71,7 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
         case MemberState.BACKING_OFF:
             return f"next try {due}"
         case MemberState.DRAINED | MemberState.STOPPED | MemberState.FAILED:
-            return _describe_inactive_next_step(member_view, host)
+            return _describe_next_step_when_inactive(member_view, host)
         case _:
             return _describe_planned_recycling(member_view, format_time)
 
@@ -81,13 +81,16 @@ def list_troubleshooting_advice(member_view: MemberView, agent: AgentView, now: 
     if member_view.state == MemberState.PENDING and agent.waits_for:
         others = dict.fromkeys(each.partition(" ")[0] for each in agent.waits_for)
         return [
-            f"see why {other} is not ready: {format_advised_command('explain', qualify_with_host(other, host))}"
+            (
+                f"see why {other} is not ready: "
+                f"{format_advised_command('explain', append_host_to_member_name(other, host))}"
+            )
             for other in others
         ]
     found = find_member_problems([member_view], [agent])
     if not found and (member_view.failed_at is None or now - member_view.failed_at >= RECENT_FAILURE_WINDOW_S):
         return []
-    name = qualify_with_host(member_view.member, host)
+    name = append_host_to_member_name(member_view.member, host)
     fix = suggest_remedy(found[0].reason if found else extract_cause(member_view.last_failure), agent.agent)
     lines = [
         f"it serves again; if it fails once more: {fix}" if member_view.display_state == MemberState.SERVING else fix
@@ -119,15 +122,17 @@ def _describe_next_run(member: str, job: JobView, host: str, format_time: Callab
     if job.paused:
         return (
             "nothing, until you resume its schedule: "
-            f"{format_advised_command('start', qualify_with_host(member, host))}"
+            f"{format_advised_command('start', append_host_to_member_name(member, host))}"
         )
     if job.next_at is None:
-        return f"nothing, until you run it: {format_advised_command('run-now', qualify_with_host(member, host))}"
+        return (
+            f"nothing, until you run it: {format_advised_command('run-now', append_host_to_member_name(member, host))}"
+        )
     return f"next run {format_time(job.next_at)}"
 
 
-def _describe_inactive_next_step(member_view: MemberView, host: str) -> str:
-    start = format_advised_command("start", qualify_with_host(member_view.member, host))
+def _describe_next_step_when_inactive(member_view: MemberView, host: str) -> str:
+    start = format_advised_command("start", append_host_to_member_name(member_view.member, host))
     if member_view.completed:
         return f"nothing, as its work is done; to run it again: {start}"
     if member_view.state != MemberState.DRAINED:

@@ -117,9 +117,9 @@ def parse_groups(reply: DaemonSnapshot) -> tuple[GroupView, ...]:
 
 
 def _parse_group(document: GroupSnapshot, store: GroupEtcdView) -> GroupView:
-    leader = document["leader"] if store.are_leaders_known else None
+    leader = document["leader"] if store.are_reported_leaders_valid else None
     peers = [_parse_peer(each, leader) for each in document["peers"]]
-    if not store.are_leaders_known:
+    if not store.are_reported_leaders_valid:
         peers = [
             replace(each, role=PeerRole.UNKNOWN, since=None) if each.role == PeerRole.LEADS else each for each in peers
         ]
@@ -265,7 +265,7 @@ def _build_columns(now: float) -> tuple[Column[PeerRow], ...]:
         Column(
             title="METADATA",
             text=lambda one: format_metadata(one.peer.metadata),
-            tsv_text=lambda one: json.dumps(dict(one.peer.metadata), separators=(",", ":")),
+            format_tsv_cell=lambda one: json.dumps(dict(one.peer.metadata), separators=(",", ":")),
             has_flexible_width=True,
         ),
     )

@@ -53,7 +53,7 @@ class GroupEtcdHostDocument(TypedDict):
     since: str | None
 
 
-class WaitingMemberDocument(TypedDict):
+class MemberWaitingToJoinDocument(TypedDict):
     """The JSON form of a local member that is still waiting to join its group."""
 
     member: str
@@ -68,7 +68,7 @@ class GroupEtcdDocument(TypedDict):
     lease_s: float
     lease_left_s: float | None
     hosts: list[GroupEtcdHostDocument]
-    waiting: list[WaitingMemberDocument]
+    waiting: list[MemberWaitingToJoinDocument]
     space: EtcdSpaceSnapshot | None
 
 

@@ -63,7 +63,7 @@ class GroupEtcdView:
     """
 
     @property
-    def are_leaders_known(self) -> bool:
+    def are_reported_leaders_valid(self) -> bool:
         """Whether the group leaders that the peers daemon last read from this etcd can still be trusted.
 
         They can while etcd answers, and during an outage until this host's etcd lease expires.

@@ -8,9 +8,9 @@ from textwrap import wrap
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import MemberView, TreeView
-from quaestor_actors.core.changes.confirmation import compute_plan_digest, join_digests
+from quaestor_actors.core.changes.confirmation import compute_plan_digest, join_plan_digests_of_hosts
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction, summarize_actions
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.states import (
     MemberState,
     PlanActionKind,
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
         PlanActionDocument,
         PlanActionFields,
         PlanDocument,
-        PlanHostField,
+        PlanEntryHostNameField,
     )
 
 _COLUMNS: tuple[Column[PlanAction], ...] = (
@@ -36,7 +36,7 @@ _COLUMNS: tuple[Column[PlanAction], ...] = (
 _CONTINUATION_INDENT = " " * 9
 """The indent of continuation lines, which aligns them with the subject."""
 
-_ACTION_BY_MEMBER_STATE: dict[str, str] = {
+_RUNNING_ACTION_BY_MEMBER_STATE: dict[str, str] = {
     MemberState.PENDING: PlanActionKind.START.value,
     MemberState.STARTING: PlanActionKind.START.value,
     MemberState.DRAINING: PlanActionKind.STOP.value,
@@ -52,15 +52,15 @@ def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
         PlanAction(subject=one.member, verb=PlanActionKind.REPLACE.value, detail=_describe_action_progress(one))
         if one.member in to_replace
         else PlanAction(
-            subject=one.member, verb=_ACTION_BY_MEMBER_STATE[one.state], detail=_describe_action_progress(one)
+            subject=one.member, verb=_RUNNING_ACTION_BY_MEMBER_STATE[one.state], detail=_describe_action_progress(one)
         )
         for one in sort_members(tree)
-        if one.member in to_replace or one.state in _ACTION_BY_MEMBER_STATE
+        if one.member in to_replace or one.state in _RUNNING_ACTION_BY_MEMBER_STATE
     )
 
 
 def _describe_action_progress(one: MemberView) -> str:
-    if one.state in _ACTION_BY_MEMBER_STATE:
+    if one.state in _RUNNING_ACTION_BY_MEMBER_STATE:
         return f"under way: {format_state(one.state)}: {one.reason}"
     return "not begun, as it is not its turn yet"
 
@@ -86,7 +86,7 @@ def build_plan_listing(
         width: of the terminal, in which long lines continue below; None: they stay one line.
         host: the host that would make the changes, if there are several to show.
     """
-    rows = add_host_to_subjects((*plan.actions, *unfinished_actions), host)
+    rows = qualify_actions_with_host((*plan.actions, *unfinished_actions), host)
     step_lines = format_plan_steps(plan, host) if plan.actions else [describe_empty_plan(file, unfinished_actions)]
     if plan.actions and not host:
         step_lines.append(f"digest: {compute_plan_digest(plan)}")
@@ -97,7 +97,7 @@ def build_plan_listing(
         # Lines without a header: scripts and people rely on this form.
         lines_instead_of_table=tuple(
             ((line, None),)
-            for action in add_host_to_subjects(
+            for action in qualify_actions_with_host(
                 (*summarize_actions(plan.actions), *summarize_actions(unfinished_actions)), host
             )
             for line in _wrap_action_text(str(action), width)
@@ -116,7 +116,7 @@ def build_host_plans_listing(
     each = [
         build_plan_listing(plan, cluster=cluster, file=host, width=width, host=host) for host, plan in plans.items()
     ]
-    digest = join_digests(plans.values())
+    digest = join_plan_digests_of_hosts(plans.values())
     has_actions = any(plan.actions for plan in plans.values())
     return replace(
         each[0],
@@ -132,12 +132,12 @@ def format_plan_steps(plan: ChangePlan, host: str = "") -> list[str]:
     return [f"step {number}{f' on {host}' if host else ''}: {text}" for number, text in enumerate(plan.steps, 1)]
 
 
-def add_host_to_subjects(actions: Iterable[PlanAction], host: str) -> tuple[PlanAction, ...]:
+def qualify_actions_with_host(actions: Iterable[PlanAction], host: str) -> tuple[PlanAction, ...]:
     """Return the actions with the host appended to each subject, as in `Worker/1@a2`.
 
     If the host name is empty, the subjects are unchanged.
     """
-    return tuple(replace(action, subject=qualify_with_host(action.subject, host)) for action in actions)
+    return tuple(replace(action, subject=append_host_to_member_name(action.subject, host)) for action in actions)
 
 
 def _wrap_action_text(text: str, width: int | None) -> list[str]:
@@ -161,7 +161,7 @@ def _build_plan_document(
         "cluster": cluster,
         "actions": build_action_documents(plans),
         "steps": [
-            {"step": number, "text": text, **_build_host_field(host)}
+            {"step": number, "text": text, **_build_optional_host_field(host)}
             for host, plan in plans.items()
             for number, text in enumerate(plan.steps, 1)
         ],
@@ -175,7 +175,7 @@ def build_action_documents(plans: Mapping[str, ChangePlan]) -> list[PlanActionDo
     return [
         {
             **_build_action_fields(action),
-            **_build_host_field(host),
+            **_build_optional_host_field(host),
             "changes": [{"key": key, "before": before, "after": after} for key, before, after in action.changes],
             "step": action.step,
             "effect": action.effect,
@@ -186,7 +186,7 @@ def build_action_documents(plans: Mapping[str, ChangePlan]) -> list[PlanActionDo
     ]
 
 
-def _build_host_field(host: str) -> PlanHostField:
+def _build_optional_host_field(host: str) -> PlanEntryHostNameField:
     return {"host": host} if host else {}
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, AgentView, MemberView
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
-from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, format_member_list, qualify_with_host
+from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, append_host_to_member_name, format_member_list
 from quaestor_actors.core.states import (
     DisplayState,
     MemberState,
@@ -28,7 +28,7 @@ _LABEL_WIDTH = 10
 _GIVEN_UP_STATES = frozenset({MemberState.FAILED, MemberState.STOPPED})
 _RECOVERED_STATES = frozenset({MemberState.SERVING})
 _JOB_PROBLEM_KIND = "job"
-_DIGITS_PATTERN = re.compile(r"\d+")
+_NUMBERS_IN_REASON_PATTERN = re.compile(r"\d+")
 """The pattern for numbers such as ports and pids, which are ignored when failure reasons are compared."""
 
 
@@ -61,7 +61,11 @@ class MemberProblem:
 
         They are the members' names, or their agent's name if there are many members.
         """
-        return self.members if len(self.members) <= MAX_NAMED_MEMBERS else (qualify_with_host(self.agent, self.host),)
+        return (
+            self.members
+            if len(self.members) <= MAX_NAMED_MEMBERS
+            else (append_host_to_member_name(self.agent, self.host),)
+        )
 
     @property
     def remedy(self) -> str:
@@ -96,8 +100,8 @@ def find_member_problems(
             if display_state in _RECOVERED_STATES | _GIVEN_UP_STATES
             else ""
         )
-        found.setdefault((agent, _DIGITS_PATTERN.sub("", why), kind), []).append(
-            (qualify_with_host(one.member, host), what, why)
+        found.setdefault((agent, _NUMBERS_IN_REASON_PATTERN.sub("", why), kind), []).append(
+            (append_host_to_member_name(one.member, host), what, why)
         )
     problems = [
         MemberProblem(

@@ -22,10 +22,10 @@ from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, escape_unp
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import (
-        LeaseDocument,
-        RegistrationDocument,
-        RegistrationFields,
+        EtcdLeaseDocument,
         RegistryChangeDocument,
+        RegistryEntryDocument,
+        RegistryEntryFields,
         RegistryListDocument,
     )
 
@@ -92,7 +92,7 @@ class RegistryContents:
     """The description of the server that was queried: `etcd at HOST:PORT` or `cluster NAME`."""
     entries: tuple[RegistryEntry, ...]
     """The entries, sorted by service, host and port."""
-    foreign_keys: tuple[str, ...] = ()
+    unparsable_etcd_keys: tuple[str, ...] = ()
     """The etcd keys under the locations' prefix that cannot be parsed as a location."""
     has_leases: bool
     """Whether the queried server reports leases.
@@ -208,8 +208,8 @@ def build_registry_listing(
         extra_remarks: added to the list's own remarks.
     """
     remarks = [] if contents.entries else [f"{escape_unprintable(contents.source)}: nothing is registered"]
-    if contents.foreign_keys:
-        remarks.append(describe_foreign_keys(contents.foreign_keys))
+    if contents.unparsable_etcd_keys:
+        remarks.append(describe_unparsable_etcd_keys(contents.unparsable_etcd_keys))
     if left := sum(entry.location not in healths for entry in contents.entries):
         remarks.append(
             f"the health of {left} of {len(contents.entries)} services is unknown: there was no time for more requests"
@@ -239,34 +239,34 @@ _COLUMNS: tuple[Column[RegistryRow], ...] = (
         title="TLS",
         text=lambda one: "yes" if one.entry.location.use_tls else "no",
         min_detail_level=TableDetailLevel.CONDENSED,
-        has_content_to_show=lambda one: one.entry.location.use_tls,
+        row_has_content=lambda one: one.entry.location.use_tls,
     ),
     Column(
         title="SCOPE",
         text=lambda one: one.entry.location.scope or "-",
-        tsv_text=lambda one: one.entry.location.scope,
+        format_tsv_cell=lambda one: one.entry.location.scope,
         min_detail_level=TableDetailLevel.CONDENSED,
-        has_content_to_show=lambda one: bool(one.entry.location.scope),
+        row_has_content=lambda one: bool(one.entry.location.scope),
     ),
     Column(title="OWNER", text=lambda one: _format_owner(one.entry), has_flexible_width=True),
     Column(
         title="LEASE",
         text=lambda one: _format_lease(one.entry.lease, is_known=one.has_lease_information),
         min_detail_level=TableDetailLevel.CONDENSED,
-        has_content_to_show=lambda one: one.has_lease_information or one.entry.lease is not None,
+        row_has_content=lambda one: one.has_lease_information or one.entry.lease is not None,
     ),
     Column(title="KEY", text=lambda one: one.entry.key, min_detail_level=TableDetailLevel.WIDE),
     Column(
         title="HEALTH",
         text=lambda one: MISSING_VALUE_TEXT if one.health is None else format_state(one.health.state),
-        tsv_text=lambda one: MISSING_VALUE_TEXT if one.health is None else one.health.state.value,
+        format_tsv_cell=lambda one: MISSING_VALUE_TEXT if one.health is None else one.health.state.value,
         colour=lambda one: None if one.health is None else _HEALTH_COLOURS[one.health.state],
-        has_content_to_show=lambda one: one.health is not None,
+        row_has_content=lambda one: one.health is not None,
     ),
 )
 
 
-def describe_foreign_keys(foreign_keys: tuple[str, ...]) -> str:
+def describe_unparsable_etcd_keys(foreign_keys: tuple[str, ...]) -> str:
     """Describe how many registry keys are not valid locations, with one as an example."""
     number = "1 key is no location" if len(foreign_keys) == 1 else f"{len(foreign_keys)} keys are no locations"
     return f"{number}, e.g. {escape_unprintable(foreign_keys[0])}"
@@ -291,11 +291,11 @@ def _build_document(contents: RegistryContents, healths: Mapping[Location, Locat
         "registrations": [
             _build_registration_document(entry, healths.get(entry.location)) for entry in contents.entries
         ],
-        "strangers": list(contents.foreign_keys),
+        "strangers": list(contents.unparsable_etcd_keys),
     }
 
 
-def _build_registration_document(entry: RegistryEntry, health: LocationHealth | None) -> RegistrationDocument:
+def _build_registration_document(entry: RegistryEntry, health: LocationHealth | None) -> RegistryEntryDocument:
     return {
         **_build_entry_fields(entry),
         "lease": _build_lease_document(entry.lease),
@@ -304,7 +304,7 @@ def _build_registration_document(entry: RegistryEntry, health: LocationHealth | 
     }
 
 
-def _build_entry_fields(entry: RegistryEntry) -> RegistrationFields:
+def _build_entry_fields(entry: RegistryEntry) -> RegistryEntryFields:
     location, record = entry.location, entry.owner_record
     return {
         "key": entry.key,
@@ -318,7 +318,7 @@ def _build_entry_fields(entry: RegistryEntry) -> RegistrationFields:
     }
 
 
-def _build_lease_document(lease: RemainingLease | None) -> LeaseDocument | None:
+def _build_lease_document(lease: RemainingLease | None) -> EtcdLeaseDocument | None:
     if lease is None:
         return None
     # etcdctl writes leases in this form, too.

@@ -32,7 +32,7 @@ class InitialConfig:
     working_directory: str = "."
     services: tuple[str, ...] = ()
     count: int = 1
-    existing_balancer_file: str = ""
+    existing_balancer_config_file: str = ""
     """The name of an existing file that configures the balancer, or an empty string if there is none."""
     known_stateful_program: str | None = None
     """The program's name if it is a well-known database or queue, or None otherwise."""
@@ -132,8 +132,8 @@ def _render_balancer_section(starter: InitialConfig) -> list[str]:
     if not starter.services:
         return ["  # - agentType: LoadBalancer  # tells clients which member of a gRPC service has the least load"]
     agent = "  - agentType: LoadBalancer  # tells clients which member has the least load"
-    if starter.existing_balancer_file:
-        return [f"{agent}; set up in {starter.existing_balancer_file}"]
+    if starter.existing_balancer_config_file:
+        return [f"{agent}; set up in {starter.existing_balancer_config_file}"]
     return [
         agent,
         "",

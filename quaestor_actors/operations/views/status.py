@@ -30,10 +30,10 @@ from quaestor_actors.actors.messages.view import (
 from quaestor_actors.core.diagnosis.remedies import suggest_etcd_remedy
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import (
+    append_host_to_member_name,
     build_member_sort_key,
-    expand_selectors,
+    expand_wildcard_selectors,
     format_member_list,
-    qualify_with_host,
     select_members,
     split_selector,
 )
@@ -49,7 +49,7 @@ from quaestor_actors.core.states import (
 )
 from quaestor_actors.operations.views import jobs
 from quaestor_actors.operations.views.changes import (
-    IN_TRIAL_OUTCOMES,
+    CONFIG_OUTCOMES_DURING_TRIAL,
     build_config_change_document,
     format_config_change_lines,
 )
@@ -77,16 +77,16 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import (
         ActorFields,
         AgentDocument,
-        CoordinationDocument,
-        HostDocument,
+        HostCoordinationDocument,
+        HostInStatusDocument,
+        HostStateDocument,
         MemberDocument,
         MultiHostActorDocument,
         MultiHostAgentDocument,
         MultiHostMemberDocument,
-        RegistryDocument,
+        RegistryStateDocument,
         StateDurationFields,
-        StatusHostDocument,
-        TreeDocument,
+        SupervisionTreeDocument,
     )
 
 IN_MEMORY_STORE_NAME = "memory"
@@ -96,7 +96,7 @@ RECENT_FAILURE_SIGN = "!"
 
 NO_LOADS_WARNING = "balancer: does not answer, so loads and error rates may be missing"
 
-MIN_DISPLAYED_ERROR_RATE = 0.001
+MIN_RATE_FOR_ERRORS_COLUMN = 0.001
 """The lowest error rate at which a table shows its ERRORS column."""
 
 CONFIG_MISMATCH_ADVICE = "run `quaestor apply --hosts all --carry` on the host with the right one"
@@ -134,7 +134,7 @@ class ClusterStatus:
     """Whether a balancer did not answer, so that loads are missing."""
 
     @property
-    def title(self) -> str:
+    def output_heading(self) -> str:
         """The heading of the status output, with the cluster's name and any selectors."""
         return f"cluster {self.tree.cluster}" + (f", {', '.join(self.selectors)}" if self.selectors else "")
 
@@ -172,7 +172,7 @@ class MemberWithHost:
         return f"{self.host.name} {silence}; was {format_state(self.member.state)}"
 
 
-def with_loads(
+def with_member_loads(
     status: ClusterStatus, loads: Mapping[str, Sequence[LoadView]], *, is_complete: bool = True
 ) -> ClusterStatus:
     """Return a copy of the status with each host's loads and the members' error rates added."""
@@ -202,7 +202,7 @@ def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[Clus
             if where not in {None, host}:
                 continue
             found = select_members([name], [member.member for member in tree.members]).members
-            named = {each.removesuffix("/*") for each in expand_selectors([name], agents)} & {*agents}
+            named = {each.removesuffix("/*") for each in expand_wildcard_selectors([name], agents)} & {*agents}
             if found or named:
                 known.add(text)
             members.update(found)
@@ -227,13 +227,13 @@ def build_status_listing(status: ClusterStatus) -> OutputListing[Any]:
             columns=_build_multi_host_columns(status.now),
             rows=list_members_of_all_hosts(status.hosts),
             document=partial(build_cluster_document, status),
-            header_lines=_build_multi_host_header(status),
+            header_lines=_build_multi_host_header_lines(status),
         )
     return OutputListing(
         columns=_build_columns(status.now, status.tree.agents),
         rows=sort_members(status.tree),
         document=partial(build_cluster_document, status),
-        header_lines=_build_header(status),
+        header_lines=_build_single_host_header_lines(status),
     )
 
 
@@ -254,7 +254,9 @@ def format_recent_failures(status: ClusterStatus) -> str:
     """
     trees = [(host.name, host.tree) for host in status.hosts if host.is_current] or [("", status.tree)]
     members = [(one, host) for host, tree in trees if tree is not None for one in sort_members(tree)]
-    found = [qualify_with_host(one.member, host) for one, host in members if has_failed_recently(one, status.now)]
+    found = [
+        append_host_to_member_name(one.member, host) for one, host in members if has_failed_recently(one, status.now)
+    ]
     return f"failed lately ({RECENT_FAILURE_SIGN}): {format_member_list(found)}" if found else ""
 
 
@@ -304,7 +306,7 @@ def build_member_state_column(state: Callable[[Row], tuple[MemberView, str]], no
         return member.display_state if found == member.state else found
 
     column = build_state_column(choose_display_state, text=lambda row: format_member_state(*state(row), now))
-    return replace(column, tsv_text=lambda row: state(row)[1])
+    return replace(column, format_tsv_cell=lambda row: state(row)[1])
 
 
 def build_state_duration_column(
@@ -315,7 +317,7 @@ def build_state_duration_column(
     That state is the one in `build_member_state_column`.
     """
     for_people: Column[Row] = build_since_column(lambda row: since(row)[0].ejected_at or since(row)[1], now, tier=tier)
-    return replace(for_people, tsv_text=lambda row: format_timestamp(since(row)[1]))
+    return replace(for_people, format_tsv_cell=lambda row: format_timestamp(since(row)[1]))
 
 
 def build_error_rate_column(error_rate: Callable[[Row], float | None]) -> Column[Row]:
@@ -326,9 +328,9 @@ def build_error_rate_column(error_rate: Callable[[Row], float | None]) -> Column
     return Column(
         title="ERRORS",
         text=lambda row: MISSING_VALUE_TEXT if (rate := error_rate(row)) is None else describe_error_rate(rate),
-        tsv_text=lambda row: MISSING_VALUE_TEXT if (rate := error_rate(row)) is None else f"{rate:.4f}",
+        format_tsv_cell=lambda row: MISSING_VALUE_TEXT if (rate := error_rate(row)) is None else f"{rate:.4f}",
         min_detail_level=TableDetailLevel.SMALL,
-        has_content_to_show=lambda row: (error_rate(row) or 0.0) >= MIN_DISPLAYED_ERROR_RATE,
+        row_has_content=lambda row: (error_rate(row) or 0.0) >= MIN_RATE_FOR_ERRORS_COLUMN,
         is_last_in_tsv=True,
     )
 
@@ -363,9 +365,9 @@ def _build_columns(now: float, agents: Sequence[AgentView]) -> tuple[Column[Memb
         Column(
             title="WHY",
             text=lambda one: _describe_member_state_reason(one, agents),
-            tsv_text=lambda one: one.reason,
+            format_tsv_cell=lambda one: one.reason,
             has_flexible_width=True,
-            priority_prefix=lambda one: extract_cause(one.ejection or one.reason),
+            get_must_show_text=lambda one: extract_cause(one.ejection or one.reason),
         ),
     )
 
@@ -394,7 +396,7 @@ def _build_multi_host_columns(now: float) -> tuple[Column[MemberWithHost], ...]:
             title="WHY",
             text=lambda one: one.reason,
             has_flexible_width=True,
-            priority_prefix=lambda one: extract_cause(one.reason),
+            get_must_show_text=lambda one: extract_cause(one.reason),
         ),
     )
 
@@ -402,24 +404,24 @@ def _build_multi_host_columns(now: float) -> tuple[Column[MemberWithHost], ...]:
 # The lines above the table.
 
 
-def _build_header(status: ClusterStatus) -> tuple[str, ...]:
+def _build_single_host_header_lines(status: ClusterStatus) -> tuple[str, ...]:
     tree = status.tree
     members = summarise_members([choose_summary_state(member) for member in tree.members])
     members += _summarise_recent_failures(tree.members, status.now)
     balancer = f", balancer on {tree.balancer_address}" if tree.balancer_address else ""
-    lines = [f"{status.title}: {members}{balancer}{_summarise_registry(tree.registry)}"]
+    lines = [f"{status.output_heading}: {members}{balancer}{_summarise_registry(tree.registry)}"]
     if status.launcher_pid is None:
-        lines.append(describe_killed_launcher(status.launch_command))
+        lines.append(format_launcher_killed_warning(status.launch_command))
     lines += format_config_change_lines(tree.change, tree.agents, status.now, status.config_errors)
     return (
         *lines,
         *list_tree_warnings(tree, status.now),
-        *list_placement_warnings(tree.coordination),
+        *list_floating_placement_warnings(tree.coordination),
         *_list_balancer_warnings(status),
     )
 
 
-def _build_multi_host_header(status: ClusterStatus) -> tuple[str, ...]:
+def _build_multi_host_header_lines(status: ClusterStatus) -> tuple[str, ...]:
     members = list_members_of_all_hosts(status.hosts)
     summary = summarise_members(
         [choose_summary_state(one.member) if one.host.is_current else UNKNOWN_MEMBER_STATE for one in members]
@@ -432,7 +434,7 @@ def _build_multi_host_header(status: ClusterStatus) -> tuple[str, ...]:
     coordinator = find_coordinator(status)
     coordinates = "" if coordinator is None else f", {coordinator} coordinates"
     hosts = f"{len(answering)}/{len(status.hosts)} hosts answer"
-    lines = [f"{status.title}: {summary}, {hosts}{coordinates}{balancers}"]
+    lines = [f"{status.output_heading}: {summary}, {hosts}{coordinates}{balancers}"]
     if status.launcher_pid is None:
         again = f"`{status.launch_command}` adopts the members"
         lines.append(f"the launcher of this host was killed; everything keeps running, and {again}")
@@ -446,14 +448,18 @@ def _build_multi_host_header(status: ClusterStatus) -> tuple[str, ...]:
                 host.tree.change, host.tree.agents, status.now, refused, is_elsewhere=is_elsewhere
             )
             lines += [f"{host.name}: {line}" for line in (*found, *list_tree_warnings(host.tree, status.now))]
-    return (*lines, *list_placement_warnings(_select_coordination_view(status)), *_list_balancer_warnings(status))
+    return (
+        *lines,
+        *list_floating_placement_warnings(_select_best_coordination_view(status)),
+        *_list_balancer_warnings(status),
+    )
 
 
 def _list_balancer_warnings(status: ClusterStatus) -> list[str]:
     return [NO_LOADS_WARNING] if status.are_loads_missing else []
 
 
-def describe_killed_launcher(launch_command: str) -> str:
+def format_launcher_killed_warning(launch_command: str) -> str:
     """Return the warning that the launcher was killed while the cluster keeps running."""
     return f"its launcher was killed; everything keeps running, and `{launch_command}` adopts the members"
 
@@ -551,7 +557,7 @@ def find_coordinator(status: ClusterStatus) -> str | None:
 
     Without etcd, the coordinator is the first host in the configuration.
     """
-    if (view := _select_coordination_view(status)) is not None:
+    if (view := _select_best_coordination_view(status)) is not None:
         return view.coordinator or None
     registry = status.tree.registry
     # With a store, the coordinator is known as soon as the coordinating actor has started.
@@ -559,7 +565,7 @@ def find_coordinator(status: ClusterStatus) -> str | None:
     return None if has_store else status.hosts[0].name
 
 
-def _select_coordination_view(status: ClusterStatus) -> CoordinationView | None:
+def _select_best_coordination_view(status: ClusterStatus) -> CoordinationView | None:
     """Return the most reliable report of which host coordinates and where floating members are placed.
 
     Each host reports what it has read from etcd. This host's report is preferred, unless it has an etcd error or no
@@ -573,7 +579,7 @@ def _select_coordination_view(status: ClusterStatus) -> CoordinationView | None:
     return min(known, key=lambda view: (bool(view.trouble), not view.coordinator), default=None)
 
 
-def list_placement_warnings(view: CoordinationView | None) -> list[str]:
+def list_floating_placement_warnings(view: CoordinationView | None) -> list[str]:
     """Return warnings about floating members that run nowhere and hosts excluded from coordination."""
     if view is None:
         return []
@@ -604,13 +610,13 @@ def describe_host_differences(hosts: Sequence[HostView]) -> tuple[str, ...]:
     trees = {host.name: host.tree for host in hosts if host.tree is not None and host.is_current}
     return (
         *_describe_config_differences(trees),
-        *_describe_version_differences(trees),
+        *_describe_host_version_differences(trees),
         *_describe_manual_scaling(trees),
     )
 
 
 def _is_on_trial(change: ConfigurationView | None) -> bool:
-    return change is not None and change.result in IN_TRIAL_OUTCOMES and change.former is not None
+    return change is not None and change.result in CONFIG_OUTCOMES_DURING_TRIAL and change.former is not None
 
 
 def _describe_config_differences(trees: dict[str, TreeView]) -> list[str]:
@@ -626,7 +632,7 @@ def _describe_config_differences(trees: dict[str, TreeView]) -> list[str]:
     ]
 
 
-def _describe_version_differences(trees: dict[str, TreeView]) -> list[str]:
+def _describe_host_version_differences(trees: dict[str, TreeView]) -> list[str]:
     groups = _group_hosts_by_value(trees, lambda tree: tree.version)
     if len(groups) < 2:  # noqa: PLR2004 - one or none is no difference
         return []
@@ -665,7 +671,7 @@ def _join_names(names: Sequence[str]) -> str:
 # Everything as plain data, for JSON and YAML. Within a schema version fields are only added.
 
 
-def build_cluster_document(status: ClusterStatus) -> TreeDocument:
+def build_cluster_document(status: ClusterStatus) -> SupervisionTreeDocument:
     """Return the whole cluster status as JSON data.
 
     With several hosts the shape is the same, and each part also names its host.
@@ -673,9 +679,9 @@ def build_cluster_document(status: ClusterStatus) -> TreeDocument:
     return _build_multi_host_document(status) if status.hosts else _build_single_host_document(status)
 
 
-def _build_single_host_document(status: ClusterStatus) -> TreeDocument:
+def _build_single_host_document(status: ClusterStatus) -> SupervisionTreeDocument:
     tree, now = status.tree, status.now
-    document: TreeDocument = {
+    document: SupervisionTreeDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": tree.cluster,
         "launcher_pid": status.launcher_pid,
@@ -683,7 +689,9 @@ def _build_single_host_document(status: ClusterStatus) -> TreeDocument:
         "registry": None if tree.registry is None else _build_registry_document(tree.registry, now),
         "members": [build_member_document(member, now) for member in sort_members(tree)],
         "agents": [build_agent_document(agent) for agent in tree.agents],
-        "actors": [{**build_actor_fields(actor), **_build_since_fields(actor.since, now)} for actor in tree.actors],
+        "actors": [
+            {**build_actor_fields(actor), **_build_state_duration_fields(actor.since, now)} for actor in tree.actors
+        ],
         "change": build_config_change_document(tree.change),
         "refused": list(status.config_errors),
     }
@@ -692,13 +700,13 @@ def _build_single_host_document(status: ClusterStatus) -> TreeDocument:
     return document
 
 
-def _build_multi_host_document(status: ClusterStatus) -> TreeDocument:
+def _build_multi_host_document(status: ClusterStatus) -> SupervisionTreeDocument:
     documents = {
         host.name: _build_single_host_document(ClusterStatus(tree=host.tree, launcher_pid=None, now=status.now))
         for host in status.hosts
         if host.tree is not None
     }
-    hosts: list[StatusHostDocument] = [
+    hosts: list[HostInStatusDocument] = [
         {
             **build_host_document(host, status.now),
             "balancer_address": documents[host.name]["balancer_address"] if host.name in documents else None,
@@ -722,7 +730,7 @@ def _build_multi_host_document(status: ClusterStatus) -> TreeDocument:
         {**each, "cluster_host": name} for name, tree in documents.items() for each in tree["actors"]
     ]
     own = _build_single_host_document(status)
-    document: TreeDocument = {
+    document: SupervisionTreeDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": own["cluster"],
         "host": status.own_host,
@@ -738,18 +746,18 @@ def _build_multi_host_document(status: ClusterStatus) -> TreeDocument:
         "change": own["change"],
         "refused": own["refused"],
     }
-    if (coordination := _select_coordination_view(status)) is not None:
+    if (coordination := _select_best_coordination_view(status)) is not None:
         document["coordination"] = _build_coordination_document(coordination)
     return document
 
 
-def build_host_document(host: HostView, now: float) -> HostDocument:
+def build_host_document(host: HostView, now: float) -> HostStateDocument:
     """Return a host's state as JSON data, without its members and actors."""
     return {
         "name": host.name,
         "address": host.address,
         "state": host.state,
-        **_build_since_fields(host.since, now),
+        **_build_state_duration_fields(host.since, now),
         "reason": host.reason,
         "is_current": host.is_current,
         "answered": None if host.tree_at is None else format_timestamp(host.tree_at),
@@ -789,7 +797,7 @@ def build_member_document(member: MemberView, now: float) -> MemberDocument:
         "error_rate": member.error_rate,
         "ejected_at": format_optional_timestamp(member.ejected_at),
         "ejection": member.ejection,
-        **_build_since_fields(member.since, now),
+        **_build_state_duration_fields(member.since, now),
         "has_failed_lately": has_failed_recently(member, now),
     }
 
@@ -826,7 +834,7 @@ def build_actor_fields(actor: ActorView) -> ActorFields:
     }
 
 
-def _build_registry_document(registry: RegistryView, now: float) -> RegistryDocument:
+def _build_registry_document(registry: RegistryView, now: float) -> RegistryStateDocument:
     return {
         "store": registry.store,
         "state": registry.state,
@@ -838,11 +846,11 @@ def _build_registry_document(registry: RegistryView, now: float) -> RegistryDocu
         "quota_bytes": registry.quota_bytes,
         "has_alarm": registry.has_alarm,
         "space_warning": registry.space_warning,
-        **_build_since_fields(registry.since, now),
+        **_build_state_duration_fields(registry.since, now),
     }
 
 
-def _build_coordination_document(view: CoordinationView) -> CoordinationDocument:
+def _build_coordination_document(view: CoordinationView) -> HostCoordinationDocument:
     return {
         "host": view.host,
         "coordinator": view.coordinator,
@@ -855,5 +863,5 @@ def _build_coordination_document(view: CoordinationView) -> CoordinationDocument
     }
 
 
-def _build_since_fields(since: float, now: float) -> StateDurationFields:
+def _build_state_duration_fields(since: float, now: float) -> StateDurationFields:
     return {"since": format_timestamp(since), "for_s": round(max(0.0, now - since), 3)}

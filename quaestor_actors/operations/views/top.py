@@ -27,7 +27,7 @@ from quaestor_actors.operations.views.status import (
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_optional_number
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import TopDocument, TopMemberDocument
+    from quaestor_actors.operations.views.documents.status import TopCommandDocument, TopMemberDocument
 
 _STATES_WORST_FIRST = (
     *(MemberState.FAILED, DisplayState.UNKNOWN, MemberState.BACKING_OFF, MemberState.DEGRADED, DisplayState.EJECTED),
@@ -45,7 +45,7 @@ It keeps idle members from swapping places at each poll.
 """
 
 
-class SortBy(StrEnum):
+class TopSortOrder(StrEnum):
     """The sort orders of `quaestor top`. The values are shown to the user."""
 
     WRONG = "what is wrong"
@@ -57,7 +57,7 @@ class SortBy(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MachineLoad:
+class MachineLoadAndMemory:
     """The load average, CPU count and memory usage of this machine."""
 
     load_average: float
@@ -73,7 +73,7 @@ class TopMeasurements:
 
     usage_by_pid: Mapping[int, SessionUsage]
     """The CPU and memory use of the members on this host, by pid."""
-    machine: MachineLoad
+    machine_usage: MachineLoadAndMemory
     errors: tuple[str, ...] = ()
     """The error messages of measurements that failed."""
 
@@ -95,7 +95,7 @@ class TopRow:
 
 
 def build_top_listing(
-    status: ClusterStatus, measurements: TopMeasurements, order: SortBy = SortBy.WRONG
+    status: ClusterStatus, measurements: TopMeasurements, order: TopSortOrder = TopSortOrder.WRONG
 ) -> OutputListing[TopRow]:
     """Build the output of `quaestor top`: status summary, machine load and the sorted members."""
     summary = build_status_listing(status)
@@ -103,10 +103,10 @@ def build_top_listing(
     return OutputListing(
         columns=_build_columns(status.now),
         rows=sorted(rows, key=_SORT_KEYS[order]),
-        document=lambda: _build_document(status, rows, measurements.machine),
+        document=lambda: _build_document(status, rows, measurements.machine_usage),
         header_lines=(
             *summary.header_lines,
-            _format_machine_load_line(measurements.machine, rows),
+            _format_machine_load_line(measurements.machine_usage, rows),
             *measurements.errors,
         ),
     )
@@ -143,13 +143,13 @@ def _build_problems_first_sort_key(row: TopRow) -> tuple[int, bool, float]:
     return place, not row.has_failed_recently, -round((row.cpu_percent or 0.0) / _CPU_SORT_GRANULARITY_PERCENT)
 
 
-_SORT_KEYS: Mapping[SortBy, Callable[[TopRow], float | tuple[int, bool, float]]] = {
-    SortBy.WRONG: _build_problems_first_sort_key,
-    SortBy.CPU: lambda row: -(row.cpu_percent or 0.0),
-    SortBy.MEMORY: lambda row: -(row.memory_bytes or 0),
-    SortBy.LOAD: lambda row: -(row.load or 0.0),
+_SORT_KEYS: Mapping[TopSortOrder, Callable[[TopRow], float | tuple[int, bool, float]]] = {
+    TopSortOrder.WRONG: _build_problems_first_sort_key,
+    TopSortOrder.CPU: lambda row: -(row.cpu_percent or 0.0),
+    TopSortOrder.MEMORY: lambda row: -(row.memory_bytes or 0),
+    TopSortOrder.LOAD: lambda row: -(row.load or 0.0),
     # The rows are in this order before they are sorted.
-    SortBy.NAME: lambda _row: 0,
+    TopSortOrder.NAME: lambda _row: 0,
 }
 
 
@@ -159,7 +159,7 @@ def _build_columns(now: float) -> tuple[Column[TopRow], ...]:
         Column(
             title="HOST",
             text=lambda row: row.host or MISSING_VALUE_TEXT,
-            has_content_to_show=lambda row: bool(row.host),
+            row_has_content=lambda row: bool(row.host),
         ),
         build_member_state_column(lambda row: (row.member, row.state), now),
         build_state_duration_column(lambda row: (row.member, row.since), now, tier=TableDetailLevel.CONDENSED),
@@ -167,7 +167,7 @@ def _build_columns(now: float) -> tuple[Column[TopRow], ...]:
         Column(
             title="MEM",
             text=lambda row: _format_size(row.memory_bytes),
-            tsv_text=lambda row: format_optional_number(row.memory_bytes),
+            format_tsv_cell=lambda row: format_optional_number(row.memory_bytes),
             min_detail_level=TableDetailLevel.SMALL,
         ),
         Column(title="LOAD", text=lambda row: format_decimal(row.load), min_detail_level=TableDetailLevel.CONDENSED),
@@ -180,7 +180,7 @@ def _build_columns(now: float) -> tuple[Column[TopRow], ...]:
             title="WHY",
             text=lambda row: row.reason,
             has_flexible_width=True,
-            priority_prefix=lambda row: extract_cause(row.reason),
+            get_must_show_text=lambda row: extract_cause(row.reason),
         ),
     )
 
@@ -200,7 +200,7 @@ def _format_size(count: int | None) -> str:
     return str(count)
 
 
-def _format_machine_load_line(machine: MachineLoad, rows: list[TopRow]) -> str:
+def _format_machine_load_line(machine: MachineLoadAndMemory, rows: list[TopRow]) -> str:
     memory = "" if machine.memory_percent is None else f", memory {machine.memory_percent:.0f}%"
     cpus = f"{machine.cpu_count} CPU{'s' if machine.cpu_count > 1 else ''}"
     cpu = [row.cpu_percent for row in rows if row.cpu_percent is not None]
@@ -210,13 +210,13 @@ def _format_machine_load_line(machine: MachineLoad, rows: list[TopRow]) -> str:
     return f"{here}: load {machine.load_average:.2f} on {cpus}{memory}; members: {members_cpu}{members_memory}"
 
 
-def _build_document(status: ClusterStatus, rows: list[TopRow], machine: MachineLoad) -> TopDocument:
+def _build_document(status: ClusterStatus, rows: list[TopRow], machine: MachineLoadAndMemory) -> TopCommandDocument:
     # The document of the status has the same members in the same order.
     document = build_cluster_document(status)
     members: list[TopMemberDocument] = [
         {
             **member,
-            "cpu_percent": _limit_to_one_decimal(row.cpu_percent),
+            "cpu_percent": _round_to_one_decimal(row.cpu_percent),
             "memory_bytes": row.memory_bytes,
             "load": row.load,
         }
@@ -233,5 +233,5 @@ def _build_document(status: ClusterStatus, rows: list[TopRow], machine: MachineL
     }
 
 
-def _limit_to_one_decimal(value: float | None) -> float | None:
+def _round_to_one_decimal(value: float | None) -> float | None:
     return None if value is None else round(value, 1)

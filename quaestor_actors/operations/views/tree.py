@@ -142,7 +142,7 @@ def _build_member_node(member: MemberView, connectors: str, parent: str) -> Tree
         name=member.member,
         parent=parent,
         state=member.display_state,
-        since=member.display_since,
+        since=member.display_state_since,
         pid=member.pid,
         port=member.port,
         restarts=member.restarts,
@@ -180,7 +180,7 @@ def _format_node(node: TreeNode, now: float) -> tuple[TextSpan, ...]:
 def _build_columns(now: float, *, has_hosts: bool) -> tuple[Column[TreeNode], ...]:
     host: list[Column[TreeNode]] = [Column(title="HOST", text=lambda one: one.host)] if has_hosts else []
     return (
-        Column(title="NAME", text=lambda one: one.branch_prefix + one.name, tsv_text=lambda one: one.name),
+        Column(title="NAME", text=lambda one: one.branch_prefix + one.name, format_tsv_cell=lambda one: one.name),
         *host,
         Column(title="KIND", text=lambda one: one.kind.value),
         Column(

@@ -21,7 +21,7 @@ from quaestor_actors.operations.views.listing import (
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_timestamp
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import XdsClientDocument, XdsDocument
+    from quaestor_actors.operations.views.documents.listings import XdsClientDocument, XdsCommandDocument
 
 
 class XdsClientState(StrEnum):
@@ -112,7 +112,7 @@ def build_xds_clients_listing(
         now: seconds since the epoch.
         remarks: remarks beside the list.
     """
-    document: XdsDocument = {
+    document: XdsCommandDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": cluster,
         "addresses": list(addresses),
@@ -132,7 +132,7 @@ def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
         Column(
             title="HOST",
             text=lambda one: one.host or MISSING_VALUE_TEXT,
-            has_content_to_show=lambda one: bool(one.host),
+            row_has_content=lambda one: bool(one.host),
         ),
         Column(
             title="NODE",
@@ -143,13 +143,13 @@ def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
         Column(
             title="SERVICES",
             text=lambda one: summarise_service_names(one.client.services) or MISSING_VALUE_TEXT,
-            tsv_text=lambda one: ",".join(one.client.services),
+            format_tsv_cell=lambda one: ",".join(one.client.services),
             min_detail_level=TableDetailLevel.SMALL,
         ),
         Column(title="STATE", text=lambda one: one.state.value, colour=lambda one: _STATE_COLOURS[one.state]),
         build_since_column(lambda one: now - one.client.connected_s, now, tier=TableDetailLevel.CONDENSED),
         Column(
-            title="WHY", text=lambda one: one.reason, has_flexible_width=True, priority_prefix=lambda one: one.reason
+            title="WHY", text=lambda one: one.reason, has_flexible_width=True, get_must_show_text=lambda one: one.reason
         ),
     )
 

@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, assert_never
 
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE
-from quaestor_actors.core.hosts.selector import qualify_with_host
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.job.formatting import summarize_run
 from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.core.member_name import MemberName
@@ -54,26 +54,26 @@ class MemberGoal:
     outcome: WantedState
     host: str = ""
     """The name of the member's host in a multi-host cluster, or an empty string for this host."""
-    state_before: str | None = None
+    state_before_command: str | None = None
     """The member's state before the command, or None if the member did not exist."""
     incarnation: int = 0
-    rolling_restarts_before: int | None = None
+    initial_rolling_restart_count: int | None = None
     """The number of rolling restarts that the member's agent had counted before the command was sent.
 
     It shows whether an aborted rolling restart is this command's own. It is None for any other kind of command.
     """
-    has_trial_verdict: bool = False
+    is_config_trial_over: bool = False
     """Whether the trial of the configuration change that this goal belongs to is over.
 
     After the trial, the goal depends only on the member's current state, and does not require a new process.
     """
-    last_run_number: int = 0
+    job_run_number_before_command: int = 0
     """The number of the job's last run before the command, if the member is a job."""
 
     @property
     def name(self) -> str:
         """The member's name with its host if it has one, such as `Worker/2@a3`."""
-        return qualify_with_host(self.member, self.host)
+        return append_host_to_member_name(self.member, self.host)
 
 
 class GoalProgress(StrEnum):
@@ -86,7 +86,7 @@ class GoalProgress(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GoalState:
+class GoalCheckResult:
     """The progress of one goal, with the member's current state and its reason."""
 
     goal: MemberGoal
@@ -129,11 +129,19 @@ def build_goals(
     found = []
     for name in members:
         goal = MemberGoal(
-            member=name, outcome=outcome, host=host, rolling_restarts_before=rolling.get(MemberName.parse(name).agent)
+            member=name,
+            outcome=outcome,
+            host=host,
+            initial_rolling_restart_count=rolling.get(MemberName.parse(name).agent),
         )
         if (member := known.get(name)) is not None:
             last_run = member.job.runs[-1].number if member.job is not None and member.job.runs else 0
-            goal = replace(goal, state_before=member.state, incarnation=member.incarnation, last_run_number=last_run)
+            goal = replace(
+                goal,
+                state_before_command=member.state,
+                incarnation=member.incarnation,
+                job_run_number_before_command=last_run,
+            )
         found.append(goal)
     return tuple(found)
 
@@ -179,7 +187,7 @@ def _derive_wanted_states(action: PlanAction, spec: ClusterSpec, tree: TreeView)
     return {name: outcome for agent in spec.agents if agent.agent_type == action.subject for name in agent.members}
 
 
-def check_goals(hosts: Iterable[HostView], goals: Sequence[MemberGoal]) -> list[GoalState]:
+def check_goals(hosts: Iterable[HostView], goals: Sequence[MemberGoal]) -> list[GoalCheckResult]:
     """Return the progress of each goal, based on the hosts' current status.
 
     All goals on a host that does not answer are open.
@@ -188,7 +196,7 @@ def check_goals(hosts: Iterable[HostView], goals: Sequence[MemberGoal]) -> list[
         hosts: with their current trees; the only host of a cluster on one machine has an empty name.
         goals: on any of these hosts.
     """
-    found: list[GoalState] = []
+    found: list[GoalCheckResult] = []
     for host in hosts:
         on_this_host = [goal for goal in goals if goal.host == host.name]
         if host.is_current and host.tree is not None:
@@ -201,43 +209,47 @@ def check_goals(hosts: Iterable[HostView], goals: Sequence[MemberGoal]) -> list[
             )
             why = f"{host.name}{state}: {host.reason}"
             found += [
-                GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN_MEMBER_STATE, reason=why)
+                GoalCheckResult(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN_MEMBER_STATE, reason=why)
                 for goal in on_this_host
             ]
     return found
 
 
-def _check_goals_on_host(tree: TreeView, goals: Iterable[MemberGoal]) -> list[GoalState]:
+def _check_goals_on_host(tree: TreeView, goals: Iterable[MemberGoal]) -> list[GoalCheckResult]:
     known = {member.member: member for member in tree.members}
     agents = {agent.agent: agent for agent in tree.agents}
     found = []
     for goal in goals:
         agent = agents.get(MemberName.parse(goal.member).agent)
-        state = _evaluate_goal(goal, known.get(goal.member), agent)
-        if goal.has_trial_verdict and goal.member not in known and MemberName.parse(goal.member).agent in tree.scaled:
+        state = _evaluate_member_goal(goal, known.get(goal.member), agent)
+        if (
+            goal.is_config_trial_over
+            and goal.member not in known
+            and MemberName.parse(goal.member).agent in tree.scaled
+        ):
             # An operator has scaled it away meanwhile.
             continue
-        if goal.rolling_restarts_before is not None and agent is not None and state.progress is GoalProgress.OPEN:
-            has_aborted = agent.aborted and agent.rolling_restarts > goal.rolling_restarts_before
+        if goal.initial_rolling_restart_count is not None and agent is not None and state.progress is GoalProgress.OPEN:
+            has_aborted = agent.aborted and agent.rolling_restarts > goal.initial_rolling_restart_count
             if has_aborted:
                 state = replace(state, progress=GoalProgress.FAILED, reason=agent.aborted)
         found.append(state)
     return found
 
 
-def _evaluate_goal(goal: MemberGoal, member: MemberView | None, agent: AgentView | None) -> GoalState:
+def _evaluate_member_goal(goal: MemberGoal, member: MemberView | None, agent: AgentView | None) -> GoalCheckResult:
     if member is None:
         return _evaluate_missing_member(goal, agent)
     if member.state == UNKNOWN_MEMBER_STATE:
-        return GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN_MEMBER_STATE, reason=member.reason)
-    if member.job is not None and goal.outcome is not WantedState.GONE and not goal.has_trial_verdict:
+        return GoalCheckResult(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN_MEMBER_STATE, reason=member.reason)
+    if member.job is not None and goal.outcome is not WantedState.GONE and not goal.is_config_trial_over:
         return _evaluate_job_goal(goal, member, member.job)
     # The run of a removed job may finish, however long that takes.
-    is_final = goal.has_trial_verdict and (goal.outcome is not WantedState.GONE or member.job is not None)
+    is_final = goal.is_config_trial_over and (goal.outcome is not WantedState.GONE or member.job is not None)
     progress = (
-        _evaluate_progress_after_trial(goal, member, agent)
+        _evaluate_goal_after_config_trial(goal, member, agent)
         if is_final
-        else _evaluate_goal_progress(goal, member, agent)
+        else _compare_member_with_wanted_state(goal, member, agent)
     )
     is_tried = (
         agent is not None
@@ -248,23 +260,27 @@ def _evaluate_goal(goal: MemberGoal, member: MemberView | None, agent: AgentView
     if is_tried and (member.state in SERVING_OR_DRAINED_STATES or (member.completed and member.failed_at is not None)):
         # A change needs the step to end, and the verdict reports its failure.
         progress = GoalProgress.OPEN
-    return GoalState(goal=goal, progress=progress, state=choose_summary_state(member), reason=member.reason)
+    return GoalCheckResult(goal=goal, progress=progress, state=choose_summary_state(member), reason=member.reason)
 
 
-def _evaluate_job_goal(goal: MemberGoal, member: MemberView, job: JobView) -> GoalState:
+def _evaluate_job_goal(goal: MemberGoal, member: MemberView, job: JobView) -> GoalCheckResult:
     """Check a goal for a job, whose members have a schedule instead of running all the time.
 
     A job counts as stopped when it is paused and no run is left. It counts as serving or restarted when its schedule
 
     is active. The goal `RAN` waits for the result of the requested run.
     """
-    state = GoalState(goal=goal, progress=GoalProgress.OPEN, state=choose_summary_state(member), reason=member.reason)
+    state = GoalCheckResult(
+        goal=goal, progress=GoalProgress.OPEN, state=choose_summary_state(member), reason=member.reason
+    )
     if goal.outcome is WantedState.RAN:
-        run = next((run for run in job.runs if run.number > goal.last_run_number and run.due_at is None), None)
+        run = next(
+            (run for run in job.runs if run.number > goal.job_run_number_before_command and run.due_at is None), None
+        )
         if run is None or run.outcome == JobRunOutcome.RUNNING:
             return state
         progress = GoalProgress.REACHED if run.outcome == JobRunOutcome.SUCCEEDED else GoalProgress.FAILED
-        return GoalState(goal=goal, progress=progress, state=run.outcome, reason=summarize_run(run))
+        return GoalCheckResult(goal=goal, progress=progress, state=run.outcome, reason=summarize_run(run))
     is_open = {
         WantedState.STOPPED: not job.paused or member.state not in STOPPED_STATES,
         WantedState.SERVING: job.paused,
@@ -273,29 +289,29 @@ def _evaluate_job_goal(goal: MemberGoal, member: MemberView, job: JobView) -> Go
     return state if is_open.get(goal.outcome) else replace(state, progress=GoalProgress.REACHED)
 
 
-def _evaluate_missing_member(goal: MemberGoal, agent: AgentView | None) -> GoalState:
+def _evaluate_missing_member(goal: MemberGoal, agent: AgentView | None) -> GoalCheckResult:
     """Return the progress of a goal whose member does not exist yet, or no longer exists."""
     # A member that a settled change has lost was removed by it, or has moved to another host.
-    is_removed = goal.has_trial_verdict and goal.state_before is not None
+    is_removed = goal.is_config_trial_over and goal.state_before_command is not None
     if goal.outcome in {WantedState.STOPPED, WantedState.GONE} or is_removed:
-        return GoalState(goal=goal, progress=GoalProgress.REACHED, state=DisplayState.NOT_THERE.value)
+        return GoalCheckResult(goal=goal, progress=GoalProgress.REACHED, state=DisplayState.NOT_THERE.value)
     # An agent that runs has reported all its members; before that, one may be missing here. A rolling restart has no
     # time limit, so it must not wait for a member that never comes back.
     is_complete = agent is None or agent.phase == AgentPhase.RUNNING
-    has_no_limit = goal.rolling_restarts_before is not None or goal.outcome is WantedState.RAN
-    if has_no_limit and goal.state_before is not None and is_complete:
+    has_no_limit = goal.initial_rolling_restart_count is not None or goal.outcome is WantedState.RAN
+    if has_no_limit and goal.state_before_command is not None and is_complete:
         gone = "it was here, and has moved to another host or is no longer configured"
-        return GoalState(goal=goal, progress=GoalProgress.FAILED, state=DisplayState.GONE.value, reason=gone)
-    return GoalState(goal=goal, progress=GoalProgress.OPEN, state=DisplayState.NOT_THERE.value)
+        return GoalCheckResult(goal=goal, progress=GoalProgress.FAILED, state=DisplayState.GONE.value, reason=gone)
+    return GoalCheckResult(goal=goal, progress=GoalProgress.OPEN, state=DisplayState.NOT_THERE.value)
 
 
-def _evaluate_goal_progress(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
+def _compare_member_with_wanted_state(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
     """Return whether a member has reached the goal's state, has failed to reach it, or may still reach it.
 
     A member that has completed its work counts as serving.
     """
     has_new_process = member.incarnation > goal.incarnation
-    has_changed = has_new_process or goal.state_before not in {member.state, UNKNOWN_MEMBER_STATE}
+    has_changed = has_new_process or goal.state_before_command not in {member.state, UNKNOWN_MEMBER_STATE}
     match goal.outcome:
         case WantedState.GONE:
             return GoalProgress.OPEN
@@ -314,7 +330,7 @@ def _evaluate_goal_progress(goal: MemberGoal, member: MemberView, agent: AgentVi
         case WantedState.REPLACED:
             is_pending = agent is None or member.member in agent.to_replace
             # A member that was stopped by hand stays stopped.
-            is_as_before = member.state == goal.state_before == MemberState.STOPPED
+            is_as_before = member.state == goal.state_before_command == MemberState.STOPPED
             is_reached = not is_pending and (
                 member.state in SERVING_OR_DRAINED_STATES or member.completed or is_as_before
             )
@@ -328,7 +344,7 @@ def _evaluate_goal_progress(goal: MemberGoal, member: MemberView, agent: AgentVi
     return GoalProgress.FAILED if member.state in STOPPED_STATES and has_changed else GoalProgress.OPEN
 
 
-def _evaluate_progress_after_trial(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
+def _evaluate_goal_after_config_trial(goal: MemberGoal, member: MemberView, agent: AgentView | None) -> GoalProgress:
     """Return whether a member's goal is reached, open or failed, once the configuration's trial is over.
 
     The goal is reached if the member runs as configured.
@@ -356,7 +372,7 @@ def _evaluate_progress_after_trial(goal: MemberGoal, member: MemberView, agent: 
             )
 
 
-def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: float) -> list[WaitBlocker]:
+def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalCheckResult], now: float) -> list[WaitBlocker]:
     """Return the members and hosts for which a command is still waiting.
 
     Members that currently serve are sorted last.
@@ -399,7 +415,7 @@ def _find_blockers_on_host(tree: TreeView, still_open: Sequence[str], now: float
     known = {member.member for member in members}
     missing = [
         WaitBlocker(
-            name=qualify_with_host(name, host),
+            name=append_host_to_member_name(name, host),
             state=DisplayState.NOT_THERE.value,
             reason=("its agent has not reported it yet"),
         )
@@ -407,16 +423,19 @@ def _find_blockers_on_host(tree: TreeView, still_open: Sequence[str], now: float
         if name not in known
     ]
     return [
-        *(_build_blocker(member, agents.get(MemberName.parse(member.member).agent), now, host) for member in ordered),
+        *(
+            _build_blocker_from_member(member, agents.get(MemberName.parse(member.member).agent), now, host)
+            for member in ordered
+        ),
         *missing,
     ]
 
 
-def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> WaitBlocker:
+def _build_blocker_from_member(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> WaitBlocker:
     is_content = member.state in SERVING_OR_DRAINED_STATES and not member.awaits_idle
     next_step = "" if agent is None or is_content else describe_next_step(member, agent, now, host=host)
     return WaitBlocker(
-        name=qualify_with_host(member.member, host),
+        name=append_host_to_member_name(member.member, host),
         state=member.display_state,
         reason=member.reason,
         next_step=next_step,
@@ -432,7 +451,9 @@ def find_shutdown_blockers(
     """
     going = [member for member in members if member.state in _STOPPING_STATES]
     going.sort(key=lambda one: one.deadline or now, reverse=True)
-    return [_build_blocker(member, agents.get(MemberName.parse(member.member).agent), now) for member in going]
+    return [
+        _build_blocker_from_member(member, agents.get(MemberName.parse(member.member).agent), now) for member in going
+    ]
 
 
 def format_blocker_line(found: Sequence[WaitBlocker]) -> str:
@@ -450,13 +471,13 @@ def summarise_blocker_names(found: Sequence[WaitBlocker]) -> str:
     return f"{found[0].name} and {len(found) - 1} more" if len(found) > 1 else found[0].name
 
 
-def format_reached_goal_count(states: Sequence[GoalState]) -> str:
+def format_reached_goal_count(states: Sequence[GoalCheckResult]) -> str:
     """Format the count of reached goals, such as `2/5`, or return an empty string for a single goal."""
     reached = sum(each.progress is GoalProgress.REACHED for each in states)
     return f"{reached}/{len(states)}" if len(states) > 1 else ""
 
 
-def format_unreached_goals(states: Iterable[GoalState], headline: str) -> str:
+def format_unreached_goals(states: Iterable[GoalCheckResult], headline: str) -> str:
     """Return a line for each goal that has not been reached, with the reason, below a headline."""
     lines = [headline]
     for each in states:

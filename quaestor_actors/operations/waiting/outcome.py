@@ -1,6 +1,6 @@
 """Pure functions that decide whether a requested change has succeeded, has failed or is in progress.
 
-The commands and the API judge every change with `evaluate_change`.
+The commands and the API judge every change with `evaluate_requested_change`.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from quaestor_actors.core.states import (
     MemberState,
 )
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import THIS_HOST
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER
 from quaestor_actors.operations.waiting.goals import (
+    GoalCheckResult,
     GoalProgress,
-    GoalState,
     MemberGoal,
     WantedState,
     check_goals,
@@ -37,7 +37,7 @@ FAILED_CONFIG_OUTCOMES = frozenset(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WantedConfiguration:
+class AwaitedConfiguration:
     """The configuration that a command waits to see in force, and the conditions for success."""
 
     number: int
@@ -45,21 +45,21 @@ class WantedConfiguration:
 
     It is 0 if the launcher runs quaestor 0.1.0, which keeps no history.
     """
-    needs_successful_trial: bool = True
+    must_pass_trial: bool = True
     """Whether the configuration must pass its trial before the change counts as done.
 
     It is False for a configuration that gets no trial, and for a return to the last good configuration.
     """
-    needs_all_members_serving: bool = True
+    must_untouched_members_serve: bool = True
     """Whether members that the change does not touch must be serving, too."""
     canary: Canary | None = None
     """The number or share of each agent's members that get the configuration, or None for all of them."""
-    has_trial_begun_before_canary: bool = False
+    was_on_trial_at_canary_request: bool = False
     """Whether this configuration was already on trial when the user asked to apply it as a canary.
 
     In that case more members may already run it than the canary allows.
     """
-    new_agents: frozenset[str] = frozenset()
+    added_agent_names: frozenset[str] = frozenset()
     """The names of the agents that the configuration adds. Their members are unknown until they start."""
 
 
@@ -67,12 +67,12 @@ class WantedConfiguration:
 class RequestedChange:
     """A change that a cluster has accepted, with the goals for which a command waits."""
 
-    title: str
+    display_name: str
     """The name of the change as shown to the user, such as `restart Worker`."""
     goals: tuple[MemberGoal, ...] = ()
-    host: str = THIS_HOST
+    reconfigured_host: str = LOCAL_HOST_PLACEHOLDER
     """The host whose configuration changes, if the change is a configuration change."""
-    configuration: WantedConfiguration | None = None
+    configuration: AwaitedConfiguration | None = None
     """The configuration that the change applies, or None if the change only acts on members."""
     error: str = ""
     """The error message for a part of the change that is already known to fail, or an empty string."""
@@ -80,49 +80,49 @@ class RequestedChange:
     @property
     def targets_named_hosts(self) -> bool:
         """Whether the change targets hosts by their names instead of only the local host."""
-        return bool(self.host) or any(goal.host for goal in self.goals)
+        return bool(self.reconfigured_host) or any(goal.host for goal in self.goals)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChangeOutcome:
+class ChangeEvaluation:
     """The current result of a requested change: still open, reached or failed."""
 
     change: RequestedChange
     progress: GoalProgress
-    goal_states: Sequence[GoalState]
+    member_goal_results: Sequence[GoalCheckResult]
     error: str = ""
     """The error message for the user if the change has failed."""
     configuration: ConfigurationView | None = None
     """The last configuration change that the host reports, or None if the command only acts on members."""
 
 
-def evaluate_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeOutcome:
+def evaluate_requested_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeEvaluation:
     """Evaluate whether a requested change has succeeded, has failed or is still in progress.
 
     Args:
         change: the change.
         hosts: those that it is about, with their current trees; none: the cluster does not answer at the moment.
     """
-    host = hosts.get(change.host)
+    host = hosts.get(change.reconfigured_host)
     tree = host.tree if host is not None and host.is_current else None
     if change.configuration is not None and host is not None and tree is not None:
-        return _evaluate_configuration_change(change, change.configuration, host, tree)
+        return _evaluate_config_change_on_host(change, change.configuration, host, tree)
     states = check_goals(hosts.values(), change.goals)
-    outcome = ChangeOutcome(change=change, progress=GoalProgress.OPEN, goal_states=states)
-    if not hosts or change.configuration is not None or _has_goal_with_progress(states, GoalProgress.OPEN):
+    outcome = ChangeEvaluation(change=change, progress=GoalProgress.OPEN, member_goal_results=states)
+    if not hosts or change.configuration is not None or _is_any_goal_in_state(states, GoalProgress.OPEN):
         return outcome
-    if _has_goal_with_progress(states, GoalProgress.FAILED):
-        return _mark_outcome_failed(outcome, format_unreached_goals(states, ""))
+    if _is_any_goal_in_state(states, GoalProgress.FAILED):
+        return _build_failed_evaluation(outcome, format_unreached_goals(states, ""))
     return (
-        _mark_outcome_failed(outcome, f" {change.error}")
+        _build_failed_evaluation(outcome, f" {change.error}")
         if change.error
         else replace(outcome, progress=GoalProgress.REACHED)
     )
 
 
-def _evaluate_configuration_change(
-    change: RequestedChange, wanted: WantedConfiguration, host: HostView, tree: TreeView
-) -> ChangeOutcome:
+def _evaluate_config_change_on_host(
+    change: RequestedChange, wanted: AwaitedConfiguration, host: HostView, tree: TreeView
+) -> ChangeEvaluation:
     """Return whether a configuration change on one host has succeeded, has failed or is still in progress.
 
     Three conditions are checked in order: the trial has succeeded, the commit has removed or replaced its actors, and
@@ -131,46 +131,48 @@ def _evaluate_configuration_change(
     """
     view = tree.change
     error = "" if view is None else _find_configuration_error(wanted, view, tree)
-    is_open = bool(error) or (
-        view is not None and wanted.needs_successful_trial and view.result == ConfigurationOutcome.TRIAL
-    )
+    is_open = bool(error) or (view is not None and wanted.must_pass_trial and view.result == ConfigurationOutcome.TRIAL)
     is_canary = wanted.canary is not None and view is not None and bool(view.canary)
     is_decided = not is_open and not is_canary
-    goals = _list_current_goals(change, wanted, tree, is_canary=is_canary)
+    goals = _list_goals_including_new_members(change, wanted, tree, is_canary=is_canary)
     if is_decided and (removed := set(tree.to_remove)):
         # An abort removes the members that the trial has added.
         goals = tuple(replace(goal, outcome=WantedState.GONE) if goal.member in removed else goal for goal in goals)
     # Without a history there is no verdict, so only a new process shows that a member has changed.
-    states = check_goals([host], [replace(goal, has_trial_verdict=is_decided and view is not None) for goal in goals])
+    states = check_goals(
+        [host], [replace(goal, is_config_trial_over=is_decided and view is not None) for goal in goals]
+    )
     if is_open and view is not None and view.former is not None:
-        states = _reopen_reverted_member_goals(states, tree)
-    outcome = ChangeOutcome(change=change, progress=GoalProgress.OPEN, goal_states=states, configuration=view)
+        states = _reopen_goals_of_unchanged_members(states, tree)
+    outcome = ChangeEvaluation(
+        change=change, progress=GoalProgress.OPEN, member_goal_results=states, configuration=view
+    )
     if error:
-        return _mark_outcome_failed(outcome, f" {error}")
+        return _build_failed_evaluation(outcome, f" {error}")
     if is_open:
         return outcome
     if is_decided:
-        states = [*states, *_check_members_without_goal(wanted, host, tree, goals)]
-        outcome = replace(outcome, goal_states=states)
+        states = [*states, *_find_other_members_to_wait_for(wanted, host, tree, goals)]
+        outcome = replace(outcome, member_goal_results=states)
         if _is_replacing_or_removing_actors(tree):
             return outcome
     if failed := [each for each in states if each.progress is GoalProgress.FAILED]:
-        return _mark_outcome_failed(
+        return _build_failed_evaluation(
             outcome, format_unreached_goals(failed, " not all members serve with the configuration:")
         )
-    is_reported = is_canary or not _has_unreported_new_agent(wanted, tree)
-    is_done = is_reported and not _has_goal_with_progress(states, GoalProgress.OPEN)
+    is_reported = is_canary or not _has_new_agent_without_members(wanted, tree)
+    is_done = is_reported and not _is_any_goal_in_state(states, GoalProgress.OPEN)
     return replace(outcome, progress=GoalProgress.REACHED) if is_done else outcome
 
 
-def _find_configuration_error(wanted: WantedConfiguration, view: ConfigurationView, tree: TreeView) -> str:
+def _find_configuration_error(wanted: AwaitedConfiguration, view: ConfigurationView, tree: TreeView) -> str:
     """Return an error message if the requested configuration has failed, was replaced, or conflicts with a canary.
 
     Return an empty string if the configuration is in force or may still come into force.
     """
     if view.number != wanted.number:
         return f"configuration {view.number} has replaced {wanted.number} meanwhile ({view.how} by {view.by})"
-    if not wanted.needs_successful_trial:
+    if not wanted.must_pass_trial:
         return ""
     if view.result in FAILED_CONFIG_OUTCOMES:
         return view.differs or view.reason
@@ -178,13 +180,13 @@ def _find_configuration_error(wanted: WantedConfiguration, view: ConfigurationVi
         others = f"`{format_advised_command('promote')}` gives it to the others"
         return f"configuration {view.number} is a canary, so only some members have it; {others}"
     return (
-        explain_late_canary(tree, wanted.canary)
-        if wanted.canary is not None and wanted.has_trial_begun_before_canary
+        explain_why_canary_is_too_late(tree, wanted.canary)
+        if wanted.canary is not None and wanted.was_on_trial_at_canary_request
         else ""
     )
 
 
-def explain_late_canary(tree: TreeView, canary: Canary) -> str:
+def explain_why_canary_is_too_late(tree: TreeView, canary: Canary) -> str:
     """Return an error message if more members already run the configuration than the requested canary allows.
 
     The message advises an abort or a rollback. Return an empty string if the canary is still possible.
@@ -208,21 +210,21 @@ def explain_late_canary(tree: TreeView, canary: Canary) -> str:
     )
 
 
-def _list_current_goals(
-    change: RequestedChange, wanted: WantedConfiguration, tree: TreeView, *, is_canary: bool
+def _list_goals_including_new_members(
+    change: RequestedChange, wanted: AwaitedConfiguration, tree: TreeView, *, is_canary: bool
 ) -> tuple[MemberGoal, ...]:
     """Return a change's goals, plus goals for the members of added agents, or else the goals of its canaries."""
     # The agents choose the canaries. Whatever else the plan names waits for `promote`.
     known = () if is_canary else change.goals
     late = (
-        MemberGoal(member=each.member, outcome=WantedState.REPLACED, host=change.host)
+        MemberGoal(member=each.member, outcome=WantedState.REPLACED, host=change.reconfigured_host)
         for each in tree.members
-        if (each.is_changed if is_canary else each.agent in wanted.new_agents)
+        if (each.is_changed if is_canary else each.agent in wanted.added_agent_names)
     )
     return (*known, *late)
 
 
-def _reopen_reverted_member_goals(states: Sequence[GoalState], tree: TreeView) -> list[GoalState]:
+def _reopen_goals_of_unchanged_members(states: Sequence[GoalCheckResult], tree: TreeView) -> list[GoalCheckResult]:
     """Set the restart goals of members that run the old configuration back to `OPEN`.
 
     After a failed trial such a member may have a new process, but that does not mean that it got the change.
@@ -236,9 +238,9 @@ def _reopen_reverted_member_goals(states: Sequence[GoalState], tree: TreeView) -
     ]
 
 
-def _check_members_without_goal(
-    wanted: WantedConfiguration, host: HostView, tree: TreeView, goals: Sequence[MemberGoal]
-) -> list[GoalState]:
+def _find_other_members_to_wait_for(
+    wanted: AwaitedConfiguration, host: HostView, tree: TreeView, goals: Sequence[MemberGoal]
+) -> list[GoalCheckResult]:
     """Check the members that the change has no goal for, and return those that do not run as configured yet.
 
     Each one gets a goal of its own, so that the command waits for it, too.
@@ -247,7 +249,7 @@ def _check_members_without_goal(
     kept = (
         each.member
         for each in tree.members
-        if wanted.needs_all_members_serving
+        if wanted.must_untouched_members_serve
         or each.member in touched
         or (each.state == MemberState.STARTING and not each.failures)
     )
@@ -257,7 +259,11 @@ def _check_members_without_goal(
     named, incarnations = {goal.member for goal in goals}, {each.member: each.incarnation for each in tree.members}
     others = [
         MemberGoal(
-            member=name, outcome=outcome, host=host.name, incarnation=incarnations.get(name, 0), has_trial_verdict=True
+            member=name,
+            outcome=outcome,
+            host=host.name,
+            incarnation=incarnations.get(name, 0),
+            is_config_trial_over=True,
         )
         for name, outcome in outcomes.items()
         if name not in named
@@ -270,24 +276,27 @@ def _is_replacing_or_removing_actors(tree: TreeView) -> bool:
     return any(each.state in {ActorState.STARTING, ActorState.STOPPING} for each in tree.actors)
 
 
-def _has_unreported_new_agent(wanted: WantedConfiguration, tree: TreeView) -> bool:
+def _has_new_agent_without_members(wanted: AwaitedConfiguration, tree: TreeView) -> bool:
     """Return whether a new agent has not reported its members yet."""
     reported = {each.agent for each in tree.members}
-    return any(each.phase == AgentPhase.WAITING and each.agent in wanted.new_agents - reported for each in tree.agents)
+    return any(
+        each.phase == AgentPhase.WAITING and each.agent in wanted.added_agent_names - reported for each in tree.agents
+    )
 
 
-def describe_timeout(outcome: ChangeOutcome, waited_s: float) -> str:
+def describe_timeout(outcome: ChangeEvaluation, waited_s: float) -> str:
     """Describe what a change still waits for after `waited_s` seconds."""
     step = "" if outcome.configuration is None else outcome.configuration.step
     headline = (
-        f"after {waited_s:g} s {outcome.change.title} is not done, and continues{f' with {step}' if step else ''}:"
+        f"after {waited_s:g} s {outcome.change.display_name} is not done, "
+        f"and continues{f' with {step}' if step else ''}:"
     )
-    return format_unreached_goals(outcome.goal_states, headline).removesuffix(":")
+    return format_unreached_goals(outcome.member_goal_results, headline).removesuffix(":")
 
 
-def _has_goal_with_progress(states: Sequence[GoalState], progress: GoalProgress) -> bool:
+def _is_any_goal_in_state(states: Sequence[GoalCheckResult], progress: GoalProgress) -> bool:
     return any(each.progress is progress for each in states)
 
 
-def _mark_outcome_failed(outcome: ChangeOutcome, rest: str) -> ChangeOutcome:
-    return replace(outcome, progress=GoalProgress.FAILED, error=f"{outcome.change.title} has failed:{rest}")
+def _build_failed_evaluation(outcome: ChangeEvaluation, rest: str) -> ChangeEvaluation:
+    return replace(outcome, progress=GoalProgress.FAILED, error=f"{outcome.change.display_name} has failed:{rest}")

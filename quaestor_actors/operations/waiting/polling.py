@@ -6,10 +6,10 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.operations.queries.hosts import THIS_HOST, ask_hosts, fetch_host_views
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_host_views, send_requests_to_hosts
 
 POLL_INTERVAL_S = 0.25
-FIRST_POLL_INTERVAL_S = 0.01
+INITIAL_HOST_POLL_INTERVAL_S = 0.01
 """The seconds between the first and the second poll of the hosts while a command waits.
 
 The interval is short because many commands finish almost immediately. It doubles after each poll, up to
@@ -18,7 +18,7 @@ The interval is short because many commands finish almost immediately. It double
 """
 
 
-def fetch_affected_hosts(directory: Path, *, has_others: bool) -> dict[str, HostView]:
+def fetch_status_of_affected_hosts(directory: Path, *, has_others: bool) -> dict[str, HostView]:
     """Fetch the current status of the hosts that a change affects, by host name.
 
     Args:
@@ -30,5 +30,5 @@ def fetch_affected_hosts(directory: Path, *, has_others: bool) -> dict[str, Host
     """
     if has_others:
         return fetch_host_views(directory)
-    hosts, _ = ask_hosts(directory, {THIS_HOST: StatusRequest(request_id="")})
+    hosts, _ = send_requests_to_hosts(directory, {LOCAL_HOST_PLACEHOLDER: StatusRequest(request_id="")})
     return hosts

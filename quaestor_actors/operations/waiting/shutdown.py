@@ -25,7 +25,7 @@ from quaestor_actors.transport.actor_system import ConnectionRejectedError
 from quaestor_actors.transport.running_clusters import DIRECTORY_RESTORE_TIMEOUT_S, is_cluster_alive
 
 POLL_INTERVAL_S = 0.25
-ROOT_SILENCE_TIMEOUT_S = 15.0
+ROOT_ACTOR_ANSWER_TIMEOUT_S = 15.0
 """The seconds that a shutdown waits for the root actor to answer before it kills the actors.
 
 This applies only if the launcher is gone. A running launcher replaces a hung root actor by itself.
@@ -40,7 +40,7 @@ LAUNCHER_RUNTIME_FILES = (
 )
 """The files that a launcher removes when its cluster stops."""
 
-WaitCallback = Callable[[str, str], None]
+ShutdownProgressCallback = Callable[[str, str], None]
 """The type of a function that shows a shutdown's progress to the user.
 
 Its two arguments are texts: what the shutdown is waiting for, and what happens next. It is called repeatedly, and
@@ -50,7 +50,7 @@ may raise an exception to stop the waiting.
 
 
 @dataclass(slots=True)
-class _ShutdownAttempts:
+class _ShutdownEscalationState:
     """The record of what a command has tried so far to make an unresponsive cluster stop."""
 
     root_silent_since: float | None = None
@@ -67,12 +67,12 @@ class ClusterShutdown:
 
     directory: Path
     """The runtime directory of the cluster."""
-    with_members: bool
+    should_stop_all_members: bool
     """Whether every member is stopped, even those that `clusterShutdownAction` would leave running."""
-    force: bool
+    should_kill_members_at_once: bool
     """Whether members are killed without time to exit by themselves."""
-    on_waiting: WaitCallback
-    on_accepted: Callable[[], None]
+    on_progress_message: ShutdownProgressCallback
+    on_shutdown_accepted: Callable[[], None]
     """The function to call once the shutdown is accepted, and would finish even if this command exited."""
 
     def stop_and_wait(self) -> bool:
@@ -88,7 +88,7 @@ class ClusterShutdown:
         while is_cluster_alive(self.directory):
             launcher = runtime_directory.find_launcher_pid(self.directory)
             if launcher is None:
-                may_have_left_members = self._stop_orphaned_actors()
+                may_have_left_members = self._stop_actors_of_killed_launcher()
             elif (watched := processes.watch_pid(launcher)) is not None:
                 try:
                     self._stop_cluster_with_live_launcher(watched)
@@ -105,7 +105,7 @@ class ClusterShutdown:
 
         simultaneous commands, or a command and Ctrl+C, would cause that by accident.
         """
-        is_ending, attempts = False, _ShutdownAttempts()
+        is_ending, attempts = False, _ShutdownEscalationState()
         while not processes.wait(launcher, timeout_s=POLL_INTERVAL_S if is_ending or attempts.root_silent_since else 0):
             if not is_cluster_alive(self.directory):
                 # Its process may stay for as long as one of its threads waits for a file system.
@@ -116,34 +116,40 @@ class ClusterShutdown:
                 if is_ending:
                     tree = self._fetch_supervision_tree()
                 else:
-                    answer = request_shutdown(self.directory, with_members=self.with_members, force=self.force)
+                    answer = request_shutdown(
+                        self.directory,
+                        with_members=self.should_stop_all_members,
+                        force=self.should_kill_members_at_once,
+                    )
                     tree = answer.tree
                     if not answer.is_shutdown_accepted and (
-                        self.force if _is_root_stopping(tree) else not attempts.launcher_signal_count
+                        self.should_kill_members_at_once
+                        if _is_root_stopping(tree)
+                        else not attempts.launcher_signal_count
                     ):
                         _send_signal(launcher, signal.SIGTERM)
                         attempts.launcher_signal_count += 1
                         processes.wait(launcher, timeout_s=POLL_INTERVAL_S)
-                    self.on_accepted()
+                    self.on_shutdown_accepted()
                 attempts.root_silent_since = None
                 is_ending = _is_root_stopping(tree)
                 self._report_blockers(tree)
             except (NotRunningError, OperationError) as error:
                 if is_ending:
                     # The launcher does the rest, even if the root hangs now.
-                    self.on_waiting("waiting for the actors to end", "")
+                    self.on_progress_message("waiting for the actors to end", "")
                 else:
                     can_ask = isinstance(error, NotRunningError) and not isinstance(error, ConnectionRejectedError)
                     self._handle_unresponsive_root(launcher, attempts, can_ask=can_ask)
 
     def _handle_unresponsive_root(
-        self, launcher: WatchedProcess, attempts: _ShutdownAttempts, *, can_ask: bool
+        self, launcher: WatchedProcess, attempts: _ShutdownEscalationState, *, can_ask: bool
     ) -> None:
         """Keep waiting for the root actor to answer, and signal the launcher if that takes too long."""
         has_tree = can_ask and runtime_directory.read_system_record(self.directory) is not None
         if (
             has_tree
-            and self.force
+            and self.should_kill_members_at_once
             and not attempts.has_killed_root
             and (actors := self._watch_actor_system()) is not None
         ):
@@ -156,17 +162,22 @@ class ClusterShutdown:
         timeout_s = (
             ROOT_REPLACEMENT_TIMEOUT_S if has_tree and not attempts.has_killed_root else DIRECTORY_RESTORE_TIMEOUT_S
         )
-        if attempts.launcher_signal_count < 1 + self.force and now > attempts.root_silent_since + timeout_s:
+        if (
+            attempts.launcher_signal_count < 1 + self.should_kill_members_at_once
+            and now > attempts.root_silent_since + timeout_s
+        ):
             _send_signal(launcher, signal.SIGTERM)
-            self.on_accepted()
+            self.on_shutdown_accepted()
             attempts.launcher_signal_count += 1
             attempts.root_silent_since = now
         if has_tree:
-            self.on_waiting("the root actor does not answer", "its launcher replaces it soon, --force does so at once")
+            self.on_progress_message(
+                "the root actor does not answer", "its launcher replaces it soon, --force does so at once"
+            )
         else:
-            self.on_waiting("waiting for the launcher", "")
+            self.on_progress_message("waiting for the launcher", "")
 
-    def _stop_orphaned_actors(self) -> bool:
+    def _stop_actors_of_killed_launcher(self) -> bool:
         """Stop the actors whose launcher was killed.
 
         The root actor is asked to stop everything, and then the actor system is killed.
@@ -178,11 +189,15 @@ class ClusterShutdown:
         while actors is not None and (root is None or not processes.wait(root, timeout_s=POLL_INTERVAL_S)):
             try:
                 if root is None:
-                    answer = request_shutdown(self.directory, with_members=self.with_members, force=self.force)
+                    answer = request_shutdown(
+                        self.directory,
+                        with_members=self.should_stop_all_members,
+                        force=self.should_kill_members_at_once,
+                    )
                     tree = answer.tree
                     if not answer.is_shutdown_accepted:
                         break
-                    self.on_accepted()
+                    self.on_shutdown_accepted()
                     root = processes.watch_pid(next(each.pid or 0 for each in tree.actors if each.parent is None))
                 else:
                     tree = self._fetch_supervision_tree()
@@ -192,11 +207,11 @@ class ClusterShutdown:
                 timeout_s = (
                     DIRECTORY_RESTORE_TIMEOUT_S
                     if isinstance(error, ConnectionRejectedError)
-                    else ROOT_SILENCE_TIMEOUT_S
+                    else ROOT_ACTOR_ANSWER_TIMEOUT_S
                 )
-                if self.force or time.monotonic() > answered_at + timeout_s:
+                if self.should_kill_members_at_once or time.monotonic() > answered_at + timeout_s:
                     break
-                self.on_waiting(
+                self.on_progress_message(
                     "the root actor does not answer", "if it hangs, it is killed soon; --force does so at once"
                 )
                 time.sleep(POLL_INTERVAL_S)
@@ -228,9 +243,9 @@ class ClusterShutdown:
     def _report_blockers(self, tree: TreeView) -> None:
         agents = {agent.agent: agent for agent in tree.agents}
         if found := find_shutdown_blockers(tree.members, agents, time.time()):
-            self.on_waiting(format_blocker_line(found), found[0].next_step)
+            self.on_progress_message(format_blocker_line(found), found[0].next_step)
         else:
-            self.on_waiting("waiting for the actors to end", "")
+            self.on_progress_message("waiting for the actors to end", "")
 
 
 def _is_root_stopping(tree: TreeView) -> bool:

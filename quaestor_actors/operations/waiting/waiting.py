@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.core.hosts.selector import (
     ALL_SELECTORS,
-    expand_selectors,
-    qualify_with_host,
+    append_host_to_member_name,
+    expand_wildcard_selectors,
     select_members,
     split_selector,
 )
@@ -28,7 +28,7 @@ from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 
-_STATES_SATISFYING_WAIT = {
+_ACCEPTED_STATES_BY_WANTED_STATE = {
     WantedState.SERVING: frozenset({MemberState.SERVING, DisplayState.DONE, *JobDisplayState}),
     WantedState.STOPPED: frozenset(
         {MemberState.STOPPED, MemberState.FAILED, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED}
@@ -38,7 +38,7 @@ _STATES_SATISFYING_WAIT = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WaitPollResult:
+class WaitCommandPollResult:
     """The result of one poll of a cluster by `quaestor wait`."""
 
     blockers: tuple[WaitBlocker, ...]
@@ -48,7 +48,7 @@ class WaitPollResult:
 
 def find_wait_blockers(
     hosts: Iterable[HostView], selectors: Sequence[str], outcome: WantedState, *, now: float
-) -> WaitPollResult:
+) -> WaitCommandPollResult:
     """Return the members that have not reached the wanted state, and the hosts that do not answer.
 
     Args:
@@ -82,9 +82,9 @@ def find_wait_blockers(
             fixed = {
                 text: name
                 for text, name in wanted.items()
-                if text not in floats or _needs_unresponsive_host(*parsed_selectors[text], outcome)
+                if text not in floats or _must_wait_for_unresponsive_host(*parsed_selectors[text], outcome)
             }
-            known = [text for text, name in fixed.items() if _may_have_member(host, name)]
+            known = [text for text, name in fixed.items() if _may_host_have_matching_member(host, name)]
             if known or not selectors:
                 blockers.append(WaitBlocker(name=f"host {host.name}", state=host.state, reason=host.reason))
         for text in known:
@@ -98,9 +98,9 @@ def find_wait_blockers(
         ]
         awaited = [(floats[text], parsed_selectors[text][1]) for text in named] if selectors else [(floating, None)]
         blockers += [
-            each for members, where in awaited for each in _find_absent_floating_members(members, where, trees)
+            each for members, where in awaited for each in _find_unplaced_floating_members(members, where, trees)
         ]
-    return WaitPollResult(blockers=tuple(dict.fromkeys(blockers)), unknown_selectors=tuple(unknown))
+    return WaitCommandPollResult(blockers=tuple(dict.fromkeys(blockers)), unknown_selectors=tuple(unknown))
 
 
 def _list_floating_members(trees: Iterable[TreeView]) -> tuple[str, ...]:
@@ -109,7 +109,7 @@ def _list_floating_members(trees: Iterable[TreeView]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(name for tree, left_out in withheld for name in tree.floating if name not in left_out))
 
 
-def _needs_unresponsive_host(name: str, where: str | None, outcome: WantedState) -> bool:
+def _must_wait_for_unresponsive_host(name: str, where: str | None, outcome: WantedState) -> bool:
     """Return whether `quaestor wait` must wait for an unresponsive host although it selects floating members.
 
     It must if the selector names a host, if it selects all members, or if the wanted state is `STOPPED`.
@@ -117,7 +117,7 @@ def _needs_unresponsive_host(name: str, where: str | None, outcome: WantedState)
     return where is not None or name.lower() in ALL_SELECTORS or outcome is WantedState.STOPPED
 
 
-def _find_absent_floating_members(
+def _find_unplaced_floating_members(
     floating: Sequence[str], where: str | None, trees: Mapping[str, TreeView]
 ) -> list[WaitBlocker]:
     """Return a blocker for each of the given floating members that no host has yet.
@@ -133,7 +133,7 @@ def _find_absent_floating_members(
     }
     return [
         WaitBlocker(
-            name=qualify_with_host(name, where or ""),
+            name=append_host_to_member_name(name, where or ""),
             state=DisplayState.UNKNOWN.value,
             reason=f"it is assigned to {places[name]}" if name in places else "it is assigned to no host yet",
         )
@@ -143,17 +143,18 @@ def _find_absent_floating_members(
 
 def _find_blockers_on_host(
     tree: TreeView, selectors: Sequence[str], outcome: WantedState, now: float, host: str
-) -> WaitPollResult:
+) -> WaitCommandPollResult:
     agents = {agent.agent: agent for agent in tree.agents}
     ordered = sort_members(tree)
     # Some agents may not have reported their members yet, so only the tree knows all that `all` means.
-    meant = {text: expand_selectors([text], agents) for text in selectors}
+    meant = {text: expand_wildcard_selectors([text], agents) for text in selectors}
     wanted = [name for names in meant.values() for name in names] if selectors else agents
     chosen = select_members(wanted, [member.member for member in ordered])
     blockers = [
         _build_blocker(member, agents.get(member.agent), now, host)
         for member in ordered
-        if member.member in chosen.members and choose_summary_state(member) not in _STATES_SATISFYING_WAIT[outcome]
+        if member.member in chosen.members
+        and choose_summary_state(member) not in _ACCEPTED_STATES_BY_WANTED_STATE[outcome]
     ]
     # An agent reports its members some moments after itself, all at once.
     empty = agents.keys() - {member.agent for member in ordered}
@@ -166,7 +167,7 @@ def _find_blockers_on_host(
     early = {each: agents[name] for each, name in agent_of.items() if name in silent}
     blockers += [
         WaitBlocker(
-            name=qualify_with_host(each, host),
+            name=append_host_to_member_name(each, host),
             state=DisplayState.UNKNOWN.value,
             reason=_explain_missing_member(early[each]),
         )
@@ -174,7 +175,7 @@ def _find_blockers_on_host(
     ]
     missing = {each for each in chosen.unknown_selectors if each not in early and each.removesuffix("/*") not in empty}
     unknown = tuple(text for text, names in meant.items() if names and missing.issuperset(names))
-    return WaitPollResult(blockers=tuple(blockers), unknown_selectors=unknown)
+    return WaitCommandPollResult(blockers=tuple(blockers), unknown_selectors=unknown)
 
 
 def _explain_missing_member(agent: AgentView) -> str:
@@ -184,11 +185,14 @@ def _explain_missing_member(agent: AgentView) -> str:
 def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host: str) -> WaitBlocker:
     next_step = "" if agent is None else describe_next_step(member, agent, now, host=host)
     return WaitBlocker(
-        name=qualify_with_host(member.member, host), state=member.state, reason=member.reason, next_step=next_step
+        name=append_host_to_member_name(member.member, host),
+        state=member.state,
+        reason=member.reason,
+        next_step=next_step,
     )
 
 
-def _may_have_member(host: HostView, name: str) -> bool:
+def _may_host_have_matching_member(host: HostView, name: str) -> bool:
     """Return whether an unresponsive host may have a member that matches the given name."""
     if host.tree is None:
         return True

@@ -30,7 +30,7 @@ from quaestor_actors.web.api.page import build_page_routes
 from quaestor_actors.web.api.page_operations import OPERATIONS as OVERVIEW
 from quaestor_actors.web.api.read_operations import OPERATIONS as READING
 from quaestor_actors.web.api.responses import build_json_response
-from quaestor_actors.web.api.rights import check_token_rights, filter_response, resolve_running_selectors
+from quaestor_actors.web.api.rights import check_token_rights, filter_response, limit_member_selectors_to_token
 from quaestor_actors.web.api.streams import OPERATIONS as STREAMS
 from quaestor_actors.web.api.streams import send_stream
 from quaestor_actors.web.api.write_operations import OPERATIONS as OPERATING
@@ -42,10 +42,10 @@ if TYPE_CHECKING:
 OPERATIONS: tuple[ApiOperation, ...] = (*READING, *OPERATING, *STREAMS, *OVERVIEW, *DESCRIPTION)
 
 T = TypeVar("T")
-TokenProvider = Callable[[], Iterable[ApiToken]]
+ValidTokensGetter = Callable[[], Iterable[ApiToken]]
 
 
-def build_application(start: StartApi, *, tokens: TokenProvider, host_names: Sequence[str]) -> Starlette:
+def build_application(start: StartApi, *, tokens: ValidTokensGetter, host_names: Sequence[str]) -> Starlette:
     """Build the Starlette application with a route for each operation.
 
     Args:
@@ -69,7 +69,7 @@ def build_application(start: StartApi, *, tokens: TokenProvider, host_names: Seq
 
 
 async def _handle_request(
-    operation: ApiOperation, start: StartApi, tokens: TokenProvider, request: Request
+    operation: ApiOperation, start: StartApi, tokens: ValidTokensGetter, request: Request
 ) -> Response:
     """Authenticate a request, run its API operation, and return the response.
 
@@ -79,7 +79,7 @@ async def _handle_request(
     if operation.permission is ApiPermission.OPERATE and token.permission is not ApiPermission.OPERATE:
         raise HTTPException(403, f"the token {token.name} is only for reading")
     raw_values = await _read_raw_parameters(request)
-    selectors = _pop_selectors(operation, raw_values)
+    selectors = _pop_select_parameter(operation, raw_values)
     agents = [str(each) for each in raw_values.get("agent", [])] if operation.has_agent_parameter else []
     check_token_rights(operation, token, [*selectors, *agents], start.hosts)
     api_request = ApiRequest(
@@ -95,9 +95,7 @@ async def _handle_request(
     try:
         found = await _perform_operation(operation, api_request)
         permitted = (
-            found
-            if operation.is_cluster_independent
-            else await filter_response(api_request, operation.schema_name, found)
+            found if operation.has_no_cluster_data else await filter_response(api_request, operation.schema_name, found)
         )
         return await send_stream(api_request, permitted) if isinstance(permitted, StreamResult) else permitted
     except (HTTPException, QuaestorError) as error:
@@ -106,7 +104,9 @@ async def _handle_request(
 
 async def _perform_operation(operation: ApiOperation, api_request: ApiRequest) -> Response | StreamResult:
     if api_request.token.agents and operation.permission is ApiPermission.OPERATE and operation.accepts_selectors:
-        api_request = replace(api_request, selectors=await run_in_threadpool(resolve_running_selectors, api_request))
+        api_request = replace(
+            api_request, selectors=await run_in_threadpool(limit_member_selectors_to_token, api_request)
+        )
     with collect_remarks() as remarks:
         handler = operation.handler
         result = handler(api_request) if iscoroutinefunction(handler) else await run_in_threadpool(handler, api_request)
@@ -114,7 +114,7 @@ async def _perform_operation(operation: ApiOperation, api_request: ApiRequest) -
     return found if isinstance(found, Response | StreamResult) else build_json_response(found, remarks=remarks)
 
 
-def _pop_selectors(operation: ApiOperation, raw_values: dict[str, list[Json]]) -> tuple[str, ...]:
+def _pop_select_parameter(operation: ApiOperation, raw_values: dict[str, list[Json]]) -> tuple[str, ...]:
     """Remove the parameter `select` from a request's parameters, and return its selectors."""
     named = _parse_parameter_values("select", parse_text, raw_values.pop("select", []))
     if named and not operation.accepts_selectors:
@@ -154,10 +154,10 @@ def _parse_parameters(operation: ApiOperation, raw_values: Mapping[str, Sequence
         found = raw_values.get(name, ())
         if parameter.is_required and not found:
             raise HTTPException(400, f"{name} is missing: {parameter.description}")
-        if len(found) > 1 and not parameter.is_list:
+        if len(found) > 1 and not parameter.is_repeatable:
             raise HTTPException(400, f"{name} was given {len(found)} times")
         read = _parse_parameter_values(name, parameter.parse, found)
-        values[name] = tuple(read) if parameter.is_list else read[0] if read else parameter.default
+        values[name] = tuple(read) if parameter.is_repeatable else read[0] if read else parameter.default
     return cast("ParameterValues", values)
 
 

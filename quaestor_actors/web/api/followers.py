@@ -23,13 +23,13 @@ from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.events_of_hosts import MAX_EVENT_DELAY_S, AllHostsEventReader
 from quaestor_actors.operations.queries.output_of_hosts import fetch_output_after
 from quaestor_actors.operations.queries.records import (
-    MULTI_HOST_POLL_INTERVAL_S,
-    open_host_records,
+    MULTI_HOST_FOLLOW_POLL_INTERVAL_S,
+    create_remote_log_fetcher,
     require_log_directory,
 )
 from quaestor_actors.operations.views.events import HostEvent
 from quaestor_actors.util import bounded
-from quaestor_actors.web.api.received_events import ReceivedEvents
+from quaestor_actors.web.api.received_events import ReceivedEventTracker
 
 MAX_BUFFERED_EVENT_BATCHES = 200
 """The number of event batches kept in memory for slow clients.
@@ -45,13 +45,13 @@ class EventBatch:
     """A group of events that were read together."""
 
     events: Sequence[HostEvent]
-    complete_until: Mapping[str, float]
+    all_received_before_by_host: Mapping[str, float]
     """A timestamp for each host name. This batch and the earlier ones hold all of that host's events before it."""
 
 
 def open_cluster_events(directory: Path, selectors: Sequence[str]) -> AllHostsEventReader:
     """Open a reader for the events of the running cluster with the given runtime directory."""
-    return AllHostsEventReader(require_log_directory(directory), open_host_records(directory), selectors)
+    return AllHostsEventReader(require_log_directory(directory), create_remote_log_fetcher(directory), selectors)
 
 
 class EventFeed:
@@ -62,16 +62,16 @@ class EventFeed:
 
         `changes` is the dispatcher that notifies the feed when an event file changes.
         """
-        self._directory = directory
-        self._file_changes = changes
+        self._runtime_directory = directory
+        self._file_change_dispatcher = changes
         self._client_count = 0
-        self._start_lock = asyncio.Lock()
+        self._reader_start_lock = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
         self._batches: deque[EventBatch] = deque(maxlen=MAX_BUFFERED_EVENT_BATCHES)
         self._batch_added = asyncio.Event()
         self.next_batch_number = 0
         """The sequence number that the next batch of events will get."""
-        self.received_events = ReceivedEvents({})
+        self.received_events = ReceivedEventTracker({})
         """The record of all events that the feed has read, in the same form as a streaming client's record."""
 
     @asynccontextmanager
@@ -79,7 +79,7 @@ class EventFeed:
         """Register a client for the duration of the context, and start reading events if it is the first."""
         self._client_count += 1
         try:
-            async with self._start_lock:
+            async with self._reader_start_lock:
                 if not self._tasks:
                     await self._start_reading_events()
             yield
@@ -109,10 +109,10 @@ class EventFeed:
         return None if number < first else list(self._batches)[number - first :]
 
     async def _start_reading_events(self) -> None:
-        source = await run_in_threadpool(open_cluster_events, self._directory, ())
+        source = await run_in_threadpool(open_cluster_events, self._runtime_directory, ())
         recent = await run_in_threadpool(source.read_newest_events, Period(since=time.time() - MAX_EVENT_DELAY_S), None)
-        self.received_events = ReceivedEvents(source.compute_watermarks_by_host())
-        self.received_events.record_and_return_new(recent)
+        self.received_events = ReceivedEventTracker(source.compute_read_up_to_times_by_host())
+        self.received_events.record_and_return_new_events(recent)
         self._tasks = [asyncio.create_task(self._watch_local_events(source))]
         if source.has_other_hosts:
             self._tasks.append(asyncio.create_task(self._poll_remote_events(source)))
@@ -126,14 +126,16 @@ class EventFeed:
         self._batches.clear()
 
     async def _watch_local_events(self, source: AllHostsEventReader) -> None:
-        logs = await run_in_threadpool(require_log_directory, self._directory)
+        logs = await run_in_threadpool(require_log_directory, self._runtime_directory)
 
         def read_changed_event_files(changed: set[Path]) -> tuple[Sequence[HostEvent], Iterable[Path]]:
             return source.read_new_local_events(changed), source.list_watched_paths() if any(
                 path.is_dir() for path in changed
             ) else ()
 
-        files = FileChangeSubscription(self._file_changes, bounded.read_with_timeout(logs, source.list_watched_paths))
+        files = FileChangeSubscription(
+            self._file_change_dispatcher, bounded.read_with_timeout(logs, source.list_watched_paths)
+        )
         try:
             while True:
                 events, rings = bounded.write_with_timeout(
@@ -148,14 +150,14 @@ class EventFeed:
 
     async def _poll_remote_events(self, source: AllHostsEventReader) -> None:
         while True:
-            await asyncio.sleep(MULTI_HOST_POLL_INTERVAL_S)
+            await asyncio.sleep(MULTI_HOST_FOLLOW_POLL_INTERVAL_S)
             self._add_batch(await run_in_threadpool(source.fetch_new_remote_events), source)
 
     def _add_batch(self, events: Sequence[HostEvent], source: AllHostsEventReader) -> None:
         if events:
-            batch = EventBatch(events=events, complete_until=source.compute_watermarks_by_host())
-            self.received_events.record_and_return_new(events)
-            self.received_events.forget_events_before(batch.complete_until)
+            batch = EventBatch(events=events, all_received_before_by_host=source.compute_read_up_to_times_by_host())
+            self.received_events.record_and_return_new_events(events)
+            self.received_events.forget_events_before(batch.all_received_before_by_host)
             self._batches.append(batch)
             self.next_batch_number += 1
             self._wake_clients()
@@ -166,7 +168,7 @@ class EventFeed:
         self._batch_added = asyncio.Event()
 
 
-OutputPositions = Mapping[str, Mapping[str, OutputPosition]]
+LogPositionsByHostAndMember = Mapping[str, Mapping[str, OutputPosition]]
 """The read positions in the members' log output, by host and member."""
 
 
@@ -175,42 +177,46 @@ class RemoteOutputPoller:
 
     def __init__(self, directory: Path) -> None:
         """Create the poller for the cluster with the given runtime directory."""
-        self._directory = directory
-        self._waiting_requests: list[tuple[OutputPositions, asyncio.Future[Mapping[str, OutputReply]]]] = []
+        self._runtime_directory = directory
+        self._requests_awaiting_next_poll: list[
+            tuple[LogPositionsByHostAndMember, asyncio.Future[Mapping[str, OutputReply]]]
+        ] = []
         self._poll_task: asyncio.Task[None] | None = None
 
-    async def fetch_output_after(self, positions: OutputPositions) -> Mapping[str, OutputReply]:
+    async def fetch_output_after(self, positions: LogPositionsByHostAndMember) -> Mapping[str, OutputReply]:
         """Wait for the next poll of the other hosts, and return what their members wrote after the given log positions.
 
         One poll serves several clients, so the result may also contain the output of members that other clients follow.
         """
         answer: asyncio.Future[Mapping[str, OutputReply]] = asyncio.get_running_loop().create_future()
-        self._waiting_requests.append((positions, answer))
+        self._requests_awaiting_next_poll.append((positions, answer))
         if self._poll_task is None:
             self._poll_task = asyncio.create_task(self._poll_after_delay())
         return await answer
 
     async def _poll_after_delay(self) -> None:
-        await asyncio.sleep(MULTI_HOST_POLL_INTERVAL_S)
-        waiting, self._waiting_requests, self._poll_task = self._waiting_requests, [], None
+        await asyncio.sleep(MULTI_HOST_FOLLOW_POLL_INTERVAL_S)
+        waiting, self._requests_awaiting_next_poll, self._poll_task = self._requests_awaiting_next_poll, [], None
         while waiting:
             # Clients that follow the same member have the same position, but for the first moments.
             merged: dict[str, dict[str, OutputPosition]] = {}
-            served = [answer for positions, answer in waiting if _try_merge_output_positions(merged, positions)]
+            served = [answer for positions, answer in waiting if _try_merge_log_read_positions(merged, positions)]
             waiting = [each for each in waiting if each[1] not in served]
             replies = await run_in_threadpool(self._request_output, merged)
             for answer in served:
                 if not answer.done():
                     answer.set_result(replies)
 
-    def _request_output(self, positions: OutputPositions) -> Mapping[str, OutputReply]:
+    def _request_output(self, positions: LogPositionsByHostAndMember) -> Mapping[str, OutputReply]:
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            return fetch_output_after(open_host_records(self._directory), positions)
+            return fetch_output_after(create_remote_log_fetcher(self._runtime_directory), positions)
         return {}
 
 
-def _try_merge_output_positions(merged: dict[str, dict[str, OutputPosition]], positions: OutputPositions) -> bool:
+def _try_merge_log_read_positions(
+    merged: dict[str, dict[str, OutputPosition]], positions: LogPositionsByHostAndMember
+) -> bool:
     """Add one client's log read positions to those of a shared poll, and return whether that was possible.
 
     It is not possible if `merged` already has a different position for one of the members.

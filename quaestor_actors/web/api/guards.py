@@ -27,7 +27,7 @@ class RequestGuard:
         The Host header of a request must be one of `host_names`, or any IP address.
         """
         self._app = app
-        self._host_names = frozenset(each.lower() for each in host_names)
+        self._allowed_host_names = frozenset(each.lower() for each in host_names)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass a request to the application, or reject it if a check fails."""
@@ -62,7 +62,7 @@ class RequestGuard:
 
     def _is_allowed_host_header(self, host: str) -> bool:
         name = host.rpartition(":")[0] if host.rpartition(":")[2].isdecimal() else host
-        if name.lower() in self._host_names:
+        if name.lower() in self._allowed_host_names:
             return True
         try:
             ipaddress.ip_address(name.strip("[]"))

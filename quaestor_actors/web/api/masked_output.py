@@ -29,14 +29,14 @@ class OutputMasker:
             max_line_bytes: in bytes; a longer line comes in parts.
             is_following: an unfinished line is held back. Otherwise the last line may be one.
         """
-        self._directory = directory
+        self._runtime_directory = directory
         self._max_line_bytes = max_line_bytes
         self._is_streaming = is_following
-        self._members_at_line_start: set[str] = set()
+        self._members_with_complete_last_line: set[str] = set()
 
     def mask_secrets_in_lines(self, found: Iterable[OutputLines]) -> Iterator[OutputLines]:
         """Yield the lines with the currently stored secrets masked."""
-        secrets = kept_secrets.read_secret_values(self._directory)
+        secrets = kept_secrets.read_secret_values(self._runtime_directory)
         if not secrets:
             yield from found
             return
@@ -46,11 +46,11 @@ class OutputMasker:
             texts = mask_lines(
                 masker,
                 lines.texts,
-                may_be_cut_at_start=lines.member not in self._members_at_line_start,
+                may_be_cut_at_start=lines.member not in self._members_with_complete_last_line,
                 may_be_cut_at_end=is_part or not self._is_streaming,
             )
             if is_part:
-                self._members_at_line_start.discard(lines.member)
+                self._members_with_complete_last_line.discard(lines.member)
             else:
-                self._members_at_line_start.add(lines.member)
+                self._members_with_complete_last_line.add(lines.member)
             yield replace(lines, texts=texts)

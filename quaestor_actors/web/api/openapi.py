@@ -26,6 +26,6 @@ OPERATIONS = (
         path="/v1/openapi.json",
         summary="This OpenAPI document. Tools can generate clients from it.",
         handler=handle_openapi,
-        is_cluster_independent=True,
+        has_no_cluster_data=True,
     ),
 )

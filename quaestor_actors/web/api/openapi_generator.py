@@ -23,7 +23,7 @@ _SELECT_PARAMETER = ApiParameter(
     description="Members (`Worker/2`), agents (`Worker`) or `all`. To name one host, write `Worker/2@a3`.",
     schema={"type": "string"},
     parse=str,
-    is_list=True,
+    is_repeatable=True,
 )
 
 _ERROR_DESCRIPTIONS = {
@@ -137,7 +137,7 @@ def _describe_request_body(parameters: Iterable[ApiParameter], required: list[st
 
 def _build_parameter_schema(parameter: ApiParameter) -> JsonObject:
     one = dict(parameter.schema)
-    schema: JsonObject = {"type": "array", "items": one, "minItems": 1} if parameter.is_list else one
+    schema: JsonObject = {"type": "array", "items": one, "minItems": 1} if parameter.is_repeatable else one
     return schema if parameter.default in {None, "", ()} else {**schema, "default": parameter.default}
 
 

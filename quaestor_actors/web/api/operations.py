@@ -37,7 +37,7 @@ class ApiParameter:
     parse: Callable[[Json], object]
     """The function that parses the parameter's value, and raises ValueError if it is invalid."""
     default: Json = None
-    is_list: bool = False
+    is_repeatable: bool = False
     """Whether the client may send the parameter several times."""
     is_required: bool = False
 
@@ -102,7 +102,7 @@ class StreamResumePoint:
     A client that reconnects and sends this token gets the stream from this point on.
     """
 
-    text: str
+    resume_token: str
 
 
 StreamChunk = str | StreamResumePoint
@@ -165,7 +165,7 @@ class ApiOperation:
 
     The status codes of errors are the same for all operations.
     """
-    is_cluster_independent: bool = False
+    has_no_cluster_data: bool = False
     """Whether the response contains no data about the cluster.
 
     Such a response needs no filtering for tokens that are limited to some agents.

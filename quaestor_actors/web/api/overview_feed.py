@@ -26,9 +26,9 @@ from quaestor_actors.web.overview import (
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.web.documents import OverviewHeaderFields, OverviewSections
+    from quaestor_actors.web.documents import OverviewDataSections, OverviewHeaderFields
 
-MIN_HOST_REQUEST_INTERVAL_S = 0.03
+MIN_HOST_POLL_INTERVAL_S = 0.03
 """The minimum seconds between two update requests to a host. Changes within that time are batched."""
 IDLE_FEED_TIMEOUT_S = 15.0
 """The seconds that the overview feed keeps polling the hosts after its last client has left.
@@ -36,25 +36,25 @@ IDLE_FEED_TIMEOUT_S = 15.0
 The delay avoids a cold start when a dashboard is reloaded, or hidden only briefly.
 """
 
-_snapshot_numbers = count()
+_snapshot_sequence_counter = count()
 
 
 class OverviewSnapshot:
     """An immutable snapshot of the cluster overview, which caches its JSON diffs for all clients."""
 
-    def __init__(self, document: OverviewSections) -> None:
+    def __init__(self, document: OverviewDataSections) -> None:
         """Wrap an overview document, which must not be changed afterwards."""
         self.document = document
-        self._sequence_number = next(_snapshot_numbers)
-        self._encoded_diffs: dict[int, str] = {}
+        self._sequence_number = next(_snapshot_sequence_counter)
+        self._json_diffs_by_earlier_snapshot: dict[int, str] = {}
 
-    def encode_diff_since(self, before: OverviewSnapshot, head: OverviewHeaderFields) -> str:
+    def encode_json_diff_from_snapshot(self, before: OverviewSnapshot, head: OverviewHeaderFields) -> str:
         """Return the changes since the snapshot `before` as a JSON text that begins with the header fields `head`."""
         number = before._sequence_number
-        if number not in self._encoded_diffs:
+        if number not in self._json_diffs_by_earlier_snapshot:
             found = {**head, **diff_overviews(before.document, self.document)}
-            self._encoded_diffs[number] = json.dumps(found, separators=(",", ":"))
-        return self._encoded_diffs[number]
+            self._json_diffs_by_earlier_snapshot[number] = json.dumps(found, separators=(",", ":"))
+        return self._json_diffs_by_earlier_snapshot[number]
 
 
 class OverviewFeed:
@@ -68,15 +68,15 @@ class OverviewFeed:
 
         `hosts` holds the names of the cluster's hosts. For a single-host cluster it holds only an empty string.
         """
-        self._directory, self._hosts = directory, hosts
-        self._own_host = ""
+        self._runtime_directory, self._host_names = directory, hosts
+        self._local_host_name = ""
         self._client_count = 0
         self._stop_event: threading.Event | None = None
         """The event that stops the polling threads, or None if no threads are running."""
         self._idle_stop_timer: asyncio.TimerHandle | None = None
         self._overview_by_host: dict[str, HostOverview] = {}
         self._snapshot: OverviewSnapshot | None = None
-        self._snapshot_changed = asyncio.Event()
+        self._new_snapshot_event = asyncio.Event()
 
     @asynccontextmanager
     async def subscribe(self) -> AsyncIterator[None]:
@@ -105,16 +105,16 @@ class OverviewFeed:
         There is a new one every few seconds, whether hosts answer or not.
         """
         while self._snapshot is None or self._snapshot is previous:
-            await self._snapshot_changed.wait()
+            await self._new_snapshot_event.wait()
         return self._snapshot
 
     def _start_host_threads(self) -> None:
-        self._own_host, loop = read_own_host_name(self._directory), asyncio.get_running_loop()
+        self._local_host_name, loop = read_own_host_name(self._runtime_directory), asyncio.get_running_loop()
         self._stop_event = threading.Event()
-        for name in self._hosts:
-            follower = HostUpdatePoller(self._directory, name, is_own=name == self._own_host)
+        for name in self._host_names:
+            follower = HostUpdatePoller(self._runtime_directory, name, is_own=name == self._local_host_name)
             threading.Thread(
-                target=self._poll_host_until_stopped, args=(follower, loop, self._stop_event), daemon=True
+                target=self._run_host_polling_loop, args=(follower, loop, self._stop_event), daemon=True
             ).start()
 
     def _stop_host_threads(self) -> None:
@@ -122,7 +122,7 @@ class OverviewFeed:
             self._stop_event.set()
         self._stop_event, self._snapshot, self._overview_by_host = None, None, {}
 
-    def _poll_host_until_stopped(
+    def _run_host_polling_loop(
         self, follower: HostUpdatePoller, loop: asyncio.AbstractEventLoop, stop_event: threading.Event
     ) -> None:
         part = None
@@ -130,7 +130,7 @@ class OverviewFeed:
             while not stop_event.is_set():
                 part = build_host_overview(follower.wait_for_update(), time.time(), part)
                 loop.call_soon_threadsafe(self._store_host_overview, part, stop_event)
-                stop_event.wait(MIN_HOST_REQUEST_INTERVAL_S)
+                stop_event.wait(MIN_HOST_POLL_INTERVAL_S)
         except Exception as error:  # noqa: BLE001 - it ends the actor, and the root gets the reason
             if not loop.is_closed():
                 context = {"message": "a host cannot be followed", "exception": error, "task": None}
@@ -142,8 +142,10 @@ class OverviewFeed:
         name = part.seen.view.name
         before, self._overview_by_host[name] = self._overview_by_host.get(name), part
         # Measurements of other hosts wait for the next one of this host. So all numbers on a page change together.
-        may_wait = name != self._own_host and before is not None and has_same_host_status(before.seen, part.seen)
-        if len(self._overview_by_host) == len(self._hosts) and not may_wait:
-            self._snapshot = OverviewSnapshot(build_overview([self._overview_by_host[each] for each in self._hosts]))
-            self._snapshot_changed.set()
-            self._snapshot_changed = asyncio.Event()
+        may_wait = name != self._local_host_name and before is not None and has_same_host_status(before.seen, part.seen)
+        if len(self._overview_by_host) == len(self._host_names) and not may_wait:
+            self._snapshot = OverviewSnapshot(
+                build_overview([self._overview_by_host[each] for each in self._host_names])
+            )
+            self._new_snapshot_event.set()
+            self._new_snapshot_event = asyncio.Event()

@@ -14,7 +14,7 @@ from starlette.exceptions import HTTPException
 from quaestor_actors.adapters.records.usage_ring import RETENTION_S, SAMPLE_INTERVAL_S
 from quaestor_actors.core.hosts.selector import split_selector
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.hosts import THIS_HOST, read_own_host_name
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, read_own_host_name
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION
 from quaestor_actors.operations.views.text import format_timestamp
 from quaestor_actors.web.api.operations import (
@@ -27,7 +27,7 @@ from quaestor_actors.web.api.operations import (
 )
 from quaestor_actors.web.api.overview_feed import OverviewFeed, OverviewSnapshot
 from quaestor_actors.web.api.responses import coalesce_requests
-from quaestor_actors.web.api.streams import FOLLOW_PARAMETER, STREAM_MEDIA_TYPES
+from quaestor_actors.web.api.streams import FOLLOW_QUERY_PARAMETER, STREAM_MEDIA_TYPES
 from quaestor_actors.web.observations import fetch_member_usage
 
 if TYPE_CHECKING:
@@ -59,10 +59,10 @@ async def _stream_overview(api_request: ApiRequest) -> AsyncGenerator[StreamChun
             yield StreamResumePoint("")
             # A slow client holds one snapshot, and gets all changes since then together.
             before, known = known, await feed.wait_for_next_snapshot(known)
-            text = known.encode_diff_since(before, _build_header_fields(is_whole=False))
+            text = known.encode_json_diff_from_snapshot(before, _build_overview_header_fields(is_whole=False))
 
 
-def _build_header_fields(*, is_whole: bool) -> OverviewHeaderFields:
+def _build_overview_header_fields(*, is_whole: bool) -> OverviewHeaderFields:
     now = time.time()
     offset_s = time.localtime(now).tm_gmtoff
     return {
@@ -76,7 +76,7 @@ def _build_header_fields(*, is_whole: bool) -> OverviewHeaderFields:
 def _build_full_overview_document(api_request: ApiRequest, snapshot: OverviewSnapshot) -> OverviewDocument:
     token = api_request.token
     return {
-        **_build_header_fields(is_whole=True),
+        **_build_overview_header_fields(is_whole=True),
         "cluster": api_request.directory.name,
         "host": read_own_host_name(api_request.directory),
         "token": {"name": token.name, "permission": token.permission.value, "agents": list(token.agents)},
@@ -91,7 +91,10 @@ def handle_usage(api_request: ApiRequest) -> UsageHistoryDocument:
     member, host = split_selector(api_request.selectors[0], api_request.hosts)
     if host is not None and host not in api_request.hosts:
         raise ConflictError(f"there is no host {host!r}; there are {', '.join(api_request.hosts)}")
-    samples, now = fetch_member_usage(api_request.directory, member, host or THIS_HOST).samples, time.time()
+    samples, now = (
+        fetch_member_usage(api_request.directory, member, host or LOCAL_HOST_PLACEHOLDER).samples,
+        time.time(),
+    )
     return {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": api_request.directory.name,
@@ -110,7 +113,7 @@ OPERATIONS = (
         path="/v1/overview",
         summary="Hosts, problems, members, services and groups in one document. `follow` streams its changes.",
         handler=handle_overview,
-        parameters=(FOLLOW_PARAMETER,),
+        parameters=(FOLLOW_QUERY_PARAMETER,),
         schema_name="overview",
         media_types=(JSON_MEDIA_TYPE, *STREAM_MEDIA_TYPES),
     ),

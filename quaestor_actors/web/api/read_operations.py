@@ -25,7 +25,7 @@ from quaestor_actors.operations.views.status import list_problems
 from quaestor_actors.web.api.command_subprocess import run_json_command
 from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
 from quaestor_actors.web.api.responses import coalesce_requests
-from quaestor_actors.web.api.rights import resolve_running_selectors
+from quaestor_actors.web.api.rights import limit_member_selectors_to_token
 
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
@@ -51,7 +51,7 @@ def handle_explain(api_request: ApiRequest) -> Mapping[str, object]:
 
     The first explanation holds any further ones under `others`.
     """
-    subjects = resolve_running_selectors(api_request)
+    subjects = limit_member_selectors_to_token(api_request)
     if not subjects:
         found = list_problems(fetch_status_with_loads(api_request.directory))
         if not found:
@@ -194,7 +194,7 @@ OPERATIONS = (
                 description="Only clients of this service.",
                 schema={"type": "string"},
                 parse=parse_text,
-                is_list=True,
+                is_repeatable=True,
             ),
         ),
         schema_name="xds",

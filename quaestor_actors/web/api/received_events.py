@@ -27,7 +27,7 @@ After a burst of more events than this, a client that reconnects may get some ev
 """
 
 
-class ReceivedEvents:
+class ReceivedEventTracker:
     """The record of which events one streaming client has already received."""
 
     def __init__(self, since: Mapping[str, float], digests: Iterable[bytes] = ()) -> None:
@@ -44,32 +44,32 @@ class ReceivedEvents:
         It serves to drop duplicates. A digest that comes from a resume token has no known host or timestamp.
         """
 
-    def copy(self) -> ReceivedEvents:
+    def copy(self) -> ReceivedEventTracker:
         """Return an independent copy of this record for another client."""
-        found = ReceivedEvents(self.since)
+        found = ReceivedEventTracker(self.since)
         found._events_by_digest |= self._events_by_digest
         return found
 
-    def record_and_return_new(self, events: Iterable[HostEvent]) -> list[HostEvent]:
+    def record_and_return_new_events(self, events: Iterable[HostEvent]) -> list[HostEvent]:
         """Record events, and return those that the client has not received yet."""
-        found = {_compute_event_digest(host_event): host_event for host_event in events}
+        found = {_hash_event(host_event): host_event for host_event in events}
         new = [host_event for digest, host_event in found.items() if digest not in self._events_by_digest]
         self._events_by_digest |= {
             digest: (host_event.host, host_event.event.at) for digest, host_event in found.items()
         }
         return new
 
-    def record_and_return_all(self, events: list[HostEvent]) -> list[HostEvent]:
+    def record_and_return_all_events(self, events: list[HostEvent]) -> list[HostEvent]:
         """Record events as received, and return all of them without filtering out duplicates."""
-        self.record_and_return_new(events)
+        self.record_and_return_new_events(events)
         return events
 
-    def record_and_return_missed(self, events: Iterable[HostEvent]) -> list[HostEvent]:
+    def record_and_return_missed_events(self, events: Iterable[HostEvent]) -> list[HostEvent]:
         """Record re-read past events as received, and return those that the client missed while disconnected.
 
         Events before their host's cut-off time are skipped, because the client has had them already.
         """
-        return self.record_and_return_new(
+        return self.record_and_return_new_events(
             host_event for host_event in events if host_event.event.at >= self.since.get(host_event.host, 0.0)
         )
 
@@ -90,11 +90,11 @@ class ReceivedEvents:
         return json.dumps({"since": since, "got": b64encode(digests).decode()}, separators=(",", ":"))
 
 
-def parse_received_events(text: str) -> ReceivedEvents:
+def parse_received_events(text: str) -> ReceivedEventTracker:
     """Parse a client's resume token into the record of the events that it has received.
 
     Raises:
-        ValueError: the text was not written by `ReceivedEvents.to_resume_token`.
+        ValueError: the text was not written by `ReceivedEventTracker.to_resume_token`.
     """
     try:
         document = json.loads(text)
@@ -102,12 +102,12 @@ def parse_received_events(text: str) -> ReceivedEvents:
         digests = b64decode(document["got"], validate=True)
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError) as error:
         raise ValueError(f"{text[:100]!r} is no id of an event") from error
-    return ReceivedEvents(
+    return ReceivedEventTracker(
         since, [digests[at : at + _EVENT_DIGEST_BYTES] for at in range(0, len(digests), _EVENT_DIGEST_BYTES)]
     )
 
 
-def _compute_event_digest(host_event: HostEvent) -> bytes:
+def _hash_event(host_event: HostEvent) -> bytes:
     event = host_event.event
     # Hosts correct each other's times by whole seconds.
     parts = (host_event.host, f"{event.at % 1:.3f}", event.subject, event.before, event.after, event.pid, event.reason)

@@ -44,7 +44,7 @@ def check_token_rights(
         selectors: the members or agents that the request names.
         hosts: the names of the cluster's hosts.
     """
-    if not token.agents or operation.is_cluster_independent:
+    if not token.agents or operation.has_no_cluster_data:
         return
     is_change = operation.permission is ApiPermission.OPERATE
     # A change that names no members concerns the whole cluster.
@@ -55,7 +55,7 @@ def check_token_rights(
         raise _build_forbidden_error(token)
 
 
-def resolve_running_selectors(api_request: ApiRequest) -> tuple[str, ...]:
+def limit_member_selectors_to_token(api_request: ApiRequest) -> tuple[str, ...]:
     """Return a request's selectors, with `all` narrowed to the token's agents that have members.
 
     A request without selectors is treated like `all`.
@@ -75,7 +75,7 @@ def resolve_running_selectors(api_request: ApiRequest) -> tuple[str, ...]:
     return found
 
 
-def resolve_log_and_event_selectors(api_request: ApiRequest) -> tuple[str, ...]:
+def limit_log_selectors_to_token(api_request: ApiRequest) -> tuple[str, ...]:
     """Return the selectors for reading logs or events, with `all` narrowed to the agents that the token allows.
 
     A request without selectors is treated like `all`. Narrowing before the read means that the parameter `lines` counts
@@ -83,11 +83,13 @@ def resolve_log_and_event_selectors(api_request: ApiRequest) -> tuple[str, ...]:
     only records that the client may see, and that other agents' records are not read at all.
     """
 
-    def list_token_agents(_host: str | None) -> list[str]:
+    def list_agents_allowed_by_token(_host: str | None) -> list[str]:
         names = _collect_agent_and_actor_names(api_request.directory)
         return [match_name_ignoring_case(each, names) for each in api_request.token.agents]
 
-    return limit_selectors_to_token(api_request.token, api_request.selectors, api_request.hosts, list_token_agents)
+    return limit_selectors_to_token(
+        api_request.token, api_request.selectors, api_request.hosts, list_agents_allowed_by_token
+    )
 
 
 @overload
@@ -132,7 +134,7 @@ def _build_forbidden_error(token: ApiToken) -> HTTPException:
 
 
 @cache
-def _get_known_names_cache(_directory: Path) -> set[str]:
+def _get_agent_and_actor_name_cache(_directory: Path) -> set[str]:
     return set()
 
 
@@ -141,7 +143,7 @@ def _collect_agent_and_actor_names(directory: Path) -> frozenset[str]:
 
     Old events may name the removed ones.
     """
-    names = _get_known_names_cache(directory)
+    names = _get_agent_and_actor_name_cache(directory)
     # Events and logs are served while the root is being replaced. No agent can be added meanwhile.
     with suppress(NotRunningError):
         for tree in filter(None, (host.tree for host in fetch_host_views(directory).values())):

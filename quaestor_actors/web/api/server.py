@@ -29,11 +29,11 @@ from quaestor_actors.core.access.api_access import (
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import ApiSpec
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.queries.hosts import RootSender, set_root_sender
+from quaestor_actors.operations.queries.hosts import SendRequestToRootFunction, set_send_to_root_function
 from quaestor_actors.transport import settings
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.ports import describe_port_conflict, is_taken, resolve_addresses
-from quaestor_actors.util.secret_file import RELOADED_SECRET_FILE_RULES, load_secret
+from quaestor_actors.util.secret_file import SECRET_FILE_RULES_ON_RELOAD, load_secret
 from quaestor_actors.web.api.app import build_application
 from quaestor_actors.web.observations import collect_host_facts
 
@@ -52,26 +52,26 @@ _log = logging.getLogger("api")
 class ApiServer:
     """The HTTP server of the API. Its coroutines run on the actor's event loop thread."""
 
-    def __init__(self, start: StartApi, *, ask: RootSender) -> None:
+    def __init__(self, start: StartApi, *, ask: SendRequestToRootFunction) -> None:
         """Prepare the server, without listening yet.
 
         Args:
             start: the first message of the actor.
             ask: sends requests to the root.
         """
-        spec = self._spec = start.spec
+        spec = self._api_settings = start.spec
         self.url = spec.url
-        self._directory = start.directory
-        self._own_token = build_api_token(
+        self._runtime_directory = start.directory
+        self._token_derived_from_cookie = build_api_token(
             find_user_name(), derive_api_token_from_cookie(settings.get_settings().cookie), ApiPermission.OPERATE
         )
-        self._tokens: tuple[ApiToken, ...] = ()
-        self._tokens_file_signature: FileSignature = ("", 0, 0, 0, 0, 0)
+        self._tokens_from_file: tuple[ApiToken, ...] = ()
+        self._last_read_tokens_file_signature: FileSignature = ("", 0, 0, 0, 0, 0)
         """The signature of the token file when it was last read, used to detect changes.
 
         The initial value matches no file.
         """
-        set_root_sender(ask)
+        set_send_to_root_function(ask)
         names = ("localhost", socket.gethostname(), spec.host, *spec.host_names)
         self._app = build_application(start, tokens=self._load_valid_tokens, host_names=names)
         self._server: _UvicornServer | None = None
@@ -83,7 +83,7 @@ class ApiServer:
             ConflictError: another process uses the port; the message names it.
             OperationError: the host, the port or the certificate cannot be used.
         """
-        spec = self._spec
+        spec = self._api_settings
         if is_taken(spec.host, spec.port):
             raise ConflictError(describe_port_conflict("the API's", "api", spec.host, spec.port))
         # The file may not answer any more at the first request.
@@ -120,27 +120,27 @@ class ApiServer:
 
         The dashboard needs them in addition to the supervision tree, which does not contain them.
         """
-        return await run_in_threadpool(collect_host_facts, self._directory)
+        return await run_in_threadpool(collect_host_facts, self._runtime_directory)
 
     def _load_valid_tokens(self) -> tuple[ApiToken, ...]:
         """Return the valid API tokens, and read the token file again if it has changed.
 
         An unusable file grants no access.
         """
-        if self._spec.tokens_file is None:
-            return (self._own_token,)
-        path = Path(self._spec.tokens_file)
+        if self._api_settings.tokens_file is None:
+            return (self._token_derived_from_cookie,)
+        path = Path(self._api_settings.tokens_file)
         signature = read_file_signature(path)
-        if signature != self._tokens_file_signature:
-            self._tokens_file_signature, self._tokens = signature, ()
+        if signature != self._last_read_tokens_file_signature:
+            self._last_read_tokens_file_signature, self._tokens_from_file = signature, ()
             try:
-                self._tokens = parse_tokens_file(load_secret(path, RELOADED_SECRET_FILE_RULES))
+                self._tokens_from_file = parse_tokens_file(load_secret(path, SECRET_FILE_RULES_ON_RELOAD))
             except (OSError, ValueError) as error:
                 if isinstance(error, UnresponsiveError):
                     # The next request tries again.
-                    self._tokens_file_signature = None
+                    self._last_read_tokens_file_signature = None
                 _log.error("no token in %s is valid: %s", path, error)
-        return (self._own_token, *self._tokens)
+        return (self._token_derived_from_cookie, *self._tokens_from_file)
 
 
 def _handle_loop_exception(crash_handler: Any, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -23,7 +23,7 @@ from quaestor_actors.adapters.output.changed_files import FileChangeDispatcher, 
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.periods import Period, build_period, parse_time_argument
-from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_COUNT, AllHostsEventReader
+from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_DISPLAY_LIMIT, AllHostsEventReader
 from quaestor_actors.operations.queries.output_of_hosts import (
     DEFAULT_LINE_COUNT,
     LINE_COUNT_WITHOUT_SELECTOR,
@@ -32,7 +32,7 @@ from quaestor_actors.operations.queries.output_of_hosts import (
     choose_default_line_count,
     encode_json_lines,
 )
-from quaestor_actors.operations.queries.records import POLL_INTERVAL_S, open_host_records, require_log_directory
+from quaestor_actors.operations.queries.records import POLL_INTERVAL_S, create_remote_log_fetcher, require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
 from quaestor_actors.operations.views.listing import resolve_listing_document
@@ -54,12 +54,12 @@ from quaestor_actors.web.api.operations import (
     StreamResumePoint,
     parse_boolean,
 )
-from quaestor_actors.web.api.received_events import ReceivedEvents, parse_received_events
-from quaestor_actors.web.api.rights import resolve_log_and_event_selectors
+from quaestor_actors.web.api.received_events import ReceivedEventTracker, parse_received_events
+from quaestor_actors.web.api.rights import limit_log_selectors_to_token
 
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
-    from quaestor_actors.web.documents import LogRemarkDocument
+    from quaestor_actors.web.documents import LogStreamRemarkDocument
 
 STREAM_KEEP_ALIVE_INTERVAL_S = 15.0
 """The seconds of silence after which a stream sends a keep-alive, since proxies close idle connections."""
@@ -67,7 +67,7 @@ MAX_EVENTS_PER_RESPONSE = 5_000
 """The maximum number of events in one response."""
 MAX_LINE_BYTES = 1 << 18
 """The length in bytes above which a line of a member's output is sent in parts."""
-_MAX_RESUME_POINT_BYTES = 1 << 20
+_MAX_RESUME_TOKEN_BYTES = 1 << 20
 """The maximum size of the resume point that a client sends, after decompression."""
 _OUTPUT_CHUNK_CHARS = 65536
 """The number of characters of member output that are collected before they are sent as one chunk.
@@ -103,7 +103,7 @@ def _get_event_feed(directory: Path) -> EventFeed:
 
 
 @cache
-def _get_remote_output_poller(directory: Path) -> RemoteOutputPoller:
+def _get_shared_remote_log_poller(directory: Path) -> RemoteOutputPoller:
     return RemoteOutputPoller(directory)
 
 
@@ -114,7 +114,7 @@ async def handle_events(api_request: ApiRequest) -> Mapping[str, object] | Strea
     """Return the recorded events, or stream them as they happen."""
     period, count = _parse_period(api_request), api_request.values["lines"]
     if count is None:
-        count = MAX_EVENTS_PER_RESPONSE if period else DEFAULT_EVENT_COUNT
+        count = MAX_EVENTS_PER_RESPONSE if period else DEFAULT_EVENT_DISPLAY_LIMIT
     count = min(count, MAX_EVENTS_PER_RESPONSE)
     if api_request.values["follow"]:
         known = _parse_resume_point(api_request, parse_received_events)
@@ -125,7 +125,7 @@ async def handle_events(api_request: ApiRequest) -> Mapping[str, object] | Strea
 
 
 async def _stream_events(
-    api_request: ApiRequest, period: Period, count: int, received: ReceivedEvents | None
+    api_request: ApiRequest, period: Period, count: int, received: ReceivedEventTracker | None
 ) -> AsyncGenerator[StreamChunk, None]:
     cluster = api_request.directory.name
     feed = _get_event_feed(api_request.directory)
@@ -136,7 +136,7 @@ async def _stream_events(
             if received is None:
                 received = feed.received_events.copy()
                 yield await run_in_threadpool(
-                    _encode_newest_events, source, period, count, cluster, received.record_and_return_all
+                    _encode_newest_events, source, period, count, cluster, received.record_and_return_all_events
                 )
             else:
                 # The client has reconnected, or was too slow for the feed.
@@ -147,14 +147,14 @@ async def _stream_events(
                     since,
                     MAX_EVENTS_PER_RESPONSE,
                     cluster,
-                    received.record_and_return_missed,
+                    received.record_and_return_missed_events,
                 )
             yield StreamResumePoint(received.to_resume_token())
             while (batches := await feed.wait_for_batches(number, STREAM_KEEP_ALIVE_INTERVAL_S)) is not None:
                 number += len(batches)
-                new = received.record_and_return_new(one for batch in batches for one in batch.events)
+                new = received.record_and_return_new_events(one for batch in batches for one in batch.events)
                 for batch in batches:
-                    received.forget_events_before(batch.complete_until)
+                    received.forget_events_before(batch.all_received_before_by_host)
                 if lines := _encode_events([one for one in new if source.is_selected(one)], cluster):
                     yield lines
                     yield StreamResumePoint(received.to_resume_token())
@@ -163,7 +163,7 @@ async def _stream_events(
 
 
 def _open_event_reader(api_request: ApiRequest) -> AllHostsEventReader:
-    return open_cluster_events(api_request.directory, resolve_log_and_event_selectors(api_request))
+    return open_cluster_events(api_request.directory, limit_log_selectors_to_token(api_request))
 
 
 def _read_newest_events(source: AllHostsEventReader, period: Period, count: int) -> list[HostEvent]:
@@ -201,7 +201,7 @@ def _encode_events(found: Iterable[HostEvent], cluster: str, remarks: Iterable[s
 def handle_logs(api_request: ApiRequest) -> StreamResult:
     """Stream the output of members: the last lines, and with `follow` also the new ones."""
     period, count = _parse_period(api_request), api_request.values["lines"]
-    selectors = resolve_log_and_event_selectors(api_request)
+    selectors = limit_log_selectors_to_token(api_request)
     if count is None:
         count = choose_default_line_count(selectors, period)
     known = _parse_resume_point(api_request, _decode_output_positions) if api_request.values["follow"] else None
@@ -218,7 +218,7 @@ async def _stream_output(
     is_following = api_request.values["follow"]
 
     def read_newest_output() -> tuple[AllHostsOutputReader, Iterable[OutputLines], list[str]]:
-        records = open_host_records(api_request.directory)
+        records = create_remote_log_fetcher(api_request.directory)
         with collect_remarks() as remarks:
             output = AllHostsOutputReader(
                 log_directory,
@@ -235,20 +235,20 @@ async def _stream_output(
     log_directory = await run_in_threadpool(require_log_directory, api_request.directory)
     output, found, remarks = await run_in_threadpool(read_newest_output)
     mask = OutputMasker(api_request.directory, max_line_bytes=MAX_LINE_BYTES, is_following=is_following)
-    yield _encode_remarks(remarks)
+    yield _encode_remarks_as_json_lines(remarks)
     async for text in iterate_in_threadpool(_encode_output_chunks(mask.mask_secrets_in_lines(found))):
         yield text
     if not is_following:
         return
-    yield StreamResumePoint(_encode_output_positions(output.collect_positions()))
+    yield StreamResumePoint(_encode_output_positions(output.collect_read_positions_by_member()))
     files = FileChangeSubscription(_get_file_change_dispatcher(), output.local_files.values())
     try:
         async for text in _stream_new_output(
-            output, files, _get_remote_output_poller(api_request.directory), mask, log_directory
+            output, files, _get_shared_remote_log_poller(api_request.directory), mask, log_directory
         ):
             yield text
             if text:
-                yield StreamResumePoint(_encode_output_positions(output.collect_positions()))
+                yield StreamResumePoint(_encode_output_positions(output.collect_read_positions_by_member()))
     finally:
         files.close()
 
@@ -265,11 +265,11 @@ async def _stream_new_output(
     try:
         while True:
             if output.has_other_hosts and answer is None:
-                answer = asyncio.create_task(others.fetch_output_after(output.remote_positions))
-                answer.add_done_callback(lambda _: files.wake())
-            again = [*output.members_with_backlog, *output.members_in_rotation]
+                answer = asyncio.create_task(others.fetch_output_after(output.remote_log_read_positions))
+                answer.add_done_callback(lambda _: files.wake_reader())
+            again = [*output.members_with_unread_lines, *output.members_with_rotating_logs]
             timeout_s = (
-                0.0 if output.members_with_backlog else POLL_INTERVAL_S if again else STREAM_KEEP_ALIVE_INTERVAL_S
+                0.0 if output.members_with_unread_lines else POLL_INTERVAL_S if again else STREAM_KEEP_ALIVE_INTERVAL_S
             )
             changed = [members[path] for path in await files.wait_for_changes(timeout_s)]
             with collect_remarks() as remarks:
@@ -284,15 +284,17 @@ async def _stream_new_output(
                 if found
                 else ""
             )
-            yield _encode_remarks(remarks) + lines
-            await asyncio.sleep(0.0 if output.members_with_backlog else MIN_FILE_READ_INTERVAL_S)
+            yield _encode_remarks_as_json_lines(remarks) + lines
+            await asyncio.sleep(0.0 if output.members_with_unread_lines else MIN_FILE_READ_INTERVAL_S)
     finally:
         if answer is not None:
             answer.cancel()
 
 
-def _encode_remarks(remarks: Iterable[str]) -> str:
-    lines: list[LogRemarkDocument] = [{"time": None, "member": "", "text": "", "remarks": [each]} for each in remarks]
+def _encode_remarks_as_json_lines(remarks: Iterable[str]) -> str:
+    lines: list[LogStreamRemarkDocument] = [
+        {"time": None, "member": "", "text": "", "remarks": [each]} for each in remarks
+    ]
     return "".join([f"{json.dumps(line)}\n" for line in lines])
 
 
@@ -324,7 +326,7 @@ def _encode_output_positions(positions: Mapping[str, OutputPosition]) -> str:
 
 def _decode_output_positions(text: str) -> dict[str, OutputPosition]:
     try:
-        found = json.loads(zlib.decompressobj().decompress(b64decode(text, validate=True), _MAX_RESUME_POINT_BYTES))
+        found = json.loads(zlib.decompressobj().decompress(b64decode(text, validate=True), _MAX_RESUME_TOKEN_BYTES))
         return {
             member: OutputPosition(
                 offset=_parse_file_offset(offset), rotated=rotated, rotated_end=_parse_file_offset(rotated_end)
@@ -388,7 +390,7 @@ async def _generate_stream_body(
     sent_at = time.monotonic()
     async with aclosing(chunks):
         try:
-            async for chunk in _prepend_chunk(first, chunks):
+            async for chunk in _prepend_chunk_to_stream(first, chunks):
                 if not api_request.is_token_valid():
                     return
                 if chunk:
@@ -407,7 +409,9 @@ async def _generate_stream_body(
             _log.warning("a stream for %s ends: %s", api_request.token.name, error)
 
 
-async def _prepend_chunk(first: StreamChunk, chunks: AsyncIterator[StreamChunk]) -> AsyncIterator[StreamChunk]:
+async def _prepend_chunk_to_stream(
+    first: StreamChunk, chunks: AsyncIterator[StreamChunk]
+) -> AsyncIterator[StreamChunk]:
     yield first
     async for chunk in chunks:
         yield chunk
@@ -419,7 +423,7 @@ def _format_server_sent_event(chunk: StreamChunk) -> str:
     An empty line ends the event.
     """
     if isinstance(chunk, StreamResumePoint):
-        return f"id: {chunk.text}\n\n"
+        return f"id: {chunk.resume_token}\n\n"
     return "".join([f"data: {line}\n" for line in chunk.splitlines()])
 
 
@@ -432,7 +436,7 @@ def _parse_line_count(value: Json) -> int:
     return int(str(value))
 
 
-FOLLOW_PARAMETER = ApiParameter(
+FOLLOW_QUERY_PARAMETER = ApiParameter(
     name="follow",
     description="Keep sending new data until the client closes the connection.",
     schema={"type": "boolean"},
@@ -452,7 +456,7 @@ _TIME_PARAMETERS = (
         schema={"type": "string"},
         parse=parse_time_argument,
     ),
-    FOLLOW_PARAMETER,
+    FOLLOW_QUERY_PARAMETER,
 )
 
 OPERATIONS = (
@@ -465,7 +469,7 @@ OPERATIONS = (
         parameters=(
             ApiParameter(
                 name="lines",
-                description=f"Send only this many of the newest events. Default: {DEFAULT_EVENT_COUNT}. "
+                description=f"Send only this many of the newest events. Default: {DEFAULT_EVENT_DISPLAY_LIMIT}. "
                 f"With `since` or `until`, the default is the maximum, {MAX_EVENTS_PER_RESPONSE}.",
                 schema={"type": "integer", "minimum": 0},
                 parse=_parse_line_count,

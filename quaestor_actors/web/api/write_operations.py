@@ -35,9 +35,14 @@ from quaestor_actors.operations.actions.host_rollout import (
 )
 from quaestor_actors.operations.actions.members import run_member_command
 from quaestor_actors.operations.actions.scaling import scale_agent
-from quaestor_actors.operations.actions.trial import TrialDecision, prepare_abort, prepare_promotion, submit_decision
+from quaestor_actors.operations.actions.trial import (
+    PromoteOrAbortDecision,
+    prepare_abort,
+    prepare_promotion,
+    submit_decision,
+)
 from quaestor_actors.operations.queries.history import read_history, require_history_entry, require_previous_good_entry
-from quaestor_actors.operations.queries.hosts import THIS_HOST, fetch_local_status, read_own_host_name
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_local_status, read_own_host_name
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
 from quaestor_actors.operations.views.changes import build_config_change_document
@@ -48,20 +53,34 @@ from quaestor_actors.operations.views.plan import (
     build_plan_listing,
     list_unfinished_actions,
 )
-from quaestor_actors.operations.waiting.goals import GoalProgress, GoalState, WantedState
-from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange, describe_timeout, evaluate_change
-from quaestor_actors.operations.waiting.polling import FIRST_POLL_INTERVAL_S, POLL_INTERVAL_S, fetch_affected_hosts
+from quaestor_actors.operations.waiting.goals import GoalCheckResult, GoalProgress, WantedState
+from quaestor_actors.operations.waiting.outcome import (
+    ChangeEvaluation,
+    RequestedChange,
+    describe_timeout,
+    evaluate_requested_change,
+)
+from quaestor_actors.operations.waiting.polling import (
+    INITIAL_HOST_POLL_INTERVAL_S,
+    POLL_INTERVAL_S,
+    fetch_status_of_affected_hosts,
+)
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
 from quaestor_actors.web.api.responses import build_json_response
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import PlanActionDocument
-    from quaestor_actors.operations.views.documents.status import ClusterHostField
+    from quaestor_actors.operations.views.documents.status import OptionalHostNameField
     from quaestor_actors.util.json_types import Json
-    from quaestor_actors.web.documents import ChangeResultDocument, ErrorDocument, MemberGoalDocument
+    from quaestor_actors.web.documents import ClusterChangeResponseDocument, ErrorDocument, MemberGoalProgressDocument
 
-HTTP_CHANGE_DONE, HTTP_CHANGE_IN_PROGRESS, HTTP_CHANGE_TIMED_OUT, HTTP_CHANGE_FAILED = 200, 202, 417, 424
+HTTP_STATUS_CHANGE_DONE, HTTP_STATUS_CHANGE_IN_PROGRESS, HTTP_STATUS_CHANGE_TIMED_OUT, HTTP_STATUS_CHANGE_FAILED = (
+    200,
+    202,
+    417,
+    424,
+)
 """The HTTP status codes for the outcomes of a request that changes the cluster.
 
 Timeouts and failures avoid 408 and the 5xx codes, because clients such as curl retry after most of them. A retry
@@ -78,31 +97,36 @@ MAX_WAIT_PARAMETER_S = 86_400.0
 async def _run_change_and_respond(api_request: ApiRequest, begin_change: Callable[[], RequestedChange]) -> Response:
     """Start a change, and respond when it is complete, has failed, or the client's wait has ended."""
     with collect_remarks() as remarks:
-        return _build_change_response(api_request, [await _run_change(api_request, begin_change)], remarks)
+        return _build_change_response(api_request, [await _start_change_and_wait(api_request, begin_change)], remarks)
 
 
-async def _run_change(api_request: ApiRequest, begin_change: Callable[[], RequestedChange]) -> ChangeOutcome:
+async def _start_change_and_wait(
+    api_request: ApiRequest, begin_change: Callable[[], RequestedChange]
+) -> ChangeEvaluation:
     """Begin a change, and wait for its outcome."""
     try:
         change = await run_in_threadpool(begin_change)
     except (NotRunningError, OperationError) as error:
         # The cluster may have got it or not, so no client must repeat it by itself.
-        return ChangeOutcome(
-            change=RequestedChange(title=""), progress=GoalProgress.FAILED, goal_states=(), error=str(error)
+        return ChangeEvaluation(
+            change=RequestedChange(display_name=""),
+            progress=GoalProgress.FAILED,
+            member_goal_results=(),
+            error=str(error),
         )
     return await _wait_for_change(api_request, change)
 
 
-async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> ChangeOutcome:
+async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> ChangeEvaluation:
     """Wait until a change is complete or has failed, the wait times out, or the client disconnects.
 
     The cluster continues the change in any case.
     """
-    deadline, delay_s = time.monotonic() + api_request.values["wait"], FIRST_POLL_INTERVAL_S
+    deadline, delay_s = time.monotonic() + api_request.values["wait"], INITIAL_HOST_POLL_INTERVAL_S
     has_others = change.targets_named_hosts
-    hosts = await run_in_threadpool(_fetch_affected_hosts_or_empty, api_request.directory, has_others)
+    hosts = await run_in_threadpool(_try_fetch_affected_hosts, api_request.directory, has_others)
     while True:
-        outcome = evaluate_change(change, hosts)
+        outcome = evaluate_requested_change(change, hosts)
         left_s = deadline - time.monotonic()
         if outcome.progress is not GoalProgress.OPEN or left_s <= 0 or await api_request.is_disconnected():
             return outcome
@@ -110,16 +134,16 @@ async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> 
             # Many changes are complete after some milliseconds.
             await asyncio.sleep(min(delay_s, left_s))
             delay_s = grow_delay(delay_s)
-            hosts = await run_in_threadpool(_fetch_affected_hosts_or_empty, api_request.directory, has_others)
+            hosts = await run_in_threadpool(_try_fetch_affected_hosts, api_request.directory, has_others)
         else:
-            hosts = await _await_shared_host_poll(api_request.directory, has_others=has_others)
+            hosts = await _wait_for_next_host_status_poll(api_request.directory, has_others=has_others)
 
 
-_pending_host_polls: dict[tuple[Path, bool], asyncio.Task[Mapping[str, HostView]]] = {}
+_scheduled_host_status_polls: dict[tuple[Path, bool], asyncio.Task[Mapping[str, HostView]]] = {}
 """The scheduled poll of each cluster's hosts, shared by all clients that wait for a change."""
 
 
-async def _await_shared_host_poll(directory: Path, *, has_others: bool) -> Mapping[str, HostView]:
+async def _wait_for_next_host_status_poll(directory: Path, *, has_others: bool) -> Mapping[str, HostView]:
     """Wait for the next poll of the hosts' status, and return its result.
 
     Clients that wait at the same time share the poll.
@@ -127,17 +151,17 @@ async def _await_shared_host_poll(directory: Path, *, has_others: bool) -> Mappi
 
     async def poll_hosts() -> Mapping[str, HostView]:
         await asyncio.sleep(POLL_INTERVAL_S)
-        del _pending_host_polls[directory, has_others]
-        return await run_in_threadpool(_fetch_affected_hosts_or_empty, directory, has_others)
+        del _scheduled_host_status_polls[directory, has_others]
+        return await run_in_threadpool(_try_fetch_affected_hosts, directory, has_others)
 
-    if (directory, has_others) not in _pending_host_polls:
-        _pending_host_polls[directory, has_others] = asyncio.create_task(poll_hosts())
-    return await asyncio.shield(_pending_host_polls[directory, has_others])
+    if (directory, has_others) not in _scheduled_host_status_polls:
+        _scheduled_host_status_polls[directory, has_others] = asyncio.create_task(poll_hosts())
+    return await asyncio.shield(_scheduled_host_status_polls[directory, has_others])
 
 
-def _fetch_affected_hosts_or_empty(directory: Path, has_others: bool) -> Mapping[str, HostView]:  # noqa: FBT001 - threads get arguments by place
+def _try_fetch_affected_hosts(directory: Path, has_others: bool) -> Mapping[str, HostView]:  # noqa: FBT001 - threads get arguments by place
     try:
-        return fetch_affected_hosts(directory, has_others=has_others)
+        return fetch_status_of_affected_hosts(directory, has_others=has_others)
     except NotRunningError:
         # The members keep running while their cluster's actors are replaced.
         return {}
@@ -148,25 +172,25 @@ def _fetch_affected_hosts_or_empty(directory: Path, has_others: bool) -> Mapping
 
 def _build_change_response(
     api_request: ApiRequest,
-    outcomes: Sequence[ChangeOutcome],
+    outcomes: Sequence[ChangeEvaluation],
     remarks: Sequence[str],
     actions: Sequence[PlanActionDocument] | None = None,
 ) -> Response:
     last, own, wait_s = outcomes[-1], read_own_host_name(api_request.directory), api_request.values["wait"]
     status, problem = {
-        GoalProgress.REACHED: (HTTP_CHANGE_DONE, ""),
-        GoalProgress.FAILED: (HTTP_CHANGE_FAILED, last.error),
-        GoalProgress.OPEN: (HTTP_CHANGE_IN_PROGRESS, ""),
+        GoalProgress.REACHED: (HTTP_STATUS_CHANGE_DONE, ""),
+        GoalProgress.FAILED: (HTTP_STATUS_CHANGE_FAILED, last.error),
+        GoalProgress.OPEN: (HTTP_STATUS_CHANGE_IN_PROGRESS, ""),
     }[last.progress]
     if last.progress is GoalProgress.OPEN and wait_s:
-        status, problem = HTTP_CHANGE_TIMED_OUT, describe_timeout(last, wait_s)
-    document: ChangeResultDocument = {
+        status, problem = HTTP_STATUS_CHANGE_TIMED_OUT, describe_timeout(last, wait_s)
+    document: ClusterChangeResponseDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": api_request.directory.name,
         "progress": last.progress.value,
-        "members": [_build_goal_document(state, own) for outcome in outcomes for state in outcome.goal_states],
+        "members": [_build_goal_document(state, own) for outcome in outcomes for state in outcome.member_goal_results],
         "configurations": [
-            {**_build_host_field(outcome.change.host, own), **configuration}
+            {**_build_optional_host_name_field(outcome.change.reconfigured_host, own), **configuration}
             for outcome in outcomes
             if (configuration := build_config_change_document(outcome.configuration)) is not None
         ],
@@ -178,11 +202,11 @@ def _build_change_response(
     return build_json_response(document, status, remarks=remarks)
 
 
-def _build_goal_document(state: GoalState, own: str) -> MemberGoalDocument:
+def _build_goal_document(state: GoalCheckResult, own: str) -> MemberGoalProgressDocument:
     outcome = state.goal.outcome
     return {
         "member": state.goal.member,
-        **_build_host_field(state.goal.host, own),
+        **_build_optional_host_name_field(state.goal.host, own),
         # A member that is replaced if necessary serves in the end, and so does a new one.
         "goal": (WantedState.SERVING if outcome is WantedState.REPLACED else outcome).value,
         "progress": state.progress.value,
@@ -191,7 +215,7 @@ def _build_goal_document(state: GoalState, own: str) -> MemberGoalDocument:
     }
 
 
-def _build_host_field(host: str, own: str) -> ClusterHostField:
+def _build_optional_host_name_field(host: str, own: str) -> OptionalHostNameField:
     """Return the `cluster_host` field of a document; empty if the cluster has only one host."""
     return {"cluster_host": host or own} if own else {}
 
@@ -207,7 +231,7 @@ def _build_member_command_handler(command: MemberCommand) -> Callable[[ApiReques
             sent = run_member_command(api_request.directory, chosen, api_request.selectors, by=api_request.token.name)
             title = f"{command.value.replace('_', '-')} {' '.join(api_request.selectors)}"
             problem = "not every host has obeyed" if sent.has_failed else ""
-            return RequestedChange(title=title, goals=sent.goals, error=problem)
+            return RequestedChange(display_name=title, goals=sent.member_states_to_wait_for, error=problem)
 
         return await _run_change_and_respond(api_request, send_member_command)
 
@@ -222,7 +246,7 @@ async def handle_scale(api_request: ApiRequest) -> Response:
         scaled = scale_agent(api_request.directory, agent, count, by=api_request.token.name)
         if scaled.refusal:
             raise ConflictError(scaled.refusal)
-        return RequestedChange(title=f"scale {scaled.agent} {count}", goals=scaled.goals)
+        return RequestedChange(display_name=f"scale {scaled.agent} {count}", goals=scaled.member_states_to_wait_for)
 
     return await _run_change_and_respond(api_request, send_scale_request)
 
@@ -238,15 +262,17 @@ def handle_plan(api_request: ApiRequest) -> Mapping[str, object]:
     goes_back = api_request.values["rollback"]
     if api_request.values["number"] is not None and not goes_back:
         raise HTTPException(400, "number is for the plan of a rollback: add rollback=true")
-    rollout = _build_rollout(
+    rollout = _build_config_rollout(
         api_request, _build_rollback_request(api_request) if goes_back else ConfigurationRequest(request_id="")
     )
     plans = fetch_plans(rollout)
-    if rollout.host_order != (THIS_HOST,):
+    if rollout.host_order != (LOCAL_HOST_PLACEHOLDER,):
         return resolve_listing_document(build_host_plans_listing(plans, cluster=api_request.directory.name))
     doing = list_unfinished_actions(fetch_local_status(api_request.directory).tree)
     return resolve_listing_document(
-        build_plan_listing(plans[THIS_HOST], cluster=api_request.directory.name, file="", unfinished_actions=doing)
+        build_plan_listing(
+            plans[LOCAL_HOST_PLACEHOLDER], cluster=api_request.directory.name, file="", unfinished_actions=doing
+        )
     )
 
 
@@ -276,7 +302,7 @@ def _build_rollback_request(api_request: ApiRequest) -> ConfigurationRequest:
     return ConfigurationRequest(request_id="", entry=entry.number)
 
 
-def _build_rollout(api_request: ApiRequest, request: ConfigurationRequest) -> HostRollout:
+def _build_config_rollout(api_request: ApiRequest, request: ConfigurationRequest) -> HostRollout:
     """Return the `HostRollout` that sends a configuration request to the named hosts, or else to this host."""
     if not (named := api_request.values["hosts"]):
         return HostRollout(directory=api_request.directory, request=request)
@@ -292,15 +318,17 @@ async def _change_configuration(api_request: ApiRequest, command: str, request: 
         raise HTTPException(400, "hosts takes one host after the other: say with wait how long each may take")
     request, digest = replace(request, by=api_request.token.name), api_request.values["digest"]
     with collect_remarks() as remarks:
-        rollout = await run_in_threadpool(_build_rollout, api_request, request)
+        rollout = await run_in_threadpool(_build_config_rollout, api_request, request)
         plans = await run_in_threadpool(fetch_plans, rollout)
-        outcomes: list[ChangeOutcome] = []
+        outcomes: list[ChangeEvaluation] = []
         try:
             if digest:
                 await run_in_threadpool(check_confirmed_plan_digest, rollout, plans, digest)
             for host in rollout.host_order:
-                send = partial(_begin_change_on_host, rollout, host, plans[host], command, is_binding=bool(digest))
-                outcomes.append(await _run_change(api_request, send))
+                send = partial(
+                    _start_config_change_on_host, rollout, host, plans[host], command, is_binding=bool(digest)
+                )
+                outcomes.append(await _start_change_and_wait(api_request, send))
                 if outcomes[-1].progress is not GoalProgress.REACHED:
                     break
         except OutdatedPlanError as error:
@@ -312,7 +340,7 @@ async def _change_configuration(api_request: ApiRequest, command: str, request: 
         return _build_change_response(api_request, outcomes, remarks, build_action_documents(plans))
 
 
-def _begin_change_on_host(
+def _start_config_change_on_host(
     rollout: HostRollout, host: str, plan: ChangePlan, command: str, *, is_binding: bool
 ) -> RequestedChange:
     try:
@@ -321,11 +349,13 @@ def _begin_change_on_host(
         # 409 says that nothing has changed. That is not known of a host that has not answered.
         if host == rollout.host_order[0] and not isinstance(error, ConfigurationRefusedError):
             raise
-        return RequestedChange(title=f"{command} on {host}" if host else command, host=host, error=str(error))
+        return RequestedChange(
+            display_name=f"{command} on {host}" if host else command, reconfigured_host=host, error=str(error)
+        )
 
 
-def _build_promote_or_abort_handler(
-    find: Callable[[Path], TrialDecision],
+def _build_trial_decision_handler(
+    find: Callable[[Path], PromoteOrAbortDecision],
 ) -> Callable[[ApiRequest], Awaitable[Response]]:
     async def handle_promote_or_abort(api_request: ApiRequest) -> Response:
         def submit_trial_decision() -> RequestedChange:
@@ -365,18 +395,18 @@ def _parse_canary(value: Json) -> str:
     return str(parse_canary(str(value)))
 
 
-def _parse_digest(value: Json) -> str:
+def _parse_plan_digest(value: Json) -> str:
     # An empty variable in a script must not confirm every plan.
     if not (digest := parse_text(value)):
         raise ValueError("it is empty; GET /v1/plan has the digest of a plan")
     return digest
 
 
-_DIGEST_PARAMETER = ApiParameter(
+_PLAN_DIGEST_PARAMETER = ApiParameter(
     name="digest",
     description="The digest from /v1/plan. If the plan has changed since, the answer is 409. Default: any plan.",
     schema={"type": "string", "minLength": 1},
-    parse=_parse_digest,
+    parse=_parse_plan_digest,
     default="",
 )
 _CONFIG_NUMBER_PARAMETER = ApiParameter(
@@ -385,7 +415,7 @@ _CONFIG_NUMBER_PARAMETER = ApiParameter(
     schema={"type": "integer", "minimum": 1},
     parse=_parse_whole_number,
 )
-_TRIAL_NUMBER_PARAMETER = replace(
+_CONFIG_ON_TRIAL_NUMBER_PARAMETER = replace(
     _CONFIG_NUMBER_PARAMETER,
     description="The configuration that is meant. If another is on trial, the answer is 409. Default: any.",
 )
@@ -402,11 +432,11 @@ _HOSTS_PARAMETER = ApiParameter(
     schema={"type": "string"},
     parse=parse_text,
     default=(),
-    is_list=True,
+    is_repeatable=True,
 )
 
 
-def _define_change_operation(
+def _build_cluster_change_operation(
     path: str,
     summary: str,
     answer: Callable[[ApiRequest], Awaitable[Response]],
@@ -423,13 +453,16 @@ def _define_change_operation(
         parameters=(*parameters, _WAIT_PARAMETER),
         schema_name="change",
         success_statuses=(
-            (HTTP_CHANGE_DONE, "The change is done."),
+            (HTTP_STATUS_CHANGE_DONE, "The change is done."),
             (
-                HTTP_CHANGE_IN_PROGRESS,
+                HTTP_STATUS_CHANGE_IN_PROGRESS,
                 "The request had no `wait`. The cluster has received the change and continues it.",
             ),
-            (HTTP_CHANGE_TIMED_OUT, "The change did not finish within `wait` seconds. The cluster continues it."),
-            (HTTP_CHANGE_FAILED, "The change failed, and will not finish by itself."),
+            (
+                HTTP_STATUS_CHANGE_TIMED_OUT,
+                "The change did not finish within `wait` seconds. The cluster continues it.",
+            ),
+            (HTTP_STATUS_CHANGE_FAILED, "The change failed, and will not finish by itself."),
         ),
         accepts_selectors=is_for_members,
         needs_selectors=is_for_members,
@@ -437,26 +470,26 @@ def _define_change_operation(
     )
 
 
-def _define_member_operation(
+def _build_member_command_operation(
     path: str, summary: str, command: MemberCommand, *parameters: ApiParameter
 ) -> ApiOperation:
-    return _define_change_operation(
+    return _build_cluster_change_operation(
         path, summary, _build_member_command_handler(command), *parameters, is_for_members=True
     )
 
 
 OPERATIONS = (
-    _define_member_operation(
+    _build_member_command_operation(
         "/v1/start",
         "Start members that were stopped or given up, and put drained members back into discovery.",
         MemberCommand.START,
     ),
-    _define_member_operation(
+    _build_member_command_operation(
         "/v1/stop",
         "Let members finish their requests, and stop them. They stay stopped until you start them.",
         MemberCommand.STOP,
     ),
-    _define_member_operation(
+    _build_member_command_operation(
         "/v1/restart",
         "Stop members gracefully, and start them again. Stopped members start too.",
         MemberCommand.RESTART,
@@ -468,15 +501,15 @@ OPERATIONS = (
             default=False,
         ),
     ),
-    _define_member_operation(
+    _build_member_command_operation(
         "/v1/drain",
         "Take members out of discovery. They keep running, finish their requests and get no new ones.",
         MemberCommand.DRAIN,
     ),
-    _define_member_operation(
+    _build_member_command_operation(
         "/v1/run-now", "Run jobs now. The change is done when the runs have succeeded.", MemberCommand.RUN_NOW
     ),
-    _define_change_operation(
+    _build_cluster_change_operation(
         "/v1/scale",
         "Change the number of members of a running agent, until the configuration is read again.",
         handle_scale,
@@ -514,7 +547,7 @@ OPERATIONS = (
         ),
         schema_name="plan",
     ),
-    _define_change_operation(
+    _build_cluster_change_operation(
         "/v1/apply",
         "Read the configuration files again, and apply them. By default, the cluster rolls back to the last good "
         "configuration if the first new process fails.",
@@ -527,26 +560,26 @@ OPERATIONS = (
             default="",
         ),
         _HOSTS_PARAMETER,
-        _DIGEST_PARAMETER,
+        _PLAN_DIGEST_PARAMETER,
     ),
-    _define_change_operation(
+    _build_cluster_change_operation(
         "/v1/rollback",
         "Roll back to a previous configuration.",
         handle_rollback,
         _CONFIG_NUMBER_PARAMETER,
         _HOSTS_PARAMETER,
-        _DIGEST_PARAMETER,
+        _PLAN_DIGEST_PARAMETER,
     ),
-    _define_change_operation(
+    _build_cluster_change_operation(
         "/v1/promote",
         "Give the canaries' configuration to all members.",
-        _build_promote_or_abort_handler(prepare_promotion),
-        _TRIAL_NUMBER_PARAMETER,
+        _build_trial_decision_handler(prepare_promotion),
+        _CONFIG_ON_TRIAL_NUMBER_PARAMETER,
     ),
-    _define_change_operation(
+    _build_cluster_change_operation(
         "/v1/abort",
         "Abort the trial of a configuration, and roll back to the last good one.",
-        _build_promote_or_abort_handler(prepare_abort),
-        _TRIAL_NUMBER_PARAMETER,
+        _build_trial_decision_handler(prepare_abort),
+        _CONFIG_ON_TRIAL_NUMBER_PARAMETER,
     ),
 )

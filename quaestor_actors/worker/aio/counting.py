@@ -29,9 +29,9 @@ class CountRequests(grpc.aio.ServerInterceptor):
 
         See `CountedMethodFilter` for `methods` and its default.
         """
-        self._load = load
-        self._trailer = OrcaTrailer(load)
-        self._methods = CountedMethodFilter(methods)
+        self._service_load = load
+        self._orca_trailer_provider = OrcaTrailer(load)
+        self._counted_method_filter = CountedMethodFilter(methods)
 
     async def intercept_service(
         self,
@@ -40,15 +40,15 @@ class CountRequests(grpc.aio.ServerInterceptor):
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Count a request until its call ends."""
         handler = await continuation(handler_call_details)
-        if not self._methods.includes(handler_call_details.method):
+        if not self._counted_method_filter.includes(handler_call_details.method):
             return handler
         if handler is None:
             # gRPC answers with UNIMPLEMENTED.
-            self._load.add_failure()
+            self._service_load.add_failure()
             return None
-        self._load.start_request()
-        get_call_task().add_done_callback(lambda _: self._load.end_request())
-        return wrap_with_load_report(handler, self._load, self._trailer)
+        self._service_load.start_request()
+        get_call_task().add_done_callback(lambda _: self._service_load.end_request())
+        return wrap_with_load_report(handler, self._service_load, self._orca_trailer_provider)
 
 
 def get_call_task() -> asyncio.Task[Any]:

@@ -28,28 +28,30 @@ class _LoadReportingContext:
     """
 
     def __init__(self, context: Any, load: ServiceLoad, trailer: OrcaTrailer) -> None:
-        self._context = context
-        self._result = CallOutcomeRecorder(load, context.time_remaining())
-        self._trailer = trailer
+        self._wrapped_grpc_context = context
+        self._outcome_recorder = CallOutcomeRecorder(load, context.time_remaining())
+        self._orca_trailer_provider = trailer
         self._code: Any = None
         self._metadata: tuple[Any, ...] = ()
         self._is_aborted = False
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._context, name)
+        return getattr(self._wrapped_grpc_context, name)
 
     def set_code(self, code: Any) -> None:
-        self._context.set_code(code)
+        self._wrapped_grpc_context.set_code(code)
         self._code = code
 
     def set_trailing_metadata(self, metadata: Any) -> None:
-        self._context.set_trailing_metadata(metadata)
+        self._wrapped_grpc_context.set_trailing_metadata(metadata)
         self._metadata = metadata
 
     def abort(self, code: Any, details: str = "", trailing_metadata: Any = ()) -> Any:
         self._is_aborted = True
-        self._result.count_status(code)
-        return self._context.abort(code, details, (*(trailing_metadata or self._metadata), *self._trailer()))
+        self._outcome_recorder.count_status(code)
+        return self._wrapped_grpc_context.abort(
+            code, details, (*(trailing_metadata or self._metadata), *self._orca_trailer_provider())
+        )
 
     def abort_with_status(self, status: grpc.Status) -> Any:
         return self.abort(status.code, status.details, status.trailing_metadata)
@@ -63,11 +65,11 @@ class _LoadReportingContext:
         if self._is_aborted:
             return
         if error is None or isinstance(error, Exception):
-            self._result.count_status(self._code if error is None else self._code or grpc.StatusCode.UNKNOWN)
+            self._outcome_recorder.count_status(self._code if error is None else self._code or grpc.StatusCode.UNKNOWN)
         else:
-            self._result.count_client_disconnect()
-        if report := self._trailer():
-            self._context.set_trailing_metadata((*self._metadata, *report))
+            self._outcome_recorder.count_client_disconnect()
+        if report := self._orca_trailer_provider():
+            self._wrapped_grpc_context.set_trailing_metadata((*self._metadata, *report))
 
 
 def wrap_with_load_report(

@@ -39,7 +39,7 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
             scope: Partition of the registry in which the services are registered.
             keep_alive_s: How often an unchanged report is repeated for watchers.
         """
-        self._loads = LoadsByService(loads, scope=scope)
+        self._loads_by_service = LoadsByService(loads, scope=scope)
         self._keep_alive_s = keep_alive_s
         self._watcher_count = 0
 
@@ -47,13 +47,13 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
         self, request: load_reporting_pb2.LoadReportRequest, context: LoadReportContext
     ) -> load_reporting_pb2.LoadReportResponse:
         """Return the load of one service."""
-        return (await self._find_load_or_abort(request, context)).report()
+        return (await self._find_service_load_or_abort_call(request, context)).report()
 
     async def WatchLoad(  # type: ignore[override] # noqa: N802 - the stubs forget methods that write; protocol's name
         self, request: load_reporting_pb2.LoadReportRequest, context: LoadReportContext
     ) -> None:
         """Send the load of one service now and at each change, until the watcher leaves."""
-        load = await self._find_load_or_abort(request, context)
+        load = await self._find_service_load_or_abort_call(request, context)
         if self._watcher_count >= MAX_LOAD_WATCHERS:
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS_MESSAGE)
         self._watcher_count += 1
@@ -77,11 +77,11 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
                 await asyncio.sleep(REPORT_COALESCE_S)
             await changed.wait(watched.compute_poll_delay_s())
 
-    async def _find_load_or_abort(
+    async def _find_service_load_or_abort_call(
         self, request: load_reporting_pb2.LoadReportRequest, context: LoadReportContext
     ) -> ServiceLoad:
         try:
-            return self._loads.find(request)
+            return self._loads_by_service.find(request)
         except UnknownServiceError as error:
             await context.abort(grpc.StatusCode.OUT_OF_RANGE, str(error))
             raise AssertionError("abort() raises") from error

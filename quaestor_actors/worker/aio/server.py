@@ -86,7 +86,7 @@ class WorkerServer:
         self.port = port
         self._host_name = host_name
         self._health_service_names = (WHOLE_SERVER_HEALTH_NAME, *loads)
-        self._loads = tuple(loads.values())
+        self._service_loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
         self._grace_s = grace_s
         self._reflected_services = reflected
@@ -130,9 +130,11 @@ class WorkerServer:
     def _add_builtin_services(self) -> None:
         health_pb2_grpc.add_HealthServicer_to_server(self.health, self.grpc_server)
         load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(self._reporter, self.grpc_server)
-        self.grpc_server.add_generic_rpc_handlers((build_orca_service(partial(stream_orca_reports, self._loads)),))
+        self.grpc_server.add_generic_rpc_handlers(
+            (build_orca_service(partial(stream_orca_reports, self._service_loads)),)
+        )
         if self._cancellable_requests is not None:
-            administration = ProcessAdministration(self._cancellable_requests)
+            administration = CancelRequestsServicer(self._cancellable_requests)
             process_admin_pb2_grpc.add_ProcessAdministrationGrpcServicer_to_server(administration, self.grpc_server)
         names = list_builtin_services(has_administration=self._cancellable_requests is not None)
         reflection.enable_server_reflection(
@@ -206,11 +208,11 @@ class AdmissionInterceptor(grpc.aio.ServerInterceptor):
         `counters` are the server's `CountRequests` interceptors. They count each request that the limit refuses as
         failed.
         """
-        self._limit = math.inf if limit is None else limit
-        self._counters = counters
+        self._max_concurrent_requests = math.inf if limit is None else limit
+        self._counting_interceptors = counters
         self._is_accepting = True
         self._running_tasks: set[asyncio.Task[Any]] = set()
-        self._methods = CountedMethodFilter(None)
+        self._counted_method_filter = CountedMethodFilter(None)
 
     def refuse_new_requests(self) -> None:
         """Refuse new requests with UNAVAILABLE from now on."""
@@ -228,24 +230,26 @@ class AdmissionInterceptor(grpc.aio.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Refuse a request, or count it until its response is sent."""
-        if self._methods.includes(handler_call_details.method):
+        if self._counted_method_filter.includes(handler_call_details.method):
             if not self._is_accepting:
                 return _build_refusal_handler(*SHUTDOWN_REFUSAL)
-            if len(self._running_tasks) >= self._limit:
-                return await self._build_counted_overload_refusal(handler_call_details)
+            if len(self._running_tasks) >= self._max_concurrent_requests:
+                return await self._refuse_overload_and_count_failure(handler_call_details)
             task = get_call_task()
             self._running_tasks.add(task)
             task.add_done_callback(self._running_tasks.discard)
         return await continuation(handler_call_details)
 
-    async def _build_counted_overload_refusal(
+    async def _refuse_overload_and_count_failure(
         self, details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        async def build_refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+        async def build_overload_handler(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
             return _build_refusal_handler(*OVERLOAD_REFUSAL)
 
-        chain: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]] = build_refusal
-        for counter in self._counters:
+        chain: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]] = (
+            build_overload_handler
+        )
+        for counter in self._counting_interceptors:
             chain = partial(counter.intercept_service, chain)
         return await chain(details)
 
@@ -317,7 +321,7 @@ class HealthServicer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # gr
                 del self._watcher_events_by_service[service]
 
 
-class ProcessAdministration(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):
+class CancelRequestsServicer(process_admin_pb2_grpc.ProcessAdministrationGrpcServicer):
     """The gRPC service that cancels running requests, for an asyncio server.
 
     Like the synchronous one, it ignores the protocol's password.
@@ -325,7 +329,7 @@ class ProcessAdministration(process_admin_pb2_grpc.ProcessAdministrationGrpcServ
 
     def __init__(self, requests: CancellableRequests) -> None:
         """Store the registry of the requests that this service can cancel."""
-        self._requests = requests
+        self._cancellable_requests = requests
 
     async def Cancel(  # noqa: N802 - the protocol's name
         self,
@@ -334,4 +338,4 @@ class ProcessAdministration(process_admin_pb2_grpc.ProcessAdministrationGrpcServ
     ) -> process_admin_pb2.CancelResponse:
         """Cancel requests of a user in an environment."""
         del context
-        return process_admin_pb2.CancelResponse(success=self._requests.cancel(request))
+        return process_admin_pb2.CancelResponse(success=self._cancellable_requests.cancel(request))

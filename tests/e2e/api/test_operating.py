@@ -19,7 +19,7 @@ from testbed.cluster import ROOT, Cluster
 
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.waiting.goals import GoalProgress
-from quaestor_actors.operations.waiting.outcome import ChangeOutcome, RequestedChange
+from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, RequestedChange
 from quaestor_actors.web.api import write_operations
 
 SCHEMA = json.loads((ROOT / "docs/schemas/change.json").read_text())
@@ -276,13 +276,13 @@ def test__clients_that_wait__share_each_look_until_they_go(monkeypatch: pytest.M
         outcomes.append(len(looks))
         return len(looks) >= 30
 
-    monkeypatch.setattr(write_operations, "_fetch_affected_hosts_or_empty", lambda *about: looks.append(about) or {})
+    monkeypatch.setattr(write_operations, "_try_fetch_affected_hosts", lambda *about: looks.append(about) or {})
     monkeypatch.setattr(write_operations, "POLL_INTERVAL_S", 0.02)
     asked: Any = SimpleNamespace(values={"wait": 5.0}, is_disconnected=is_gone, directory=Path("test"))
 
-    async def wait() -> list[ChangeOutcome]:
+    async def wait() -> list[ChangeEvaluation]:
         return await asyncio.gather(
-            *(write_operations._wait_for_change(asked, RequestedChange(title="stop all")) for _ in range(5))
+            *(write_operations._wait_for_change(asked, RequestedChange(display_name="stop all")) for _ in range(5))
         )
 
     assert [each.progress for each in asyncio.run(wait())] == 5 * [GoalProgress.OPEN]

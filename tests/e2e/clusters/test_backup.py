@@ -104,7 +104,9 @@ def test__total_loss_of_hosts__tokens_rise_and_records_return(tmp_path: Path):
         succeed(hosts["a1"], "run-now", "Bills")
 
         agreement = parse_agreement(etcd.ctl("get", "--print-value-only", build_agreement_key("test")))
-        others = {item: count for item, count in agreement.count_by_item.items() if not item.endswith("a1")}
-        etcd.ctl("put", build_agreement_key("test"), format_agreement(replace(agreement, count_by_item=others)))
+        others = {item: count for item, count in agreement.count_by_host_or_agent.items() if not item.endswith("a1")}
+        etcd.ctl(
+            "put", build_agreement_key("test"), format_agreement(replace(agreement, count_by_host_or_agent=others))
+        )
         refused = hosts["a1"].run("restore", str(file), "--yes")
         assert (refused.returncode, "does not list a1" in refused.stderr) == (5, True)

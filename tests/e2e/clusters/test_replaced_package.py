@@ -15,7 +15,7 @@ from testbed.groups import run_groups
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.cli.doctor.peers import check_daemon_version
+from quaestor_actors.cli.doctor.peers import check_peers_daemon_version
 
 
 def spoil(package: Path) -> None:
@@ -96,12 +96,12 @@ def test__replaced_package__the_peers_daemon_and_its_etcd_start_again(tmp_path: 
         assert groups.start_daemon(inside=inside).returncode == 0
         leader = groups.start("shop", "a", lease_s=30)
         leader.expect(leads=True)
-        assert not list(check_daemon_version(groups.show(), installed=groups.show()["version"]))
+        assert not list(check_peers_daemon_version(groups.show(), installed=groups.show()["version"]))
 
         spoil(package)
         os.kill(groups.daemon(), signal.SIGKILL)
         wait_until(lambda: leader.ask("term.write('bills', '1')").get("answer", ...) is None, what="a write")
         assert leader.ask("cluster.state('stock').get('pears')")["answer"] is None
-        (finding,) = check_daemon_version(groups.show(), installed=groups.show()["version"])
-        assert str(package) in finding.what
+        (finding,) = check_peers_daemon_version(groups.show(), installed=groups.show()["version"])
+        assert str(package) in finding.problem_description
         assert "Traceback" not in (groups.folder / "daemon.log").read_text()

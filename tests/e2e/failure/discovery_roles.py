@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from queue import Empty, SimpleQueue
 
-from quaestor_actors.adapters.balancing.balancer import BalancerNotice, BalancerServer, BalancerServing
+from quaestor_actors.adapters.balancing.balancer import BalancerBecameReady, BalancerEvent, BalancerServer
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.core.registry import location_key, registrar
 from quaestor_actors.core.registry.owner_record import LeaseOwner
@@ -46,7 +46,7 @@ def registrar_role(pipe: Connection, stores: Sequence[Store] = ()) -> None:
     events: SimpleQueue[Event | BaseException | None] = SimpleQueue()
     link = StoreThread(
         stores or [_etcd(start)],
-        prefix=location_key.PREFIX,
+        prefix=location_key.LOCATION_KEY_PREFIX,
         owner=LeaseOwner(cluster="site", host=socket.gethostname(), pid=os.getpid()),
         on_event=events.put,
         on_crash=events.put,
@@ -115,8 +115,8 @@ def balancer_role(pipe: Connection) -> None:
     """Act like the balancer actor: send the port, follow the registrations, and report when it serves."""
     spec: BalancerSpec = pipe.recv()
 
-    def noticed(notice: BalancerNotice) -> None:
-        if isinstance(notice, BalancerServing):
+    def noticed(notice: BalancerEvent) -> None:
+        if isinstance(notice, BalancerBecameReady):
             pipe.send("serving")
 
     balancer = BalancerServer(spec, on_notice=noticed, on_crash=_crash)

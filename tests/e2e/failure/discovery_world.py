@@ -30,9 +30,9 @@ from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.registry.registrar_state import (
+    AllLocalRegistrationsReceived,
     NotifySubscribers,
     OwnRegistrationsChanged,
-    OwnRegistrationsComplete,
 )
 from quaestor_actors.core.spec import BalancerSpec, StoreSpec
 from quaestor_actors.core.store import NO_LEASE
@@ -174,7 +174,7 @@ class Site:
         pipe = self.registrar.pipe
         pipe.send(RegistrarStart(store=self._start.store, ttl_s=self._start.ttl_s, lease=self._lease))
         pipe.send(OwnRegistrationsChanged(added_registrations=tuple(self.own.values())))
-        pipe.send(OwnRegistrationsComplete())
+        pipe.send(AllLocalRegistrationsReceived())
         self._relay = threading.Thread(target=self._pass_on, args=(pipe, self._is_told))
         self._relay.start()
 

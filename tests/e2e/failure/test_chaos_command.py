@@ -45,7 +45,7 @@ def test__sample__has_an_etcd_only_with_an_etcd_client(
 ) -> None:
     monkeypatch.setattr(configuration, "is_etcd_client_installed", lambda: has_client)
     copy = configuration.copy_configuration(None, tmp_path, name="copy", environ=os.environ)
-    assert ("KeyValueStore" in {each.agent_type for each in copy.spec.agents}) == has_client
+    assert ("KeyValueStore" in {each.agent_type for each in copy.cluster_spec.agents}) == has_client
 
 
 @pytest.mark.long

@@ -39,7 +39,8 @@ def test__no_descriptors__actor_continues_or_is_replaced(tmp_path: Path) -> None
 @pytest.mark.long
 def test__stolen_port__reason_names_the_other_program_and_the_member_recovers(tmp_path: Path) -> None:
     outcome = carry_out(
-        tmp_path, [PlannedFault(fault=FaultKind.STOLEN_PORT, target_role=FaultTargetRole.MEMBER, target_index=1)]
+        tmp_path,
+        [PlannedFault(fault=FaultKind.STOLEN_PORT, target_role=FaultTargetRole.MEMBER, target_or_variant_index=1)],
     )
     assert outcome.failed_checks == ()
     assert "take its port" in outcome.steps[0].done[0]
@@ -47,7 +48,7 @@ def test__stolen_port__reason_names_the_other_program_and_the_member_recovers(tm
 
 @pytest.mark.long
 def test__stolen_port__of_a_member_without_a_fixed_port__is_skipped(tmp_path: Path) -> None:
-    steal = [PlannedFault(fault=FaultKind.STOLEN_PORT, target_role=FaultTargetRole.MEMBER, target_index=1)]
+    steal = [PlannedFault(fault=FaultKind.STOLEN_PORT, target_role=FaultTargetRole.MEMBER, target_or_variant_index=1)]
     outcome = carry_out(tmp_path, steal, edit=lambda text: re.sub(r"ports: .*", "", text, count=1))
     assert outcome.failed_checks == ()
     assert "another free port" in outcome.steps[0].skipped[0]
@@ -56,7 +57,10 @@ def test__stolen_port__of_a_member_without_a_fixed_port__is_skipped(tmp_path: Pa
 @pytest.mark.long
 def test__configuration_replaced_while_read__only_valid_changes_apply(tmp_path: Path) -> None:
     variants = range(len(ConfigVariant))
-    steps = [[PlannedFault(fault=FaultKind.CONFIG, target_index=index, duration_s=1.0, seed=1)] for index in variants]
+    steps = [
+        [PlannedFault(fault=FaultKind.CONFIG, target_or_variant_index=index, duration_s=1.0, seed=1)]
+        for index in variants
+    ]
     outcome = carry_out(tmp_path, *steps)
     assert outcome.failed_checks == ()
     assert [each.faults for each in outcome.steps] == [("config",)] * len(steps)

@@ -12,7 +12,7 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.history import HistoryStore
+from quaestor_actors.adapters.records.history import ConfigurationHistoryStore
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord, LauncherLock
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
@@ -57,7 +57,7 @@ def test__publish__full_disk__is_reported_once_and_done_later(tmp_path: Path, lo
     with full_disk():
         publication.publish_system_record(RECORD)
         publication.publish_system_record(RECORD)
-        assert publication.retry_at is not None
+        assert publication.next_write_retry_at is not None
     assert len(printed) == 1
     assert "members are kept, but commands do not find this cluster" in printed[0]
 
@@ -67,7 +67,7 @@ def test__publish__full_disk__is_reported_once_and_done_later(tmp_path: Path, lo
 
     wait_until(is_published, what="the record")
     assert printed[1:] == ["commands find this cluster again"]
-    assert publication.retry_at is None
+    assert publication.next_write_retry_at is None
 
 
 def test__publication__removed_while_the_disk_is_full__is_not_written_later(tmp_path: Path, lock: LauncherLock) -> None:
@@ -75,7 +75,7 @@ def test__publication__removed_while_the_disk_is_full__is_not_written_later(tmp_
     with full_disk():
         publication.publish_system_record(RECORD)
     publication.remove(runtime_directory.ACTOR_SYSTEM_FILE_NAME)
-    wait_until(lambda: publication.restore_if_due() or publication.retry_at is None, what="another try")
+    wait_until(lambda: publication.restore_if_due() or publication.next_write_retry_at is None, what="another try")
     assert runtime_directory.read_system_record(tmp_path) is None
 
 
@@ -88,7 +88,7 @@ def test__first_cookie__full_disk__is_used_and_does_not_block_the_next_start(tmp
 
 
 def test__history__full_disk__keeps_the_configuration_in_memory_and_writes_it_later(tmp_path: Path) -> None:
-    history = HistoryStore(tmp_path / "history")
+    history = ConfigurationHistoryStore(tmp_path / "history")
     configuration = Configuration(files={"/a.yml": b"agents: []"}, folder="/", links={}, digest="a")
     with full_disk():
         good = history.record_result(
@@ -98,4 +98,4 @@ def test__history__full_disk__keeps_the_configuration_in_memory_and_writes_it_la
         assert history.read().entry_in_force == good
     trial = history.add_entry(configuration, by="anna", how="apply")
     assert (history.write_error, trial.former) == ("", good.number)
-    assert HistoryStore(tmp_path / "history").read().entries == (good, trial)
+    assert ConfigurationHistoryStore(tmp_path / "history").read().entries == (good, trial)

@@ -22,7 +22,7 @@ from quaestor_actors.adapters.etcd import restore
 from quaestor_actors.adapters.records.backup_file import read_backup, write_backup
 from quaestor_actors.cluster import ChangesLostError, Cluster, NotLeaderError
 from quaestor_actors.core.backup.contents import Backup
-from quaestor_actors.core.peers.keys import ValueName
+from quaestor_actors.core.peers.keys import GroupDataKey
 
 QUAESTOR = str(Path(sys.executable).with_name("quaestor"))
 STOCK = {"pear": 5, "größe/a%2F": ["x\u2028\n"]}
@@ -40,7 +40,7 @@ def await_token(member: MemberProcess, above: int = 0) -> int:
 
 
 def write_stock(file: Path, count: int) -> None:
-    values = {ValueName("shop", "stock", str(number)): "1" for number in range(count)}
+    values = {GroupDataKey("shop", "stock", str(number)): "1" for number in range(count)}
     backup = Backup(taken_at=time.time(), is_from_local_etcd=True, groups=frozenset({"shop"}), values=values)
     write_backup(file, backup, is_forced=False)
 
@@ -198,7 +198,7 @@ def test__restore__before_any_member_runs__the_first_term_has_a_high_token(group
 
 @pytest.mark.parametrize("is_daemon_killed", [False, pytest.param(True, marks=pytest.mark.long)])
 def test__restore__the_first_term_begins_with_a_copy_that_has_all_of_it(groups: Groups, tmp_path, is_daemon_killed):
-    values = {ValueName("shop", "stock", str(number)): f'"{"x" * 20_000}"' for number in range(100)}
+    values = {GroupDataKey("shop", "stock", str(number)): f'"{"x" * 20_000}"' for number in range(100)}
     write_backup(tmp_path / "file", Backup(taken_at=0, groups=frozenset({"shop"}), values=values), is_forced=False)
     with Cluster("shop", "a", lease_s=60), Cluster("shop", "b", lease_s=60) as member:
         stock, counts = member.state("stock"), []
@@ -215,7 +215,7 @@ def test__restore__the_first_term_begins_with_a_copy_that_has_all_of_it(groups: 
 @pytest.mark.long
 def test__restore__more_than_the_quota__changes_nothing(groups: Groups, tmp_path: Path, monkeypatch):
     del groups
-    values = {ValueName("shop", "stock", str(number)): "1" * 100_000 for number in range(20)}
+    values = {GroupDataKey("shop", "stock", str(number)): "1" * 100_000 for number in range(20)}
     write_backup(tmp_path / "file", Backup(taken_at=0, groups=frozenset({"shop"}), values=values), is_forced=False)
     with run_etcd(tmp_path, "--quota-backend-bytes=2000000") as etcd:
         monkeypatch.setenv("QUAESTOR_ETCD", etcd.nodes[0].address)

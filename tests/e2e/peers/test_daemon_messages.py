@@ -49,7 +49,7 @@ REQUESTS: tuple[tuple[str, dict[str, Any], str], ...] = (
 def connect(groups: Groups) -> socket.socket:
     """Connect to the daemon."""
     connected = socket.socket(socket.AF_UNIX)
-    with control_socket.open_short_address(str(groups.folder), control_socket.CONTROL_SOCKET_NAME) as address:
+    with control_socket.open_unix_socket_address(str(groups.folder), control_socket.CONTROL_SOCKET_NAME) as address:
         connected.connect(address)
     return connected
 

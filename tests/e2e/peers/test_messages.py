@@ -260,7 +260,7 @@ def test__a_program_ends_although_messages_are_handled() -> None:
 
 
 def test__too_many_messages_for_a_slow_member_fail_until_it_has_handled_some(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(inbox, "MAX_QUEUED_MESSAGE_BYTES", 1_000_000)
+    monkeypatch.setattr(inbox, "MAX_TOTAL_QUEUED_MESSAGE_BYTES", 1_000_000)
     begun, may_end = threading.Event(), threading.Event()
 
     def answer(message: Any, _: Sender) -> int:

@@ -21,15 +21,15 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="agent: nothing is written down",
         file="actors/agent/member_effects.py",
-        old="        self._recorder.save(group)\n",
+        old="        self._state_recorder.save(group)\n",
         new="",
         tests=_ACTORS,
     ),
     Fault(
         name="agent: the registry is not told again after it was replaced",
         file="actors/agent/registrations.py",
-        old="registrations=registrations)\n        self._owner.send(self._registry, message)",
-        new="registrations=registrations)\n        _ = message",
+        old="self._supervisor.send(self._registry, message)",
+        new="_ = message",
         tests=_ACTORS,
     ),
     Fault(
@@ -49,11 +49,14 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="agent: its timer is not set again",
         file="actors/agent/decider.py",
-        old="self._owner.wake_at(WAKE_KEY, min((at for at in times if at is not None), default=None))",
+        old=(
+            "self._supervisor.wake_at(NEXT_DECISION_WAKE_KEY, min((at for at in times if at is not None"
+            "), default=None))"
+        ),
         new=(
-            "if WAKE_KEY not in self._owner._wake_keys:\n"
-            "            self._owner.wake_at(WAKE_KEY, min((at for at in times if at is not None), defa"
-            "ult=None))"
+            "if NEXT_DECISION_WAKE_KEY not in self._supervisor._wake_keys:\n"
+            "            self._supervisor.wake_at(NEXT_DECISION_WAKE_KEY, min((at for at in times if at"
+            " is not None), default=None))"
         ),
         tests=_ACTORS,
     ),
@@ -67,14 +70,14 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="root: a new agent supervisor misses a change",
         file="daemon/root/introductions.py",
-        old="        self._send_missed_changes(name, address)\n",
+        old="        self._send_updates_to_new_supervisor(name, address)\n",
         new="",
         tests=_ACTORS,
     ),
     Fault(
         name="root: balancers do not follow the registry",
         file="daemon/root/introductions.py",
-        old="self._owner.send(registry, SubscribeToRegistry(follower=follower))",
+        old="self._root_actor.send(registry, SubscribeToRegistry(follower=follower))",
         new="pass",
         tests=_ACTORS,
     ),
@@ -167,15 +170,15 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="frames: the same frame counts twice",
         file="transport/sealing.py",
-        old="is_duplicate=not self._record_frame(sender, counter, now),",
-        new="is_duplicate=self._record_frame(sender, counter, now) and False,",
+        old="is_duplicate=not self._record_frame_counter_if_new(sender, counter, now),",
+        new="is_duplicate=self._record_frame_counter_if_new(sender, counter, now) and False,",
         tests=_FRAMES,
     ),
     Fault(
         name="frames: old ones are accepted",
         file="transport/sealing.py",
-        old="if not is_answer and not oldest <= sealed_at <= now + self._skew_s:",
-        new="if not is_answer and not sealed_at <= now + self._skew_s:",
+        old="if not is_answer and not oldest <= sealed_at <= now + self._max_clock_skew_s:",
+        new="if not is_answer and not sealed_at <= now + self._max_clock_skew_s:",
         tests=_FRAMES,
     ),
     Fault(
@@ -188,7 +191,7 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="frames: a sender with another clock is not told the time",
         file="transport/transport.py",
-        old="        self._send_answer(connection, self._sealer.seal_late_answer(late, name))\n",
+        old="        self._send_answer(connection, self._frame_cipher.seal_timestamp_rejection(late, name))\n",
         new="",
         tests=_FRAMES,
     ),
@@ -230,8 +233,8 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="store thread: the next store is not tried",
         file="adapters/etcd/store_thread.py",
-        old="            self._stores.append(self._stores.pop(0))\n",
-        new="            pass\n",
+        old="self._candidate_stores.append(self._candidate_stores.pop(0))",
+        new="pass",
         tests=_LINK,
     ),
 )

@@ -20,7 +20,7 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: after a restart everything is well that nobody has reported yet",
         file="core/alerts/incidents.py",
-        old="is_early = now < state.restored_at + RESTART_GRACE_S",
+        old="is_early = now < state.loaded_from_file_at + RESTART_GRACE_S",
         new="is_early = False",
         tests=_DECIDED,
     ),

@@ -12,9 +12,9 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: failures before a successor took over count for it",
         file="operations/views/canary.py",
-        old="_FIRST_STATES_AFTER_CHANGE = frozenset({MemberState.STARTING, MemberState.SERVING})",
+        old="_FIRST_STATES_ON_NEW_CONFIG = frozenset({MemberState.STARTING, MemberState.SERVING})",
         new=(
-            '_FIRST_STATES_AFTER_CHANGE = frozenset({MemberState.STARTING, MemberState.SERVING, "successor starting"})'
+            '_FIRST_STATES_ON_NEW_CONFIG = frozenset({MemberState.STARTING, MemberState.SERVING, "successor starting"})'
         ),
         tests=_SHOWN,
     ),
@@ -25,8 +25,8 @@ FAULTS_OF_CANARIES = (
             "own = [\n"
             "        event\n"
             "        for event in events\n"
-            "        if event.subject == member.member and not event.after.startswith(_REPLACED_PROCESS"
-            "_STATE_PREFIX)\n"
+            "        if event.subject == member.member and not event.after.startswith(_OLD_PROCESS_EVEN"
+            "T_STATE_PREFIX)\n"
             "    ]"
         ),
         new="own = [event for event in events if event.subject == member.member]",
@@ -63,8 +63,11 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: promote ends before the other members have followed",
         file="operations/actions/trial.py",
-        old="goals=decision.goals, configuration=wanted)",
-        new="configuration=None)",
+        old=(
+            "return RequestedChange(display_name=step.value, goals=decision.member_states_to_wait_for, "
+            "configuration=wanted)"
+        ),
+        new="return RequestedChange(display_name=step.value, configuration=None)",
         tests=_DECIDED,
     ),
     Fault(

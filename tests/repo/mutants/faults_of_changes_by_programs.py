@@ -25,7 +25,7 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: a new agent has started before its members serve",
         file="operations/waiting/outcome.py",
-        old="is_reported = is_canary or not _has_unreported_new_agent(wanted, tree)",
+        old="is_reported = is_canary or not _has_new_agent_without_members(wanted, tree)",
         new="is_reported = True",
         tests=_OUTCOMES,
     ),
@@ -40,10 +40,12 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
         name="changes: a member that keeps its process is waited for in vain",
         file="operations/waiting/outcome.py",
         old=(
-            "states = check_goals([host], [replace(goal, has_trial_verdict=is_decided and view is not N"
-            "one) for goal in goals])"
+            "states = check_goals(\n"
+            "        [host], [replace(goal, is_config_trial_over=is_decided and view is not None) for g"
+            "oal in goals]\n"
+            "    )"
         ),
-        new="states = check_goals([host], [replace(goal, has_trial_verdict=False) for goal in goals])",
+        new="states = check_goals([host], [replace(goal, is_config_trial_over=False) for goal in goals])",
         tests=_OUTCOMES,
     ),
     Fault(
@@ -56,8 +58,8 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: a script takes the end of the time for success",
         file="web/api/write_operations.py",
-        old="status, problem = HTTP_CHANGE_TIMED_OUT, describe_timeout(last, wait_s)",
-        new="status, problem = HTTP_CHANGE_IN_PROGRESS, describe_timeout(last, wait_s)",
+        old="status, problem = HTTP_STATUS_CHANGE_TIMED_OUT, describe_timeout(last, wait_s)",
+        new="status, problem = HTTP_STATUS_CHANGE_IN_PROGRESS, describe_timeout(last, wait_s)",
         tests=_OPERATING,
     ),
     Fault(
@@ -70,7 +72,7 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: each client that waits asks the cluster by itself",
         file="web/api/write_operations.py",
-        old="if (directory, has_others) not in _pending_host_polls:",
+        old="if (directory, has_others) not in _scheduled_host_status_polls:",
         new="if True:",
         tests=_OPERATING,
     ),
@@ -97,19 +99,24 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
         name="changes: nobody has restarted a member",
         file="daemon/root/operator_requests.py",
         old=(
-            "command = CommandMembers(\n"
+            "command = MemberCommandMessage(\n"
             "                command=request.command, members=members, requested_by=request.by, backup_"
             "job_history=record\n"
             "            )"
         ),
-        new="command = CommandMembers(command=request.command, members=members, backup_job_history=record)",
+        new="command = MemberCommandMessage(command=request.command, members=members, backup_job_history=record)",
         tests=_OPERATING,
     ),
     Fault(
         name="changes: a rolling restart is always by hand",
         file="core/agent/group.py",
-        old="rollout = Rollout(reason=event.reason, remaining_members=names, number=self._state.rollout.number + 1)",
-        new="rollout = Rollout(remaining_members=names, number=self._state.rollout.number + 1)",
+        old=(
+            "reason=event.reason,\n"
+            "                    remaining_members=names,\n"
+            "                    rolling_restart_count=self._agent_state.rollout.rolling_restart_count "
+            "+ 1,"
+        ),
+        new="remaining_members=names, rolling_restart_count=self._agent_state.rollout.rolling_restart_count + 1",
         tests=_OPERATING,
     ),
     Fault(

@@ -37,8 +37,8 @@ FAULTS_OF_CLIENTS = (
     Fault(
         name="client: a call is retried after any failure",
         file="client/routing.py",
-        old="if code is not grpc.StatusCode.UNAVAILABLE or not self._can_repeat:",
-        new="if not self._can_repeat:",
+        old="if code is not grpc.StatusCode.UNAVAILABLE or not self._can_resend_request:",
+        new="if not self._can_resend_request:",
         tests=_CALLS,
     ),
     Fault(
@@ -55,10 +55,10 @@ FAULTS_OF_CLIENTS = (
             "idle = [\n"
             "                one\n"
             "                for one in self._active_channels.values()\n"
-            "                if not one.running_calls and now - one.idle_since > self._idle_s\n"
+            "                if not one.running_calls and now - one.idle_since > self._idle_timeout_s\n"
             "            ]"
         ),
-        new="idle = [one for one in self._active_channels.values() if now - one.idle_since > self._idle_s]",
+        new="idle = [one for one in self._active_channels.values() if now - one.idle_since > self._idle_timeout_s]",
         tests=_CHOICE,
     ),
     Fault(

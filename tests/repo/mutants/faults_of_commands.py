@@ -21,15 +21,15 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="commands: a member that was given up is no failure beside others that serve",
         file="operations/waiting/outcome.py",
-        old="if _has_goal_with_progress(states, GoalProgress.FAILED):",
-        new="if not _has_goal_with_progress(states, GoalProgress.REACHED):",
+        old="if _is_any_goal_in_state(states, GoalProgress.FAILED):",
+        new="if not _is_any_goal_in_state(states, GoalProgress.REACHED):",
         tests=_COMMANDING,
     ),
     Fault(
         name="commands: a rolling restart is waited for as long as any other",
         file="cli/commands/control.py",
-        old="limit_s = timeout_s if rolling else _resolve_timeout(timeout_s)",
-        new="limit_s = _resolve_timeout(timeout_s)",
+        old="limit_s = timeout_s if rolling else _apply_default_wait_timeout(timeout_s)",
+        new="limit_s = _apply_default_wait_timeout(timeout_s)",
         tests=_COMMANDING,
     ),
     Fault(
@@ -167,8 +167,8 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="discover: that nobody serves it looks like success",
         file="cli/commands/discover.py",
-        old="return ExitCode.OK if output.show(build_listing).rows else ExitCode.CONFLICT",
-        new="output.show(build_listing)\n    return ExitCode.OK",
+        old="return ExitCode.OK if output.print_or_watch_listing(build_listing).rows else ExitCode.CONFLICT",
+        new="output.print_or_watch_listing(build_listing)\n    return ExitCode.OK",
         tests=("tests/unit/cli/commands/test_discover_command.py",),
     ),
 )

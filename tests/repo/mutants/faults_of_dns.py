@@ -55,8 +55,13 @@ FAULTS_OF_DNS = (
     Fault(
         name="dns: the addresses lose their order",
         file="adapters/dns/answers.py",
-        old="str(address)) for address in addresses]",
-        new="str(address)) for address in sorted(addresses, key=str)]",
+        old="return [_build_record(name, _select_record_type(address).name, str(address)) for address in addresses]",
+        new=(
+            "return [\n"
+            "        _build_record(name, _select_record_type(address).name, str(address)) for address i"
+            "n sorted(addresses, key=str)\n"
+            "    ]"
+        ),
         tests=_ANSWERS,
     ),
     Fault(
@@ -139,14 +144,14 @@ FAULTS_OF_DNS = (
     Fault(
         name="dns: any number of questions may wait",
         file="adapters/dns/server.py",
-        old="if self._pending_query_count < MAX_PENDING_UDP_QUERIES:",
+        old="if self._unanswered_query_count < MAX_PENDING_UDP_QUERIES:",
         new="if True:",
         tests=("tests/unit/adapters/dns/test_dns_server.py",),
     ),
     Fault(
         name="dns: answered questions stay counted",
         file="adapters/dns/server.py",
-        old="self._pending_query_count -= 1",
+        old="self._unanswered_query_count -= 1",
         new="pass",
         tests=("tests/unit/adapters/dns/test_dns_server.py",),
     ),

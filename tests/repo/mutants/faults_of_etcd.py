@@ -19,8 +19,8 @@ FAULTS_OF_ETCD = (
     Fault(
         name="etcd: a change counts as confirmed before it is on the disk",
         file="adapters/etcd/store.py",
-        old="connection.confirms_writes_before_fsync = is_old and await self._read_sole_member_term() is not None",
-        new="connection.confirms_writes_before_fsync = False and await self._read_sole_member_term() is not None",
+        old="is_old and await self._read_raft_term_if_single_server() is not None",
+        new="False and await self._read_raft_term_if_single_server() is not None",
         tests=("tests/unit/adapters/etcd/test_store_etcd_stale_leader.py",),
     ),
     Fault(
@@ -60,8 +60,8 @@ FAULTS_OF_ETCD = (
     Fault(
         name="etcd: changes are taken again while a host has other data",
         file="core/etcd/damage.py",
-        old="return DataVerdict.CONTINUE if len(known) == 1 else DataVerdict.WAIT",
-        new="return DataVerdict.CONTINUE",
+        old="return DataComparisonVerdict.CONTINUE if len(known) == 1 else DataComparisonVerdict.WAIT",
+        new="return DataComparisonVerdict.CONTINUE",
         tests=_DAMAGE,
     ),
 )

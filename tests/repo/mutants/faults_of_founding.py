@@ -10,11 +10,8 @@ FAULTS_OF_FOUNDING = (
     Fault(
         name="hosts: a member that has forgotten everything takes its old place",
         file="core/etcd/membership.py",
-        old=(
-            "return AdmissionStep() if is_expected and not own.client_urls else AdmissionStep(member_to"
-            "_remove=own.member_id)"
-        ),
-        new="return AdmissionStep() if not own.client_urls else AdmissionStep(member_to_remove=own.member_id)",
+        old="if is_expected and not own.client_urls",
+        new="if not own.client_urls",
         tests=_HOSTS,
     ),
     Fault(
@@ -27,8 +24,8 @@ FAULTS_OF_FOUNDING = (
     Fault(
         name="hosts: a founding that has failed is never given up",
         file="core/etcd/founding.py",
-        old="            own.status is DataStatus.FOUNDING\n",
-        new="            own.status is DataStatus.EMPTY\n",
+        old="            own.status is EtcdDataStatus.FOUNDING\n",
+        new="            own.status is EtcdDataStatus.EMPTY\n",
         tests=_HOSTS,
     ),
     Fault(
@@ -41,7 +38,10 @@ FAULTS_OF_FOUNDING = (
     Fault(
         name="hosts: a new member whose answer was lost waits for a majority that needs it",
         file="core/etcd/founding.py",
-        old="if invites := tuple(each for each, report in answers.items() if ticket in report.admitted_tickets):",
+        old=(
+            "if invites := tuple(each for each, report in answers.items() if ticket in report.bootstrap"
+            "_ids_of_admitted_hosts):"
+        ),
         new="if invites := tuple(each for each, report in answers.items() if ticket in report.hosts):",
         tests=_HOSTS,
     ),

@@ -36,13 +36,8 @@ FAULTS_OF_GUARDS = (
     Fault(
         name="seal: a sender is forgotten while its frames are fresh",
         file="transport/sealing.py",
-        old=(
-            "if (\n"
-            "                len(self._windows_by_sender) < MAX_TRACKED_SENDERS\n"
-            "                and oldest.last_received_at > now - MAX_FRAME_AGE_S - self._skew_s\n"
-            "            ):"
-        ),
-        new=("if len(self._windows_by_sender) < MAX_TRACKED_SENDERS and oldest.last_received_at > now - self._skew_s:"),
+        old="and oldest.last_received_at > now - MAX_FRAME_AGE_S - self._max_clock_skew_s",
+        new="and oldest.last_received_at > now - self._max_clock_skew_s",
         tests=("tests/unit/transport/test_sealing.py",),
     ),
     Fault(
@@ -127,7 +122,7 @@ FAULTS_OF_GUARDS = (
     Fault(
         name="tls: clients need no certificate",
         file="adapters/connections/tls.py",
-        old="self._files.ca_file is not None,",
+        old="self._tls_file_paths.ca_file is not None,",
         new="False,",
         tests=("tests/unit/adapters/connections/test_tls.py",),
     ),

@@ -17,8 +17,8 @@ FAULTS_OF_HISTORIES = (
     Fault(
         name="histories: a write that was not answered is repeated without a condition",
         file="core/peers/slots.py",
-        old="return (*self.operations, put), (own, *self.conditions)",
-        new="return (*self.operations, put), self.conditions",
+        old="return (*self.operations, put), (own, *self.transaction_conditions)",
+        new="return (*self.operations, put), self.transaction_conditions",
         tests=_HISTORIES,
     ),
 )

@@ -36,8 +36,8 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="inquiry: a silent host is waited for without end",
         file="core/hosts/inquiry.py",
-        old="return not self.awaited_hosts or now >= self.deadline",
-        new="return not self.awaited_hosts",
+        old="return not self.hosts_yet_to_answer or now >= self.deadline",
+        new="return not self.hosts_yet_to_answer",
         tests=_INQUIRY,
     ),
     Fault(
@@ -76,7 +76,7 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="convention: a host that stood still takes the others for lost",
         file="transport/convention.py",
-        old="self._grant_grace_period(now)",
+        old="self._extend_heartbeat_deadlines(now)",
         new="pass",
         tests=_CONVENTION,
     ),
@@ -153,33 +153,28 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="messages: a host of the first release gets a class that it does not know",
         file="transport/wire.py",
-        old="if name in _CLASSES_NOT_IN_V1 and self._version != UNKNOWN_VERSION:",
-        new="if name in _CLASSES_NOT_IN_V1 and self._version == 7:",
+        old="if name in _CLASSES_NOT_IN_V1 and self._receiver_protocol_version != UNKNOWN_VERSION:",
+        new="if name in _CLASSES_NOT_IN_V1 and self._receiver_protocol_version == 7:",
         tests=("tests/unit/transport/test_wire_messages.py",),
     ),
     Fault(
         name="agreement: a first declaration brings back what a change has removed",
         file="core/hosts/agreement.py",
         old=(
-            "raised = {\n"
-            "        item: count\n"
-            "        for item, count in own.count_by_item.items()\n"
-            "        if item not in agreement.changed_items and count > agreement.count_by_item.get(ite"
-            "m, 0)\n"
-            "    }"
+            "if item not in agreement.hosts_and_agents_set_by_change\n"
+            "        and count > agreement.count_by_host_or_agent.get(item, 0)"
         ),
-        new=(
-            "raised = {item: count for item, count in own.count_by_item.items() if count > agreement.co"
-            "unt_by_item.get(item, 0)}"
-        ),
+        new="if count > agreement.count_by_host_or_agent.get(item, 0)",
         tests=_CONFIGURATIONS,
     ),
     Fault(
         name="agreement: a rollback takes members from other hosts",
         file="core/hosts/agreement.py",
         old=(
-            "held = {name: counts.get(item, 0) for name, counts in others.items() if is_old and item !="
-            " _HOST_PREFIX + name}"
+            "held = {\n"
+            "            name: counts.get(item, 0) for name, counts in others.items() if is_old and ite"
+            "m != _HOST_KEY_PREFIX + name\n"
+            "        }"
         ),
         new="held = {name: counts.get(item, 0) for name, counts in others.items() if False}",
         tests=_CONFIGURATIONS,
@@ -206,7 +201,7 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="agreement: a host that is not listed keeps the coordination",
         file="core/hosts/roles.py",
-        old="if found is None or self.is_host_not_in_agreement(found.value):",
+        old="if found is None or self.is_host_excluded_from_cluster(found.value):",
         new="if found is None:",
         tests=_CONFIGURATIONS,
     ),

@@ -11,8 +11,10 @@ FAULTS_OF_HUNG_PATHS = (
     Fault(
         name="hung: a late call blocks no path below it",
         file="util/bounded.py",
-        old=""" or subject.startswith(f"{self.subject.rstrip('/')}/")""",
-        new="",
+        old=(
+            "is_below = subject == self.path_or_service or subject.startswith(f\"{self.path_or_service.rstrip('/')}/\")"
+        ),
+        new="is_below = subject == self.subject",
         tests=_FILES,
     ),
     Fault(
@@ -32,7 +34,7 @@ FAULTS_OF_HUNG_PATHS = (
     Fault(
         name="hung: a guessed number overwrites the history",
         file="adapters/records/history.py",
-        old="if each.number not in self._provisional_entry_numbers or each.number not in written:",
+        old="if each.number not in self._guessed_entry_numbers or each.number not in written:",
         new="if True:",
         tests=_FILES,
     ),
@@ -53,15 +55,15 @@ FAULTS_OF_HUNG_PATHS = (
     Fault(
         name="hung: a status does not ask the carrier",
         file="daemon/root/publisher.py",
-        old="self._children.check_liveness(name)",
+        old="self._child_actors.check_liveness(name)",
         new="pass",
         tests=_SILENCE,
     ),
     Fault(
         name="hung: the reports of an ended supervisor stay current",
         file="core/tree/silence.py",
-        old="if name in before.silent_supervisors or now >= ended[name] + FIRST_REPORT_TIMEOUT_S:",
-        new="if name in before.silent_supervisors:",
+        old="if name in before.unresponsive_since_by_supervisor or now >= ended[name] + FIRST_REPORT_TIMEOUT_S:",
+        new="if name in before.unresponsive_since_by_supervisor:",
         tests=_SILENCE,
     ),
 )

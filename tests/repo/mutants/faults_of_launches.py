@@ -23,7 +23,8 @@ FAULTS_OF_LAUNCHES = (
             "            (\n"
             "                file\n"
             "                for file, content in contents.items()\n"
-            "                if self.is_open_for_writing(file) or _has_other_content(file, content)\n"
+            "                if self.is_open_for_writing(file) or _differs_from_expected_content(file, "
+            "content)\n"
             "            ),\n"
             "            None,\n"
             "        )"
@@ -55,14 +56,17 @@ FAULTS_OF_LAUNCHES = (
     Fault(
         name="launches: the watch forgets the files that a launch has refused",
         file="daemon/launcher/configuration_source.py",
-        old="self._files.mark_files_changed()",
+        old="self._file_change_detector.mark_files_changed()",
         new="pass",
         tests=_FILES,
     ),
     Fault(
         name="launches: a boot ends all secrets",
         file="adapters/records/kept_secrets.py",
-        old=("bounded.write_with_timeout(persistent_directory, _write_persistent_files, persistent_directory, wanted)"),
+        old=(
+            "bounded.write_with_timeout(persistent_directory, _write_persistent_secret_files, persisten"
+            "t_directory, wanted)"
+        ),
         new="pass",
         tests=_BOOT,
     ),

@@ -36,7 +36,7 @@ FAULTS_OF_LOGS = (
     Fault(
         name="times: a rotated log loses its own",
         file="adapters/output/write_times.py",
-        old="self._hand_index_to_rotated_file(rotated)",
+        old="self._move_index_to_rotated_log(rotated)",
         new="pass",
         tests=_TIMES,
     ),

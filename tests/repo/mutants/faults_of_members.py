@@ -26,8 +26,11 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="an error counts although the program went on after it",
         file="core/member/last_error.py",
-        old="elif line.kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_LINES_AFTER_ERROR:",
-        new="elif (others := others + 1) > _MAX_LINES_AFTER_ERROR:",
+        old=(
+            "elif line.severity_kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_HINT_LINES_"
+            "AFTER_ERROR_LINE:"
+        ),
+        new="elif (others := others + 1) > _MAX_HINT_LINES_AFTER_ERROR_LINE:",
         tests=("tests/unit/core/member/test_last_error.py",),
     ),
     Fault(
@@ -123,15 +126,15 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="never killed after the deadline",
         file="core/member/lifecycle.py",
-        old="late = replace(member, deadline=None)\n            return _kill_process(late, now)",
-        new="return replace(member, deadline=None), ()",
+        old="late = replace(member, state_deadline=None)\n            return _kill_process(late, now)",
+        new="return replace(member, state_deadline=None), ()",
         tests=_MEMBERS,
     ),
     Fault(
         name="killed only once",
         file="core/member/lifecycle.py",
-        old="killed = replace(member, state=MemberState.STOPPING, deadline=now + KILL_RETRY_DELAY_S)",
-        new="killed = replace(member, state=MemberState.STOPPING, deadline=None)",
+        old="killed = replace(member, state=MemberState.STOPPING, state_deadline=now + KILL_RETRY_DELAY_S)",
+        new="killed = replace(member, state=MemberState.STOPPING, state_deadline=None)",
         tests=_MEMBERS,
     ),
     Fault(
@@ -195,8 +198,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a degraded member gets no second deadline",
         file="core/member/lifecycle.py",
-        old="again = replace(member, is_check_pending=True, deadline=now + rules.probe_interval_s)",
-        new="again = replace(member, is_check_pending=True, deadline=None)",
+        old="again = replace(member, is_health_recheck_pending=True, state_deadline=now + rules.probe_interval_s)",
+        new="again = replace(member, is_health_recheck_pending=True, state_deadline=None)",
         tests=_MEMBERS,
     ),
     Fault(
@@ -258,31 +261,28 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a stopped member does not stay stopped",
         file="core/member/lifecycle.py",
-        old=(
-            "member,\n"
-            "        should_run=False,\n"
-            "        is_restart_planned=False,\n"
-            "        is_stop_forced=forced,\n"
-            "        afterwards=fact.final_state,\n"
-            "        has_failed_run=False,"
-        ),
-        new=(
-            "member, is_restart_planned=False, is_stop_forced=forced, afterwards=fact.final_state, has_failed_run=False"
-        ),
+        old="        should_run=False,\n",
+        new="",
         tests=_MEMBERS,
     ),
     Fault(
         name="a stop during the start is forgotten",
         file="core/member/lifecycle.py",
-        old=("return _kill_process(running, now) if member.is_stop_forced else _send_stop_signal(running, now, rules)"),
+        old=(
+            "return (\n"
+            "            _kill_process(running, now)\n"
+            "            if member.should_kill_without_stop_signal\n"
+            "            else _send_stop_signal(running, now, rules)\n"
+            "        )"
+        ),
         new="return running, ()",
         tests=_MEMBERS,
     ),
     Fault(
         name="deadline is due one instant late",
         file="core/member/lifecycle.py",
-        old="            if member.deadline is None or now < member.deadline:",
-        new="            if member.deadline is None or now <= member.deadline:",
+        old="if member.state_deadline is None or now < member.state_deadline:",
+        new="if member.state_deadline is None or now <= member.state_deadline:",
         tests=_MEMBERS,
     ),
     Fault(
@@ -337,7 +337,7 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="shared port: the process beside gets connections before the right one listens",
         file="adapters/health/grpc_health.py",
-        old="            self._explain_unreachable = relay.explain_unreachable\n",
+        old="            self._explain_unreachable_callback = relay.explain_unreachable\n",
         new="",
         tests=_SHARED_PORTS,
     ),

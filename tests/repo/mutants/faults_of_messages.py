@@ -18,8 +18,8 @@ FAULTS_OF_MESSAGES = (
     Fault(
         name="messages: a message is forgotten when its sender gives up",
         file="cluster/inbox.py",
-        old='heappush(self._key_expiries, (envelope["until"] + DEDUPLICATION_RETENTION_S, key))',
-        new='heappush(self._key_expiries, (envelope["until"], key))',
+        old='heappush(self._message_key_expiry_heap, (envelope["until"] + DEDUPLICATION_RETENTION_S, key))',
+        new='heappush(self._message_key_expiry_heap, (envelope["until"], key))',
         tests=_ONE_MACHINE,
     ),
     Fault(

@@ -25,21 +25,26 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="offers: the members of a removed agent do not count",
         file="daemon/root/offer_inquiries.py",
-        old="each.replaced + leaving[each.service]",
-        new="each.replaced",
+        old=(
+            "questions = tuple(\n"
+            "            replace(each, replaced=each.replaced + leaving[each.service]) for each in want"
+            "ed.offer_queries\n"
+            "        )"
+        ),
+        new="questions = tuple(replace(each, replaced=each.replaced) for each in wanted.offer_queries)",
         tests=_TREE,
     ),
     Fault(
         name="offers: only the first frontend is asked",
         file="daemon/root/offer_inquiries.py",
-        old="self._plans.spec, self._plans.balancers",
-        new="self._plans.spec, self._plans.balancers[:1]",
+        old="spec, names = self._child_actor_planner.spec, self._child_actor_planner.balancers",
+        new="spec, names = self._child_actor_planner.spec, self._child_actor_planner.balancers[:1]",
         tests=_TREE,
     ),
     Fault(
         name="offers: the next supervisor forgets what is unconfirmed",
         file="adapters/records/state_file.py",
-        old='"unconfirmed": sorted(group.pending_offers.unconfirmed_members),',
+        old='"unconfirmed": sorted(group.pending_balancer_offers.members_not_yet_offered),',
         new='"unconfirmed": [],',
         tests=_TREE,
     ),
@@ -72,8 +77,8 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="failing calls: a doubt holds up no commit",
         file="core/agent/trial.py",
-        old="if trial.unproven_switch_times or trial.seems_to_raise_error_rate:",
-        new="if trial.unproven_switch_times:",
+        old="if trial.switch_time_by_unproven_member or trial.seems_to_raise_error_rate:",
+        new="if trial.switch_time_by_unproven_member:",
         tests=_CALLS,
     ),
     Fault(
@@ -98,7 +103,7 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="failing calls: the old version's latest calls do not count",
         file="core/agent/failing_calls.py",
-        old="if not _has_higher_error_rate(own, old.recent_calls, old.margin):",
+        old="if not _has_higher_error_rate(own, old.recent_call_counts, old.tolerated_error_rate_difference):",
         new="if False:",
         tests=_CALLS,
     ),
@@ -113,8 +118,11 @@ FAULTS_OF_OFFERS = (
         name="failing calls: the next supervisor forgets the old version",
         file="adapters/records/state_file.py",
         old=(
-            '"former_calls": {service: list(calls) for service, calls in group.call_monitor.final_old_v'
-            "ersion_calls.items()},"
+            '"former_calls": {\n'
+            "            service: list(calls)\n"
+            "            for service, calls in group.error_rate_monitor.call_counts_of_stopped_old_vers"
+            "ion.items()\n"
+            "        },"
         ),
         new='"former_calls": {service: list(calls) for service, calls in ()},',
         tests=_CALLS,

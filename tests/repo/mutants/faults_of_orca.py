@@ -46,12 +46,13 @@ FAULTS_OF_ORCA = (
         name="balancing: long calls skip the balancer although other hosts call, too",
         file="client/choice.py",
         old=(
-            "self._is_sole_client_host = (\n"
-            "            is_explained and self._recent_host_calls >= SOLE_CLIENT_CALL_FRACTION * self._"
-            "recent_service_calls\n"
+            "self._is_only_host_calling_service = (\n"
+            "            is_explained\n"
+            "            and self._recent_call_count_of_this_host\n"
+            "            >= MIN_CALL_FRACTION_OF_ONLY_CLIENT * self._recent_call_count_of_all_hosts\n"
             "        )"
         ),
-        new="self._is_sole_client_host = is_explained",
+        new="self._is_only_host_calling_service = is_explained",
         tests=("tests/unit/client/test_client_choice.py",),
     ),
     Fault(
@@ -87,10 +88,12 @@ FAULTS_OF_ORCA = (
         name="balancing: members that fail alike are ejected",
         file="core/balancing/ejection.py",
         old=(
-            "siblings = compared = self._healthy_member_calls.subtract(run.healthy_calls_at_start).subt"
-            "ract(run.member_calls)"
+            "siblings = compared = self._healthy_members_call_counts.subtract(run.service_calls_at_firs"
+            "t_failure).subtract(\n"
+            "            run.member_calls\n"
+            "        )"
         ),
-        new="siblings = compared = CallCounts(self._healthy_member_calls.ended, 0)",
+        new="siblings = compared = CallCounts(self._healthy_members_call_counts.ended, 0)",
         tests=("tests/unit/core/balancing/test_ejection.py",),
     ),
 )

@@ -19,11 +19,13 @@ FAULTS_OF_PEERS = (
         name="peers: late requests of the daemon before take effect",
         file="core/peers/own_member.py",
         old=(
-            "HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.daemon_key_revision)\n    )"
+            "HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.lease_takeov"
+            "er_revision)\n"
+            "    )"
         ),
         new=(
-            "HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.daemon_key_r"
-            "evision)\n"
+            "HasRevision(key=keys.build_daemon_key(state.lease.number), mod_revision=state.lease_takeov"
+            "er_revision)\n"
             "    )\n"
             "    conditions.pop()"
         ),
@@ -33,16 +35,20 @@ FAULTS_OF_PEERS = (
         name="peers: a leader goes on before the requests of the daemon before are known",
         file="core/peers/own_member.py",
         old=(
-            "if not local.is_connected or local.end_reason or state.is_taking_over_lease or not (local."
-            "has_joined or is_own):"
+            "if (\n"
+            "        not local.is_connected\n"
+            "        or local.membership_end_reason\n"
+            "        or state.is_taking_over_lease\n"
+            "        or not (local.has_joined or is_own)\n"
+            "    ):"
         ),
-        new="if not local.is_connected or local.end_reason or not (local.has_joined or is_own):",
+        new="if not local.is_connected or local.membership_end_reason or not (local.has_joined or is_own):",
         tests=_TERMS,
     ),
     Fault(
         name="peers: a lease that etcd confirms at its end has all its keys",
         file="core/peers/session.py",
-        old="return replace(state, is_listed_since_lease_lapse=False), [], ()",
+        old="return replace(state, has_reread_keys_after_lease_loss=False), [], ()",
         new="return state, [], ()",
         tests=_TERMS,
     ),
@@ -84,10 +90,11 @@ FAULTS_OF_PEERS = (
             "            local,\n"
             "            is_heartbeat_answered=True,\n"
             "            token=token,\n"
-            "            leads_until=max(local.leads_until, until) if leads else local.leads_until,\n"
+            "            leadership_expires_at=max(local.leadership_expires_at, until) if leads else lo"
+            "cal.leadership_expires_at,\n"
             "        )"
         ),
-        new="local = replace(local, is_heartbeat_answered=True, token=token, leads_until=0.0)",
+        new="local = replace(local, is_heartbeat_answered=True, token=token, leadership_expires_at=0.0)",
         tests=_TERMS,
     ),
     Fault(
@@ -107,10 +114,10 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: all members are looked at after each change",
         file="core/peers/session.py",
-        old="local = replace(local, next_change_at=now, retry_delay_s=0.0, awaited_revision=event.revision)",
+        old="local = replace(local, next_transaction_at=now, retry_delay_s=0.0, last_write_revision=event.revision)",
         new=(
-            "local = replace(local, next_change_at=now, retry_delay_s=0.0, awaited_revision=event.revis"
-            "ion)\n"
+            "local = replace(local, next_transaction_at=now, retry_delay_s=0.0, last_write_revision=eve"
+            "nt.revision)\n"
             "        return state.with_local_member(number, local), [], tuple(state.local_members)"
         ),
         tests=_MANY,
@@ -118,8 +125,8 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: a host is lost after one late answer",
         file="core/peers/host_watch.py",
-        old="if answer is known.state or 0 < misses < MISSED_CHECKS_UNTIL_HOST_LOST:",
-        new="if answer is known.state or 0 < misses < 1:",
+        old="if answer is known.etcd_host_state or 0 < misses < MISSED_CHECKS_UNTIL_HOST_LOST:",
+        new="if answer is known.etcd_host_state or 0 < misses < 1:",
         tests=("tests/unit/core/peers/test_peers_host_watch.py",),
     ),
     Fault(

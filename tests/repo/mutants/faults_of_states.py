@@ -11,42 +11,47 @@ FAULTS_OF_STATES = (
     Fault(
         name="states: a refused write takes effect when an earlier request arrives",
         file="core/peers/slots.py",
-        old="if not self.has_unanswered_request:",
+        old="if not self.has_unanswered_attempt:",
         new="if True:",
         tests=_MODEL,
     ),
     Fault(
         name="states: a closed write counts as written",
         file="core/peers/slots.py",
-        old="return WriteResult(slot=slot, revision=found.mod_revision if found.value == WritePhase.WRITE else 0)",
-        new="return WriteResult(slot=slot, revision=found.mod_revision)",
+        old=(
+            "return ExactlyOnceWriteResult(\n"
+            "            guard_key=slot, revision=found.mod_revision if found.value == ExactlyOnceWrite"
+            "Phase.WRITE else 0\n"
+            "        )"
+        ),
+        new="return ExactlyOnceWriteResult(guard_key=slot, revision=found.mod_revision)",
         tests=_MODEL,
     ),
     Fault(
         name="states: a write takes effect with each request",
         file="core/peers/slots.py",
-        old="(own, *self.conditions)",
-        new="self.conditions",
+        old="return (*self.operations, put), (own, *self.transaction_conditions)",
+        new="return (*self.operations, put), self.transaction_conditions",
         tests=_MODEL,
     ),
     Fault(
         name="states: a write of unknown outcome undoes a later one",
         file="peers/states.py",
-        old="while self._write_slots.unresolved_slots:",
+        old="while self._write_slot_pool.retired_keys:",
         new="while False:",
         tests=_MODEL,
     ),
     Fault(
         name="states: late requests of the daemon before take effect",
         file="peers/states.py",
-        old="return _WriteAttemptResult(error=error)",
-        new="return _WriteAttemptResult(error=error)\n        conditions.pop()",
+        old="return _StateWriteAttemptResult(error=error)",
+        new="return _StateWriteAttemptResult(error=error)\n        conditions.pop()",
         tests=_MODEL,
     ),
     Fault(
         name="states: a write for which a member has not waited undoes a later one",
         file="peers/states.py",
-        old="self._write_slots = self._write_slots.abandon(slot)",
+        old="self._write_slot_pool = self._write_slot_pool.retire_after_unknown_outcome(slot)",
         new="pass",
         tests=_MODEL,
     ),
@@ -81,11 +86,11 @@ FAULTS_OF_STATES = (
     Fault(
         name="states: transact does not depend on a missing key that it only read",
         file="cluster/draft.py",
-        old="return {key: self._entries[key][1] if key in self._entries else 0 for key in self._values}",
+        old="return {key: self._entries[key][1] if key in self._entries else 0 for key in self._accessed_values}",
         new=(
             "return {\n"
             "            key: self._entries[key][1] if key in self._entries else 0\n"
-            "            for key in self._values\n"
+            "            for key in self._accessed_values\n"
             "            if key in self._entries or key in self._assigned_keys\n"
             "        }"
         ),

@@ -64,8 +64,16 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="rest_for_one restarts the members before",
         file="core/agent/group.py",
-        old="else order[order.index(name) + 1 :]",
-        new="else order[: order.index(name)]",
+        old=(
+            "others = (\n"
+            "            order if self._supervision_settings.strategy is Strategy.ONE_FOR_ALL else orde"
+            "r[order.index(name) + 1 :]\n"
+            "        )"
+        ),
+        new=(
+            "others = order if self._supervision_settings.strategy is Strategy.ONE_FOR_ALL else order[:"
+            " order.index(name)]"
+        ),
         tests=_MEMBERS,
     ),
     Fault(
@@ -85,14 +93,16 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="the gate is open from the start",
         file="core/agent/group.py",
-        old='self._enter_phase(AgentPhase.RUNNING if self._state.can_start_members else AgentPhase.WAITING, "")',
+        old=(
+            'self._enter_phase(AgentPhase.RUNNING if self._agent_state.can_start_members else AgentPhase.WAITING, "")'
+        ),
         new='self._enter_phase(AgentPhase.RUNNING, "")',
         tests=_MEMBERS,
     ),
     Fault(
         name="incarnations start over when a member comes back",
         file="core/agent/group.py",
-        old="last = self._state.retired_incarnations.get(name, 0)",
+        old="last = self._agent_state.retired_incarnations.get(name, 0)",
         new="last = 0",
         tests=_MEMBERS,
     ),
@@ -122,12 +132,11 @@ FAULTS_OF_SUPERVISION = (
         file="core/agent/trial.py",
         old=(
             "now = kept | {\n"
-            "            name: self.target_fingerprints[name]\n"
-            "            for name in self.switch_time_by_member\n"
-            "            if name in self.target_fingerprints\n"
+            "            name: self.new_fingerprints[name] for name in self.switch_time_by_member if na"
+            "me in self.new_fingerprints\n"
             "        }"
         ),
-        new="now = kept | {name: self.target_fingerprints[name] for name in self.target_fingerprints}",
+        new="now = kept | {name: self.new_fingerprints[name] for name in self.new_fingerprints}",
         tests=_TRIAL,
     ),
     Fault(
@@ -137,8 +146,10 @@ FAULTS_OF_SUPERVISION = (
             "return (\n"
             "        left\n"
             "        if trial.max_members is None\n"
-            "        else max(0, min(left, trial.max_members - sum(map(trial.changes_member, trial.swit"
-            "ch_time_by_member))))\n"
+            "        else max(\n"
+            "            0, min(left, trial.max_members - sum(map(trial.is_member_new_or_changed, trial"
+            ".switch_time_by_member)))\n"
+            "        )\n"
             "    )"
         ),
         new="return left if trial.max_members is None else max(0, left)",
@@ -147,7 +158,7 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="a change: the number of a failed successor is given again",
         file="core/agent/group.py",
-        old="return max(*own, self._state.retired_incarnations.get(name, 0), 0)",
+        old="return max(*own, self._agent_state.retired_incarnations.get(name, 0), 0)",
         new="return max(*own, 0)",
         tests=_TRIAL,
     ),
@@ -239,16 +250,19 @@ FAULTS_OF_SUPERVISION = (
         name="members that restart together are forgotten",
         file="core/agent/group.py",
         old=(
-            "self._state = replace(self._state, held_members=self._state.held_members | {name} | frozenset(companions))"
+            "self._agent_state = replace(\n"
+            "            self._agent_state, held_members=self._agent_state.held_members | {name} | froz"
+            "enset(companions)\n"
+            "        )"
         ),
-        new="self._state = replace(self._state, held_members=self._state.held_members)",
+        new="self._agent_state = replace(self._agent_state, held_members=self._agent_state.held_members)",
         tests=_MEMBERS,
     ),
     Fault(
         name="restarts of a group count once for each member",
         file="core/agent/group.py",
-        old="if notice.member_id in self._state.held_members:",
-        new="if notice.member_id in self._state.held_members and self._rules.intensity is None:",
+        old="if notice.member_id in self._agent_state.held_members:",
+        new=("if notice.member_id in self._agent_state.held_members and self._supervision_settings.intensity is None:"),
         tests=_MEMBERS,
     ),
     Fault(
@@ -261,22 +275,27 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="companions end in order, not in reverse",
         file="core/agent/group.py",
-        old="self._dispatch_to_members(reversed(companions), ReplaceRequested(reason=reason))",
-        new="self._dispatch_to_members(companions, ReplaceRequested(reason=reason))",
+        old="self._send_event_to_member_state_machines(reversed(companions), ReplaceRequested(reason=reason))",
+        new="self._send_event_to_member_state_machines(companions, ReplaceRequested(reason=reason))",
         tests=_MEMBERS,
     ),
     Fault(
         name="rest_for_one restarts all members",
         file="core/agent/group.py",
-        old="others = order if self._rules.strategy is Strategy.ONE_FOR_ALL else order[order.index(name) + 1 :]",
+        old=(
+            "others = (\n"
+            "            order if self._supervision_settings.strategy is Strategy.ONE_FOR_ALL else orde"
+            "r[order.index(name) + 1 :]\n"
+            "        )"
+        ),
         new="others = order",
         tests=_MEMBERS,
     ),
     Fault(
         name="members of an agent that gave up are not stopped",
         file="core/agent/group.py",
-        old='others, StopRequested(reason=f"{reason}; agent given up", final_state=MemberState.FAILED)',
-        new='others[:0], StopRequested(reason=f"{reason}; agent given up", final_state=MemberState.FAILED)',
+        old='others, StopRequested(reason=f"{reason}; agent given up", state_after_stop=MemberState.FAILED)',
+        new='others[:0], StopRequested(reason=f"{reason}; agent given up", state_after_stop=MemberState.FAILED)',
         tests=_MEMBERS,
     ),
     Fault(

@@ -13,8 +13,8 @@ FAULTS_OF_THE_API = (
     Fault(
         name="api: a removed or broken tokens file leaves its tokens valid",
         file="web/api/server.py",
-        old="self._tokens_file_signature, self._tokens = signature, ()",
-        new="self._tokens_file_signature = signature",
+        old="self._last_read_tokens_file_signature, self._tokens_from_file = signature, ()",
+        new="self._last_read_tokens_file_signature = signature",
         tests=("tests/e2e/api/test_guards.py",),
     ),
     Fault(
@@ -35,8 +35,10 @@ FAULTS_OF_THE_API = (
         name="api: with `all`, a limited token commands every agent",
         file="web/api/app.py",
         old=(
-            "api_request = replace(api_request, selectors=await run_in_threadpool(resolve_running_selec"
-            "tors, api_request))"
+            "api_request = replace(\n"
+            "            api_request, selectors=await run_in_threadpool(limit_member_selectors_to_token"
+            ", api_request)\n"
+            "        )"
         ),
         new="pass",
         tests=_RIGHTS,
@@ -101,7 +103,7 @@ FAULTS_OF_THE_API = (
     Fault(
         name="api: a limited token does not get the description",
         file="web/api/openapi.py",
-        old="        is_cluster_independent=True,\n",
+        old="        has_no_cluster_data=True,\n",
         new="",
         tests=_DESCRIPTION,
     ),

@@ -54,7 +54,7 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: a failed write is not repeated",
         file="core/registry/registrar.py",
-        old="        dirty_keys=state.dirty_keys | frozenset(event.keys),\n",
+        old="        keys_to_sync=state.keys_to_sync | frozenset(event.keys),\n",
         new="",
         tests=_REGISTRAR,
     ),
@@ -76,13 +76,13 @@ FAULTS_OF_THE_REGISTRY = (
         name="store: keys are not listed again after a compaction",
         file="core/follower.py",
         old="return schedule_relisting(state, event.reason, now + MIN_ETCD_RETRY_DELAY_S), None",
-        new="return schedule_watch_resumption(state, now + MIN_ETCD_RETRY_DELAY_S), None",
+        new="return schedule_etcd_watch_restart(state, now + MIN_ETCD_RETRY_DELAY_S), None",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: an answer to an older request counts",
         file="core/follower.py",
-        old="        case _ if event.number != state.request_number:\n            return state, None\n",
+        old="        case _ if event.number != state.list_or_watch_request_id:\n            return state, None\n",
         new="",
         tests=_REGISTRAR,
     ),
@@ -96,22 +96,28 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: a check finds no lost change",
         file="core/follower.py",
-        old="missing = frozenset(differing.difference(check.keys_delivered_by_watch))",
+        old="missing = frozenset(differing.difference(check.keys_changed_during_check))",
         new="missing: frozenset[str] = frozenset()",
         tests=_FOLLOWER,
     ),
     Fault(
         name="store: a change that overtakes a check counts as lost",
         file="core/follower.py",
-        old="missing = frozenset(differing.difference(check.keys_delivered_by_watch))",
+        old="missing = frozenset(differing.difference(check.keys_changed_during_check))",
         new="missing = frozenset(differing)",
         tests=_FOLLOWER,
     ),
     Fault(
         name="store: keys of other clusters are deleted",
         file="core/registry/registrar.py",
-        old="return not _belongs_in_store(state, key) and stored is not None and stored.lease in state.own_leases",
-        new="return not _belongs_in_store(state, key) and stored is not None",
+        old=(
+            "return (\n"
+            "        not _should_publish_in_etcd(state, key)\n"
+            "        and stored is not None\n"
+            "        and stored.lease in state.current_and_past_lease_ids\n"
+            "    )"
+        ),
+        new="return not _should_publish_in_etcd(state, key) and stored is not None",
         tests=_REGISTRAR,
     ),
     Fault(
@@ -124,14 +130,19 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: keys under live leases of other clusters are overwritten",
         file="core/registry/registrar.py",
-        old="(stored.lease != state.lease and stored.lease in state.own_leases | {NO_LEASE})",
-        new="stored.lease != state.lease",
+        old=(
+            "return stored is None or (\n"
+            "        stored.lease != state.lease and stored.lease in state.current_and_past_lease_ids |"
+            " {NO_LEASE}\n"
+            "    )"
+        ),
+        new="return stored is None or stored.lease != state.lease",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: keys are deleted before all owners have announced",
         file="core/registry/registrar.py",
-        old="if state.has_all_own_registrations and len(removals) < MAX_OPERATIONS:",
+        old="if state.have_all_local_agents_registered and len(removals) < MAX_OPERATIONS:",
         new="if len(removals) < MAX_OPERATIONS:",
         tests=_REGISTRAR,
     ),
@@ -145,7 +156,7 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: locations vanish right after an outage",
         file="core/registry/registrar.py",
-        old="return now < state.keep_vanished_until or _is_outage(state, now)",
+        old="return now < state.post_outage_grace_ends_at or _is_etcd_outage(state, now)",
         new="return False",
         tests=_REGISTRAR,
     ),
@@ -200,8 +211,8 @@ FAULTS_OF_THE_REGISTRY = (
         file="core/balancing/live_view.py",
         old=(
             "return LiveLocation(\n"
-            "            registration=self.registration, health=health, health_detail=detail, busy_rank"
-            "ing_candidate=busy\n"
+            "            registration=self.registration, health=health, health_detail=detail, fallback_"
+            "candidate_while_busy=busy\n"
             "        )"
         ),
         new="return replace(self, health=health, health_detail=detail)",
@@ -217,8 +228,8 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="view: hand-outs do not count",
         file="core/balancing/live_view.py",
-        old="groups, total = self.time_buckets, self.total + times",
-        new="groups, total = self.time_buckets, self.total",
+        old="groups, total = self.counts_per_time_bucket, self.total + times",
+        new="groups, total = self.counts_per_time_bucket, self.total",
         tests=_VIEW,
     ),
     Fault(

@@ -10,15 +10,19 @@ FAULTS_OF_THE_SDK = (
     Fault(
         name="sdk: a part of a state from before a broken connection stays",
         file="cluster/state_copy.py",
-        old="self._partial_entries = []\n        self._is_awaiting_full_state = True",
-        new="self._is_awaiting_full_state = True",
+        old=(
+            '"""Return the request line that asks for the whole state, and discard chunks of an interru'
+            'pted load."""\n'
+            "        self._partial_entries = []"
+        ),
+        new=('"""Return the request line that asks for the whole state, and discard chunks of an interrupted load."""'),
         tests=_CONNECTION,
     ),
     Fault(
         name="sdk: a question goes out twice after two broken connections",
         file="cluster/outbox.py",
-        old="if each.is_queued or each.answer is not None:",
-        new="if not each.is_sent or each.answer is not None:",
+        old="if each.is_queued or each.final_answer is not None:",
+        new="if not each.is_sent or each.final_answer is not None:",
         tests=_CONNECTION,
     ),
     Fault(
@@ -38,7 +42,7 @@ FAULTS_OF_THE_SDK = (
     Fault(
         name="sdk: what waits for the daemon may fill the memory",
         file="cluster/outbox.py",
-        old="return self._posted_bytes - self._sent_bytes > MAX_UNSENT_BYTES",
+        old="return self._total_queued_one_way_bytes - self._total_sent_one_way_bytes > MAX_UNSENT_BYTES",
         new="return False",
         tests=_CONNECTION,
     ),

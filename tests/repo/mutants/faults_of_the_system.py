@@ -32,7 +32,7 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="guardian: a new tree does not learn of an agent that was being removed",
         file="daemon/launcher/tree_run.py",
-        old="            removed_agents=deploys.removed_agents,\n",
+        old="            removed_agents_to_stop=deploys.removed_agents,\n",
         new="",
         tests=_GUARDIAN,
     ),
@@ -67,8 +67,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="running: of several clusters the first one is meant",
         file="transport/running_clusters.py",
-        old="meant = select_default_clusters([directory.name for directory in running])",
-        new="meant = select_default_clusters([directory.name for directory in running])[:1]",
+        old="meant = select_default_cluster_candidates([directory.name for directory in running])",
+        new="meant = select_default_cluster_candidates([directory.name for directory in running])[:1]",
         tests=("tests/unit/transport/test_finding_clusters.py",),
     ),
     Fault(
@@ -81,7 +81,7 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="runtime files: a cluster whose files could not be written stays hidden",
         file="daemon/launcher/runtime_files.py",
-        old="            self.retry_at = time.monotonic() + WRITE_RETRY_INTERVAL_S\n",
+        old="            self.next_write_retry_at = time.monotonic() + WRITE_RETRY_INTERVAL_S\n",
         new="",
         tests=("tests/unit/transport/test_finding_clusters.py",),
     ),
@@ -118,7 +118,7 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="root: a command is lost while a supervisor is replaced",
         file="daemon/root/introductions.py",
-        old="for command in self._commands.list_commands_to_resend(name, self._members):",
+        old="for command in self._pending_commands.list_commands_to_resend(name, self._member_views_by_name):",
         new="for command in ():",
         tests=("tests/unit/daemon/root/test_actors_that_die.py",),
     ),
@@ -160,15 +160,15 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="prober: members are checked as before once the checks are configured otherwise",
         file="actors/agent/prober.py",
-        old="if before.request == request:",
-        new="if before.request.incarnation == request.incarnation:",
+        old="if before.watch_request == request:",
+        new="if before.watch_request.incarnation == request.incarnation:",
         tests=_OPERATORS,
     ),
     Fault(
         name="registry: a supervisor that was replaced is listened to",
         file="actors/registry/registry_actor.py",
-        old="return message.epoch < newest",
-        new="return message.epoch < 0",
+        old="return message.registry_connection_number < newest",
+        new="return message.registry_connection_number < 0",
         tests=("tests/unit/daemon/root/test_late_messages.py",),
     ),
     Fault(

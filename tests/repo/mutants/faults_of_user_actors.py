@@ -62,15 +62,18 @@ FAULTS_OF_USER_ACTORS = (
     Fault(
         name="user actors: requests wait for a given-up actor",
         file="core/hosts/finding.py",
-        old="problem = ActorProblem.ENDED",
-        new="problem = ActorProblem.AWAY",
+        old="problem = ActorUnavailableReason.ENDED",
+        new="problem = ActorUnavailableReason.AWAY",
         tests=_FINDING,
     ),
     Fault(
         name="user actors: requests wait for a lost host",
         file="core/hosts/finding.py",
-        old="problem = ActorProblem.LOST if host.state is HostConnectionState.LOST else ActorProblem.AWAY",
-        new="problem = ActorProblem.AWAY",
+        old=(
+            "problem = ActorUnavailableReason.LOST if host.state is HostConnectionState.LOST else Actor"
+            "UnavailableReason.AWAY"
+        ),
+        new="problem = ActorUnavailableReason.AWAY",
         tests=_FINDING,
     ),
     Fault(

@@ -25,8 +25,8 @@ FAULTS_OF_XDS_CALLS = (
     Fault(
         name="xds calls: chance changes weights",
         file="core/balancing/weights.py",
-        old="if abs(steps - member.weight_exponent) > WEIGHT_HYSTERESIS_STEPS + noise_steps:",
-        new="if abs(steps - member.weight_exponent) > WEIGHT_HYSTERESIS_STEPS:",
+        old="if abs(steps - member.weight_steps_above_average) > MIN_STEPS_OFF_TO_CHANGE_WEIGHT + noise_steps:",
+        new="if abs(steps - member.weight_steps_above_average) > MIN_STEPS_OFF_TO_CHANGE_WEIGHT:",
         tests=_WEIGHTS,
     ),
 )

@@ -18,7 +18,7 @@ FAULTS_OF_XDS_RESOURCES = (
     Fault(
         name="xds resources: localities have no weight, so that clients drop them",
         file="adapters/xds/resources.py",
-        old="        group.load_balancing_weight.value = locality.weight\n",
+        old="        group.load_balancing_weight.value = locality.load_balancing_weight\n",
         new="",
         tests=_REAL,
     ),
@@ -39,8 +39,8 @@ FAULTS_OF_XDS_RESOURCES = (
     Fault(
         name="xds resources: a failing member on the client's host keeps all calls",
         file="adapters/xds/control_plane.py",
-        old="overloaded = find_failing_members(members, calls).union(filter(self._traffic.is_full, calls))",
-        new="overloaded = set().union(filter(self._traffic.is_full, calls))",
+        old="overloaded = find_failing_members(members, calls).union(filter(self._traffic_tracker.is_full, calls))",
+        new="overloaded = set().union(filter(self._traffic_tracker.is_full, calls))",
         tests=_BALANCING,
     ),
 )

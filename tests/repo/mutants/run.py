@@ -28,7 +28,6 @@ from importlib.util import cache_from_source
 from pathlib import Path
 
 import pytest
-
 from repo.mutants.faults import FAULTS
 from repo.mutants.planting import ROOT, Fault, StalePatchError
 

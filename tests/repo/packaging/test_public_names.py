@@ -10,7 +10,7 @@ from repo.packaging.public_names import find, list_arguments, read_released
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.adapters.members.processes import ProcessExit
 from quaestor_actors.core.restart import Backoff, Intensity
-from quaestor_actors.util.ports import PortHolder
+from quaestor_actors.util.ports import ListeningProcess
 from quaestor_actors.worker.throughput import Throughput
 
 
@@ -41,7 +41,7 @@ def test__released_names__exist_and_take_their_arguments() -> None:
     [
         (Backoff, "cap_s delay_s factor initial_s jitter stable_s"),
         (Intensity, "limit period_s recent"),
-        (PortHolder, "pid text"),
+        (ListeningProcess, "pid text"),
         (ProcessExit, "code normal peak_bytes reason"),
         (Throughput, "busy ended_per_s failed_per_s"),
         (TreeChanged, "actors agents configuration gone hosts locations members registry said"),

@@ -40,12 +40,12 @@ EXCEPTIONS = {
         _AgentStateJson.former_calls _ConfigurationJson.folder _EntryJson.former _ReceiverJson.letters
         _ScaleDocument.former
         Configuration.folder CookieIdentity.authority GroupDocument.trouble GroupEtcdDocument.trouble
-        HistoryEntry.former HostReportJson.standing EtcdPeerTlsFiles.authority
+        HistoryEntry.former HostReportJson.standing
         warden.py
     """,
     "They are fields or values of the JSON that commands and the API print": """
-        ConfigurationDocument.former CoordinationDocument.trouble HistoryEntryDocument.former
-        MachineLoadDocument.processors MemberDocument.beside OverviewLocationEntry.standing ProblemSeverity.NOTE
+        ConfigurationDocument.former HostCoordinationDocument.trouble HistoryEntryDocument.former
+        MachineUsageDocument.processors MemberDocument.beside OverviewLocationEntry.standing ProblemSeverity.NOTE
         RegistryListDocument.strangers summary.note
     """,
 }

@@ -9,8 +9,8 @@ import pytest
 
 from quaestor_actors.actors.messages.view import ActorView, AgentView, MemberView, RegistryView, TreeView
 from quaestor_actors.chaos.checks import (
-    BALANCER_CHECK_DELAY_S,
-    MAX_STALE_ANSWER_S,
+    BALANCER_RECHECKS_LOCATION_AFTER_S,
+    DEAD_MEMBER_HANDOUT_GRACE_S,
     DiscoveryAnswer,
     StaleAnswerChecker,
     describe_duplicate_members,
@@ -23,7 +23,7 @@ from quaestor_actors.chaos.sampling import (
     MAX_DESCRIPTOR_GROWTH,
     MIN_SAMPLES_FOR_TREND,
     UsageSample,
-    compute_usage_trend,
+    compute_resource_usage_trend,
 )
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
@@ -51,7 +51,7 @@ OTHERS = tuple(
 
 
 def seen(at: float, *processes: ObservedProcess) -> ProcessSnapshot:
-    return ProcessSnapshot(at=at, processes=processes)
+    return ProcessSnapshot(taken_at=at, processes=processes)
 
 
 def answer(asked_at: float, *ports: int) -> DiscoveryAnswer:
@@ -60,12 +60,12 @@ def answer(asked_at: float, *ports: int) -> DiscoveryAnswer:
 
 def judged(*story: ProcessSnapshot | DiscoveryAnswer, judged_since: float = -math.inf) -> list[str]:
     staleness = StaleAnswerChecker(response_timeout_s=TIMEOUT_S)
-    staleness.checks_valid_since = judged_since
+    staleness.answers_must_be_correct_since = judged_since
     wrong: list[str] = []
     for each in story:
         match each:
             case ProcessSnapshot():
-                wrong += staleness.add_snapshot(each)
+                wrong += staleness.check_answers_against_processes(each)
             case DiscoveryAnswer():
                 staleness.add_answer(each)
     return wrong
@@ -111,11 +111,11 @@ def test__answer__names_a_live_member__is_valid() -> None:
 
 
 def test__answer__names_a_dead_member_within_the_limit__is_valid() -> None:
-    assert judged(seen(0, WORKER), seen(1), answer(1 + MAX_STALE_ANSWER_S, PORT), seen(9)) == []
+    assert judged(seen(0, WORKER), seen(1), answer(1 + DEAD_MEMBER_HANDOUT_GRACE_S, PORT), seen(9)) == []
 
 
 def test__answer__names_a_dead_member_later__is_a_violation() -> None:
-    (wrong,) = judged(seen(0, WORKER), seen(1), answer(1.1 + MAX_STALE_ANSWER_S, PORT), seen(9))
+    (wrong,) = judged(seen(0, WORKER), seen(1), answer(1.1 + DEAD_MEMBER_HANDOUT_GRACE_S, PORT), seen(9))
     assert f"names port {PORT}, which had been dead for 2.1 s" in wrong
 
 
@@ -124,14 +124,20 @@ def test__answer__dead_member_is_back_in_the_next_snapshot__is_valid() -> None:
 
 
 def test__answer__names_a_hung_member__is_a_violation_after_the_balancers_timeout() -> None:
-    known_s = MAX_STALE_ANSWER_S + BALANCER_CHECK_DELAY_S + TIMEOUT_S
+    known_s = DEAD_MEMBER_HANDOUT_GRACE_S + BALANCER_RECHECKS_LOCATION_AFTER_S + TIMEOUT_S
     assert judged(seen(0, WORKER), seen(1, HUNG), answer(1 + known_s, PORT), seen(99, HUNG)) == []
     assert judged(seen(0, WORKER), seen(1, HUNG), answer(1.1 + known_s, PORT), seen(99, HUNG)) != []
 
 
 def test__answer__names_a_port_without_a_process_for_long__is_a_violation() -> None:
     assert (
-        judged(seen(0, WORKER), answer(1, 9), seen(1.5, WORKER), answer(1.1 + MAX_STALE_ANSWER_S, 9), seen(9, WORKER))
+        judged(
+            seen(0, WORKER),
+            answer(1, 9),
+            seen(1.5, WORKER),
+            answer(1.1 + DEAD_MEMBER_HANDOUT_GRACE_S, 9),
+            seen(9, WORKER),
+        )
         != []
     )
 
@@ -191,16 +197,16 @@ def test__growth__of_descriptors__is_reported() -> None:
     def series(last: int) -> list[UsageSample]:
         return [UsageSample(descriptors=10 if n < 9 else last, memory_mb=50) for n in range(MIN_SAMPLES_FOR_TREND)]
 
-    assert compute_usage_trend("root", series(10 + MAX_DESCRIPTOR_GROWTH)).growth is None
+    assert compute_resource_usage_trend("root", series(10 + MAX_DESCRIPTOR_GROWTH)).growth is None
     assert "root has 19 descriptors, after at most 10" in (
-        compute_usage_trend("root", series(11 + MAX_DESCRIPTOR_GROWTH)).growth or ""
+        compute_resource_usage_trend("root", series(11 + MAX_DESCRIPTOR_GROWTH)).growth or ""
     )
-    assert compute_usage_trend("root", series(99)[1:]).growth is None
+    assert compute_resource_usage_trend("root", series(99)[1:]).growth is None
 
 
 def test__growth__of_memory__is_reported() -> None:
     samples = [UsageSample(descriptors=10, memory_mb=50 + 2 * n) for n in range(MIN_SAMPLES_FOR_TREND)]
-    assert "MB at the beginning" in (compute_usage_trend("root", samples).growth or "")
+    assert "MB at the beginning" in (compute_resource_usage_trend("root", samples).growth or "")
 
 
 def test__verdict__broken__has_the_command_that_repeats_the_run() -> None:

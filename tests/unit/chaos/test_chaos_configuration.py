@@ -33,14 +33,14 @@ def test__copy__has_other_ports_and_the_same_settings(tmp_path: Path, ports: str
     (original / LOAD_BALANCER_FILE).write_text("loadBalancerConfig: {port: '5150'}\n", encoding=encoding)
     environ = {"PATH": "/bin"}
     copy = copy_configuration(original, folder, name="copy", environ=environ)
-    before, after = load_cluster(original, environ=environ).spec, copy.spec
+    before, after = load_cluster(original, environ=environ).spec, copy.cluster_spec
     assert after.name == "copy"
     assert after.balancer is not None
     assert not {5150, 5161, 5162, 5163} & {after.balancer.port, *after.agents[0].ports}
     assert len(set(after.agents[0].ports)) == 3
     assert after.agents[0].environment == before.agents[0].environment
     assert after.agents[0].arguments == before.agents[0].arguments
-    assert copy.build_valid_variant() != copy.cluster_file_text != copy.build_invalid_variant()
+    assert copy.build_valid_variant() != copy.intact_config_file_text != copy.build_invalid_variant()
 
 
 ONE_FILE = """
@@ -57,7 +57,7 @@ def test__one_file_for_cluster_and_balancer__is_copied_with_other_ports(tmp_path
     original.mkdir()
     folder.mkdir()
     (original / "quaestor.config.yml").write_text(ONE_FILE)
-    spec = copy_configuration(original, folder, name="copy", environ=os.environ).spec
+    spec = copy_configuration(original, folder, name="copy", environ=os.environ).cluster_spec
     assert spec.balancer is not None
     ports = {spec.balancer.port, *spec.agents[0].ports}
     assert len(ports) == 3
@@ -75,6 +75,8 @@ def test__copy__has_the_included_agents_with_their_defaults_and_secrets__but_no_
     (original / "empty.yml").touch()
     (original / "a.env").write_text("A=1")
     (original / "a.env").chmod(0o600)
-    agents = copy_configuration(original, folder, name="copy", environ={"PATH": "/bin", "PORT": "25161"}).spec.agents
+    agents = copy_configuration(
+        original, folder, name="copy", environ={"PATH": "/bin", "PORT": "25161"}
+    ).cluster_spec.agents
     assert [agent.agent_type for agent in agents] == [*(["Own"] if own else []), "Web"]
     assert all(agent.secrets == (("A", "1"),) and agent.ports[0] not in {25160, 25161} for agent in agents)

@@ -14,7 +14,7 @@ from testbed.command_line import quaestor
 
 from quaestor_actors.cli.dispatch import ALIASES, COMMANDS, EXAMPLE_PREFIX
 from quaestor_actors.cli.dispatch import quaestor as root
-from quaestor_actors.cli.suggestions import FOREIGN_COMMANDS_BY_HINT, suggest_command
+from quaestor_actors.cli.suggestions import OTHER_TOOLS_COMMANDS_BY_HINT, suggest_command
 
 
 def verbs() -> Iterator[tuple[str, ...]]:
@@ -133,7 +133,7 @@ def test__word_without_a_command__is_answered_and_not_only_similar(tool: str) ->
 
 
 def test__answers_for_other_tools__name_valid_commands() -> None:
-    named = {line for answer in FOREIGN_COMMANDS_BY_HINT for line in re.findall(r"`quaestor ([^`]+)`", answer)}
+    named = {line for answer in OTHER_TOOLS_COMMANDS_BY_HINT for line in re.findall(r"`quaestor ([^`]+)`", answer)}
     assert len(named) > 20
     for line in named - {"help COMMAND", "help"}:
         parse(shlex.split(line.replace(" N", " 3").replace("HOST:PORT", "localhost:1")))

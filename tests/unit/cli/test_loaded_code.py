@@ -8,7 +8,7 @@ from types import ModuleType
 
 import pytest
 
-from quaestor_actors.cli.loaded_code import LoadedCode
+from quaestor_actors.cli.loaded_code import LoadedCodeSnapshot
 
 
 def test__changed_or_removed_file_of_a_package__is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -17,14 +17,14 @@ def test__changed_or_removed_file_of_a_package__is_noticed(tmp_path: Path, monke
     package = ModuleType("package_of_this_test")
     package.__file__ = str(file)
     monkeypatch.setitem(sys.modules, package.__name__, package)
-    code = LoadedCode()
+    code = LoadedCodeSnapshot()
     assert code.is_current()
 
     upgraded = tmp_path / "new"
     upgraded.write_text("VERSION = 2\n")
     upgraded.replace(file)
     assert not code.is_current()
-    assert LoadedCode().is_current()
+    assert LoadedCodeSnapshot().is_current()
     file.unlink()
     assert not code.is_current()
-    assert not LoadedCode().is_current()
+    assert not LoadedCodeSnapshot().is_current()

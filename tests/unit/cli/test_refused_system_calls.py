@@ -120,14 +120,14 @@ def test__start__is_refused_in_one_line(tmp_path: Path, command: tuple[object, .
     make_cluster(tmp_path)
     ended = run_filtered(tmp_path, action, *command)
     (line,) = (ended.stdout + ended.stderr).splitlines()
-    assert (ended.returncode, "pidfd_open" in line, line.endswith(kernel.KERNEL_REQUIREMENT_TEXT)) == (1, True, True)
+    assert (ended.returncode, "pidfd_open" in line, line.endswith(kernel.KERNEL_REQUIREMENT_MESSAGE)) == (1, True, True)
     assert not [each for each in tmp_path.iterdir() if each.is_dir()]
 
 
 def test__doctor__has_the_finding(tmp_path: Path) -> None:
     ended = run_filtered(tmp_path, KILL, QUAESTOR, "doctor", "-o", "json")
     (finding,) = json.loads(ended.stdout)["findings"]
-    assert (ended.returncode, finding["check"], finding["remedy"]) == (3, "kernel", kernel.KERNEL_REQUIREMENT_TEXT)
+    assert (ended.returncode, finding["check"], finding["remedy"]) == (3, "kernel", kernel.KERNEL_REQUIREMENT_MESSAGE)
 
 
 @pytest.mark.long
@@ -137,6 +137,6 @@ def test__commands_for_a_cluster_outside_the_filter__work_or_say_why_not(tmp_pat
         cluster.launch()
         assert run_filtered(tmp_path, FAIL | errno.EPERM, QUAESTOR, "status").returncode == 0
         (line,) = run_filtered(tmp_path, FAIL | errno.EPERM, QUAESTOR, "down").stderr.splitlines()
-        assert line.endswith(kernel.KERNEL_REQUIREMENT_TEXT)
+        assert line.endswith(kernel.KERNEL_REQUIREMENT_MESSAGE)
     finally:
         cluster.clean_up()

@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from quaestor_actors.client import host_calls, service_watch
-from quaestor_actors.client.choice import MemberPicker
+from quaestor_actors.client.choice import ClientSideMemberPicker
 from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.client.routing import DurationEstimate
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceResponse
@@ -28,7 +28,7 @@ def answer(*members, **settings):
 
 
 def choice_of(*members, **settings):
-    choice = MemberPicker("Worker", HostCallTable("test"))
+    choice = ClientSideMemberPicker("Worker", HostCallTable("test"))
     choice._random.seed(1)
     choice.apply_balancer_answer(answer(*members, **settings), {"near"}, 0.0)
     return choice
@@ -183,7 +183,7 @@ def test__table__shows_the_calls_of_others_until_they_close_or_die(directory, mo
     second.publish_counts(row, running_calls=3, started_calls=12)
     third.close()
     assert (first.count_other_processes_calls(row), first.renew([("a:1", 1)], started_calls=1)[1]) == (3, 1)
-    monkeypatch.setattr(host_calls, "CLAIM_EXPIRY_MS", -1)
+    monkeypatch.setattr(host_calls, "ROW_AND_COLUMN_EXPIRY_MS", -1)
     first.renew([("a:1", 1)], started_calls=1)
     assert first.count_other_processes_calls(row) == 0
     first.close()

@@ -107,18 +107,18 @@ def test__all_paused__are_asked_nevertheless_by_the_end_of_their_pauses() -> Non
 def test__short_timeout_of_the_caller__does_not_pause_the_balancer() -> None:
     rotation = BalancerRotation(2)
     question = BalancerFailover(addresses=("a:1", "b:2"), rotation=rotation, timeout_s=1.0, deadline=0.2)
-    assert question.start_attempt(0.0) == 0.2
+    assert question.start_attempt_and_get_timeout(0.0) == 0.2
     question.record_failure(0, failed_call(grpc.StatusCode.DEADLINE_EXCEEDED), 0.2)
     assert isinstance(question.build_final_error(0.2), DiscoveryTimeoutError)
     with pytest.raises(DiscoveryTimeoutError, match=r"a:1: too slow$"):
-        question.start_attempt(0.2)
+        question.start_attempt_and_get_timeout(0.2)
     assert rotation.choose_balancer_order(0.2)[0] == 0
 
 
 def test__slow_balancer__is_paused() -> None:
     rotation = BalancerRotation(2)
     question = BalancerFailover(addresses=("a:1", "b:2"), rotation=rotation, timeout_s=1.0, deadline=math.inf)
-    assert question.start_attempt(0.0) == 1.0
+    assert question.start_attempt_and_get_timeout(0.0) == 1.0
     question.record_failure(0, failed_call(grpc.StatusCode.DEADLINE_EXCEEDED), 1.0)
     assert rotation.choose_balancer_order(1.0) == (1, 0)
 

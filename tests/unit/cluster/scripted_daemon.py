@@ -101,7 +101,7 @@ def scripted_daemon(folder: Path) -> Iterator[ScriptedDaemon]:
     """Take the place of the peers daemon for this process."""
     with pytest.MonkeyPatch.context() as patch, socket.socket(socket.AF_UNIX) as listener:
         patch.setenv("QUAESTOR_PEERS_DIR", str(folder))
-        with control_socket.open_short_address(str(folder), control_socket.CONTROL_SOCKET_NAME) as address:
+        with control_socket.open_unix_socket_address(str(folder), control_socket.CONTROL_SOCKET_NAME) as address:
             listener.bind(address)
         listener.listen()
         listener.settimeout(PATIENCE_S)

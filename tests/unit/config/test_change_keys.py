@@ -9,7 +9,7 @@ import pytest
 from quaestor_actors.cli.doctor.configuration import check_configuration
 from quaestor_actors.config import CLUSTER_FILE, LoadedClusterConfig, load_cluster
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.agent.rules import compute_max_surge
+from quaestor_actors.core.agent.rules import compute_max_concurrent_successors
 from quaestor_actors.core.changes.differences import diff_specs
 from quaestor_actors.errors import ConfigError
 
@@ -36,7 +36,7 @@ def load(directory: Path, agents: str, *, defaults: str = "") -> LoadedClusterCo
 )
 def test__never_run_twice__allows_no_successor(tmp_path: Path, keys: str, defaults: str, surge: int) -> None:
     (agent,) = load(tmp_path, f"Db: {{executablePath: sh, {keys}}}", defaults=defaults).spec.agents
-    assert compute_max_surge(agent) == surge
+    assert compute_max_concurrent_successors(agent) == surge
 
 
 def test__never_run_twice__with_max_surge__is_an_error(tmp_path: Path) -> None:
@@ -66,8 +66,8 @@ def test__database_that_may_get_a_successor__check_and_doctor_warn(
     loaded = load(tmp_path, f"Db: {{executablePath: env, commandLineArguments: redis-server, {keys}}}")
     risk = "Db runs Redis, and a change or a rolling restart may start a second process on its data"
     assert [each.partition("executablePath: ")[2] for each in loaded.warnings] == [f"{risk}; {remedy}"] * bool(remedy)
-    found = [each for each in check_configuration(loaded.spec, tmp_path) if each.check == "configuration"]
-    assert [(each.what, each.remedy) for each in found] == [(risk, remedy)] * bool(remedy)
+    found = [each for each in check_configuration(loaded.spec, tmp_path) if each.check_name == "configuration"]
+    assert [(each.problem_description, each.remedy) for each in found] == [(risk, remedy)] * bool(remedy)
 
 
 def test__both_keys__added__are_in_the_plan_and_replace_no_member(tmp_path: Path) -> None:

@@ -12,10 +12,10 @@ from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.util.directory_names import (
-    build_stable_path,
     find_current_directory,
     find_replaced_cwd,
-    remember_current_directory,
+    make_absolute_keeping_symlinks,
+    save_current_directory_identity,
 )
 
 TEXT = """
@@ -98,7 +98,7 @@ def test__standing_name__leads_to_the_same_folder_as_for_the_system(
     releases: Path, monkeypatch: pytest.MonkeyPatch, named: str, expected: str
 ) -> None:
     monkeypatch.chdir(releases)
-    found = build_stable_path(Path(named))
+    found = make_absolute_keeping_symlinks(Path(named))
     assert found == releases / expected
     assert found.samefile(named)
 
@@ -132,7 +132,7 @@ def test__current_folder__behind_a_changed_link__has_a_successor(
     # After the program changed its folder, the name does not mean the current one.
     monkeypatch.setenv("PWD", str(releases))
     assert find_replaced_cwd() is None
-    remember_current_directory(releases / "current")
+    save_current_directory_identity(releases / "current")
     assert find_replaced_cwd() is None
     point_at(releases / "current", "releases/2")
     assert find_replaced_cwd() == str(releases / "current")

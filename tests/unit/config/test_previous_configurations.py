@@ -20,7 +20,7 @@ from quaestor_actors.core.changes.plan import build_plan
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.queries.configuration import (
-    ConfigurationReading,
+    ConfigurationReadResult,
     read_cluster_config,
     read_load_balancer_config,
 )
@@ -34,7 +34,7 @@ agents:
 BALANCER = "loadBalancerConfig: {port: 5155}\n"
 
 
-def again(reading: ConfigurationReading) -> ConfigurationReading:
+def again(reading: ConfigurationReadResult) -> ConfigurationReadResult:
     return read_cluster_config(None, previous=reading.configuration)
 
 

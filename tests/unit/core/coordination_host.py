@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Any, assert_never
 from support.simulated_etcd import NO_ANSWER, Call, SimEtcdStore
 
 from quaestor_actors.core.hosts import coordination
-from quaestor_actors.core.hosts.coordination import Effect, Event, KillFloatingMembers
+from quaestor_actors.core.hosts.coordination import CoordinationEffect, Event, KillFloatingMembers
 from quaestor_actors.core.hosts.grants import (
     FloatingMemberGrant,
+    HostLease,
     HostLeaving,
-    LeaseTerm,
-    OneOffStepNeeds,
+    HostOneOffSteps,
+    OneOffRunAnswer,
+    OneOffRunOutcome,
+    OneOffRunRequest,
+    OneOffRunResult,
     RunningMembersChanged,
-    StepAnswer,
-    StepRunOutcome,
-    StepRunRequest,
-    StepRunResult,
 )
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import LeaseNotFoundError, StoreError, WatchBatch
@@ -32,12 +32,12 @@ from quaestor_actors.core.store_requests import (
     KeepLeaseAlive,
     KeyChangesReceived,
     KeysListed,
-    KeysListedForCheck,
+    KeysListedForConsistencyCheck,
     LeaseConfirmed,
     LeaseGone,
     LeaseRequestFailed,
     ListAllKeys,
-    ListKeysForCheck,
+    ListKeysForConsistencyCheck,
     ListOrWatchFailed,
     RevokeLease,
     TransactionFailed,
@@ -81,7 +81,7 @@ class Process:
     has_ended: bool = False
     digest: str = ""
     """Of a run of the one-off step."""
-    outcome: StepRunOutcome = StepRunOutcome.FAILED
+    outcome: OneOffRunOutcome = OneOffRunOutcome.FAILED
 
 
 @dataclass(slots=True, eq=False)
@@ -115,8 +115,8 @@ class Machine:
         self.processes: dict[Slot, Process] = {}
         self.applied_grant, self.told_at = 0, 0.0
         self.steps, self.answer = (
-            OneOffStepNeeds(),
-            StepAnswer(request_number=0, outcome=StepRunOutcome.RUNNING, host=""),
+            HostOneOffSteps(),
+            OneOffRunAnswer(run_request_number=0, outcome=OneOffRunOutcome.RUNNING, host=""),
         )
         self._start_actor(term=None, granted={})
 
@@ -164,7 +164,7 @@ class Machine:
 
     # The coordinator actor
 
-    def _start_actor(self, *, term: LeaseTerm | None, granted: dict[Slot, int]) -> None:
+    def _start_actor(self, *, term: HostLease | None, granted: dict[Slot, int]) -> None:
         self.ids[2] += 1
         self.has_actor, self.lives_until = True, self.world.now + LIFE_S
         self.tail = None
@@ -184,7 +184,11 @@ class Machine:
         self.has_actor, self.lives_until = False, self.world.now + LIFE_S
         self.ids[2] += 1
         self.tail = None
-        term, granted = (self.state.lease_term, dict(self.state.token_by_granted_member)) if keeps_file else (None, {})
+        term, granted = (
+            (self.state.lease_with_expiry, dict(self.state.fencing_token_by_granted_member))
+            if keeps_file
+            else (None, {})
+        )
         if with_tree:
             # New agents adopt the live processes, and know of no grant.
             self.ids[1] += 1
@@ -214,12 +218,12 @@ class Machine:
             return
         if answers := coordination.answer_one_off_step_requests(self.state, rules):
             self._tell(partial(self._take_answer, answers[STEP]), dies_with=TREE)
-        if executing and not coordination.may_run_claimed_members(self.state, now, rules):
+        if executing and not coordination.has_lease_to_run_floating_members(self.state, now, rules):
             self._end_all_soon(executing)
         self.wake_number += 1
         wake_at = coordination.find_next_deadline(self.state, now, rules)
         assert wake_at is None or wake_at > now
-        has_left = self.is_leaving and self.state.lease_term is None
+        has_left = self.is_leaving and self.state.lease_with_expiry is None
         assert has_left or wake_at is not None or self.under_way, "nothing will ever happen"
         if wake_at is not None:
             wake = partial(self._wake, self.wake_number)
@@ -238,7 +242,7 @@ class Machine:
 
         self.world.after(ENDED_S, check)
 
-    def _perform(self, effect: Effect) -> None:
+    def _perform(self, effect: CoordinationEffect) -> None:
         world = self.world
         match effect:
             case GrantLease(ttl_s=ttl_s):
@@ -247,9 +251,9 @@ class Machine:
                 self._keep_alive(lease, self.etcd.keep_alive(lease), None)
             case RevokeLease(lease=lease):
                 self._ask(partial(world.revoke, self, lease), None, WRITE_S)
-            case ListAllKeys(number=number) | ListKeysForCheck(number=number):
+            case ListAllKeys(number=number) | ListKeysForConsistencyCheck(number=number):
                 self.tail = None if isinstance(effect, ListAllKeys) else self.tail
-                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysListedForCheck
+                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysListedForConsistencyCheck
                 failed = ListOrWatchFailed(number=number, reason="no answer")
                 self._ask(partial(world.listed, answer, number), failed, RPC_S)
             case WatchKeys(number=number):
@@ -326,7 +330,7 @@ class Machine:
                 if era != self.world.era or store.is_away or self.is_cut or tail.position < store.oldest:
                     assert failed is not None
                     event = failed
-                elif tail.number == self.state.follower.request_number:
+                elif tail.number == self.state.follower.list_or_watch_request_id:
                     self.tail = tail
             self.on(event)
             self.world.spread()
@@ -388,8 +392,8 @@ class Machine:
 
     def _apply_grant(self, grant: FloatingMemberGrant) -> None:
         self.applied_grant, self.allowed = grant.number, dict(grant.token_by_member)
-        if STEP in self.steps.configured_steps and (token := self.allowed.pop(STEP, None)) is not None:
-            self._run_step(token, grant.step_digest_by_token.get(token))
+        if STEP in self.steps.configured_step_members and (token := self.allowed.pop(STEP, None)) is not None:
+            self._run_step(token, grant.one_off_digest_by_fencing_token.get(token))
         for slot, process in self.processes.items():
             if self.allowed.get(slot) != process.token and not process.is_stopping and not process.digest:
                 process.is_stopping = True
@@ -421,40 +425,47 @@ class Machine:
 
     def need(self, digest: str, *, previous: str = "", is_forced: bool = False) -> None:
         """Wait for a run of the step; `answer` gets the result."""
-        request = StepRunRequest(
-            number=self.answer.request_number + 1, digest=digest, previous_digest=previous, is_rerun_forced=is_forced
+        request = OneOffRunRequest(
+            number=self.answer.run_request_number + 1,
+            digest=digest,
+            previous_spec_digest=previous,
+            is_rerun_forced=is_forced,
         )
-        self.answer = StepAnswer(request_number=request.number, outcome=StepRunOutcome.RUNNING, host="")
-        self.steps = replace(self.steps, configured_steps=frozenset({STEP}), requests={STEP: request})
+        self.answer = OneOffRunAnswer(run_request_number=request.number, outcome=OneOffRunOutcome.RUNNING, host="")
+        self.steps = replace(
+            self.steps, configured_step_members=frozenset({STEP}), pending_run_requests={STEP: request}
+        )
         self._report()
 
-    def _take_answer(self, answer: StepAnswer) -> None:
-        if self.steps.requests and answer.request_number == self.answer.request_number:
+    def _take_answer(self, answer: OneOffRunAnswer) -> None:
+        if self.steps.pending_run_requests and answer.run_request_number == self.answer.run_request_number:
             self.answer = answer
-            if answer.outcome is not StepRunOutcome.RUNNING:
-                self.steps = replace(self.steps, requests={})
+            if answer.outcome is not OneOffRunOutcome.RUNNING:
+                self.steps = replace(self.steps, pending_run_requests={})
                 self._report()
 
     def _run_step(self, token: int, digest: str | None) -> None:
-        request, result = self.steps.requests.get(STEP), self.steps.results.get(STEP)
+        request, result = self.steps.pending_run_requests.get(STEP), self.steps.results_to_store.get(STEP)
         if STEP in self.processes or (result is not None and result.token == token):
             return
         if request is None or request.digest != digest:
-            self.steps = replace(self.steps, results={STEP: StepRunResult(token=token, outcome=StepRunOutcome.STOPPED)})
+            self.steps = replace(
+                self.steps, results_to_store={STEP: OneOffRunResult(token=token, outcome=OneOffRunOutcome.STOPPED)}
+            )
             return
         process = self.processes[STEP] = Process(STEP, token, ready_at=self.world.now, digest=digest)
-        self.steps = replace(self.steps, requests={})
+        self.steps = replace(self.steps, pending_run_requests={})
         self.world.step_runs.append((self.name, digest))
         self.world.started(self, process)
         self.after(STEP_S, partial(self._finish_step, process), dies_with=MACHINE)
 
     def _finish_step(self, process: Process) -> None:
         if not process.has_ended and not process.digest.startswith("bad"):
-            process.outcome = StepRunOutcome.SUCCEEDED
+            process.outcome = OneOffRunOutcome.SUCCEEDED
         self._end(process)
 
     def _note_result(self, process: Process) -> None:
-        error = "" if process.outcome is StepRunOutcome.SUCCEEDED else f"{process.digest} has failed"
-        result = StepRunResult(token=process.token, outcome=process.outcome, error=error)
-        self.steps = replace(self.steps, results={STEP: result})
-        self.answer = replace(self.answer, outcome=process.outcome, host=self.name, error=error)
+        error = "" if process.outcome is OneOffRunOutcome.SUCCEEDED else f"{process.digest} has failed"
+        result = OneOffRunResult(token=process.token, outcome=process.outcome, error=error)
+        self.steps = replace(self.steps, results_to_store={STEP: result})
+        self.answer = replace(self.answer, outcome=process.outcome, host=self.name, run_error=error)

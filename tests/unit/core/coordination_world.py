@@ -18,16 +18,16 @@ from unit.core.coordination_host import RPC_S, START_S, STEP, STOP_S, Machine, P
 from unit.core.simulated_store import SimStore
 
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.agreement import Agreement, HostDeclaration, apply_declaration
+from quaestor_actors.core.hosts.agreement import Agreement, DeclaredHostConfig, merge_host_config_into_agreement
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
-from quaestor_actors.core.hosts.coordination import CoordinationRules, Event
+from quaestor_actors.core.hosts.coordination import Event, HostCoordinationSettings
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import NO_LEASE, Condition, Deleted, HasLease, KeyValue, Listing, Put, WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeStore,
     KeyChangesReceived,
     KeysListed,
-    KeysListedForCheck,
+    KeysListedForConsistencyCheck,
     LeaseConfirmed,
     ListOrWatchFailed,
     TransactionFailed,
@@ -124,7 +124,7 @@ class World:
         self.step_runs: list[tuple[str, str]] = []
         """The host and the digest of each run of the one-off step."""
         names = tuple(f"a{number}" for number in range(1, len(rates) + 1))
-        rules = CoordinationRules(cluster=CLUSTER, host="", hosts=names, floating_agents=floating, ttl_s=ttl_s)
+        rules = HostCoordinationSettings(cluster=CLUSTER, host="", hosts=names, floating_agents=floating, ttl_s=ttl_s)
         self.rules_ttl_s = ttl_s
         self.rules = {name: replace(rules, host=name) for name in names}
         self.machines: dict[str, Machine] = {}
@@ -239,7 +239,7 @@ class World:
         assert not executing & self.store.under(lease), "a claim is released of what executes"
         self.store.revoke(lease)
 
-    def listed(self, answer: type[KeysListed | KeysListedForCheck], number: int) -> Event:
+    def listed(self, answer: type[KeysListed | KeysListedForConsistencyCheck], number: int) -> Event:
         entries = tuple(self.store.entries[key] for key in sorted(self.store.entries) if _is_ours(key))
         return answer(number=number, listing=Listing(revision=self.store.revision, entries=entries))
 
@@ -260,7 +260,7 @@ class World:
                     machine.hear(WatchBatch(revision=batch.revision, events=events))
             tail.position = self.store.revision + 1
 
-    def transact(self, machine: Machine, change: ChangeStore, seen: int, rules: CoordinationRules) -> Event:
+    def transact(self, machine: Machine, change: ChangeStore, seen: int, rules: HostCoordinationSettings) -> Event:
         before, past = dict(self.store.entries), self.store.past.get(seen, {})
         succeeded = self.store.transact(change)
         if succeeded is None:
@@ -329,13 +329,18 @@ class World:
         assert served.keys() == {slot for agent in floating for slot in agent.slots}, "a copy is not served"
         assert all(len(hosts) == 1 and hosts[0] in present for hosts in served.values())
         assert sum(len(machine.executing()) for machine in self.machines.values()) == len(served)
-        leases = {name: machine.state.lease_term.lease for name, machine in present.items() if machine.state.lease_term}
+        leases = {
+            name: machine.state.lease_with_expiry.lease
+            for name, machine in present.items()
+            if machine.state.lease_with_expiry
+        }
         here = {cluster_keys.build_host_key(CLUSTER, name): (name, lease) for name, lease in leases.items()}
         claims = {
             cluster_keys.build_claim_key(CLUSTER, slot): (hosts[0], leases[hosts[0]]) for slot, hosts in served.items()
         }
         places = {
-            cluster_keys.build_placement_key(CLUSTER, slot): (hosts[0], NO_LEASE) for slot, hosts in served.items()
+            cluster_keys.build_member_placement_key(CLUSTER, slot): (hosts[0], NO_LEASE)
+            for slot, hosts in served.items()
         }
         found = {key: (each.value, each.lease) for key, each in self.store.entries.items() if _is_ours(key)}
         found.pop(cluster_keys.build_agreement_key(CLUSTER), None)
@@ -356,7 +361,7 @@ class World:
         change: ChangeStore,
         before: Mapping[str, KeyValue],
         past: Mapping[str, KeyValue],
-        rules: CoordinationRules,
+        rules: HostCoordinationSettings,
     ) -> None:
         here = {process.slot for process in machine.executing()}
         records = {cluster_keys.build_job_record_key(CLUSTER, slot) for slot in self.protected}
@@ -365,7 +370,9 @@ class World:
                 assert claimed not in here, "a claim is released of what executes"
             assert isinstance(each, Put) or each.key not in records, "the record of a job that is wanted is deleted"
             slot = cluster_keys.parse_placement_key(CLUSTER, each.key)
-            if slot is None or (slot == STEP and STEP in machine.steps.configured_steps and isinstance(each, Put)):
+            if slot is None or (
+                slot == STEP and STEP in machine.steps.configured_step_members and isinstance(each, Put)
+            ):
                 continue
             coordinator = before.get(cluster_keys.build_coordinator_key(CLUSTER))
             assert coordinator is not None, "a place is written without a coordinator"
@@ -381,9 +388,9 @@ class World:
                 assert not self._is_wanted(slot, past), "a copy that is wanted has no place"
 
     def _check_placement(
-        self, slot: Slot, host: str, was: KeyValue | None, past: Mapping[str, KeyValue], rules: CoordinationRules
+        self, slot: Slot, host: str, was: KeyValue | None, past: Mapping[str, KeyValue], rules: HostCoordinationSettings
     ) -> None:
-        declared = _read_agreement(past).declarations
+        declared = _read_agreement(past).declared_config_by_host
         if declared.keys() == self.machines.keys() and len(set(declared.values())) == 1:
             self._check_spread(slot, host, past, rules)
         if was is not None:
@@ -396,10 +403,12 @@ class World:
 
     def _is_wanted(self, slot: Slot, past: Mapping[str, KeyValue]) -> bool:
         """Return whether a member is protected, or all hosts have it."""
-        declared = _read_agreement(past).declarations.values()
+        declared = _read_agreement(past).declared_config_by_host.values()
         return slot in self.protected or all(slot in each.floating_members for each in declared)
 
-    def _check_spread(self, slot: Slot, host: str, past: Mapping[str, KeyValue], rules: CoordinationRules) -> None:
+    def _check_spread(
+        self, slot: Slot, host: str, past: Mapping[str, KeyValue], rules: HostCoordinationSettings
+    ) -> None:
         places = [each.value for key, each in self.store.entries.items() if _agent_of(key) == slot.agent]
         there = [name for name in rules.hosts if cluster_keys.build_host_key(CLUSTER, name) in past]
         spread = {agent.agent: agent.spread for agent in rules.floating_agents}
@@ -416,12 +425,12 @@ def _agent_of(key: str) -> str | None:
     return None if slot is None else slot.agent
 
 
-def agreed(*rules: CoordinationRules) -> KeyValue:
+def agreed(*rules: HostCoordinationSettings) -> KeyValue:
     """Return the key of the agreement after hosts have declared these configurations."""
     agreement = Agreement()
     for each in rules:
-        own = HostDeclaration(hosts=frozenset(each.hosts), floating_agents=frozenset(each.floating_agents))
-        agreement = apply_declaration(agreement, each.host, own, set())
+        own = DeclaredHostConfig(hosts=frozenset(each.hosts), floating_agents=frozenset(each.floating_agents))
+        agreement = merge_host_config_into_agreement(agreement, each.host, own, set())
     key = cluster_keys.build_agreement_key(rules[0].cluster)
     return KeyValue(key=key, value=format_agreement(agreement), create_revision=1, mod_revision=1, lease=NO_LEASE)
 

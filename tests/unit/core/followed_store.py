@@ -17,11 +17,11 @@ from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.peers import keys, session
 from quaestor_actors.core.peers.session_state import PeersSession, SessionSettings
 from quaestor_actors.core.registry import location_key, registrar
-from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarSettings
+from quaestor_actors.core.registry.registrar_state import AllLocalRegistrationsReceived, RegistrarSettings
 from quaestor_actors.core.store import Listing, StoreError, StoreUnavailableError, WatchBatch
 from quaestor_actors.core.store_requests import ClockAdvanced, StoreRequest
 from quaestor_actors.peers import states
-from quaestor_actors.peers.own_etcd import OWN_ETCD_SPEC
+from quaestor_actors.peers.own_etcd import STANDALONE_ETCD_SPEC
 from quaestor_actors.peers.stores import ChosenEtcd
 
 VALUES = ("{}", "[]")
@@ -177,11 +177,11 @@ class Machine(Subject):
 
 
 class Registry(Machine):
-    prefix, decide, rules = location_key.PREFIX, registrar.decide, RegistrarSettings()
+    prefix, decide, rules = location_key.LOCATION_KEY_PREFIX, registrar.decide, RegistrarSettings()
 
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store, registrar.create_registrar(now=now()))
-        self.events.put_nowait(OwnRegistrationsComplete())
+        self.events.put_nowait(AllLocalRegistrationsReceived())
 
     def deadline(self) -> float | None:
         return registrar.compute_next_deadline(self.state, now(), self.rules)
@@ -195,7 +195,7 @@ class Registry(Machine):
 
 class Coordinator(Machine):
     prefix, decide = cluster_keys.build_cluster_prefix("demo"), coordination.decide
-    rules = coordination.CoordinationRules(cluster="demo", host="a1", hosts=("a1",))
+    rules = coordination.HostCoordinationSettings(cluster="demo", host="a1", hosts=("a1",))
 
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store, coordination.create_coordination_state(now=now()))
@@ -208,7 +208,7 @@ class Coordinator(Machine):
 
 
 class Groups(Machine):
-    prefix, decide, rules = keys.PREFIX, session.decide, SessionSettings(boot="b")
+    prefix, decide, rules = keys.GROUP_KEYS_PREFIX, session.decide, SessionSettings(boot="b")
 
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store, session.create_session(now=now()))
@@ -244,13 +244,13 @@ class Member:
 
 
 class SharedState(Subject):
-    prefix = keys.build_state_prefix("shop", "stock")
+    prefix = keys.build_shared_state_prefix("shop", "stock")
 
     def __init__(self, store: FaultyStore) -> None:
         super().__init__(store)
         with patch.object(states, "EtcdStore", lambda *_, **__: store):
             self._daemon = states.SharedStateServer(
-                ChosenEtcd(OWN_ETCD_SPEC, is_own=True), self, get_session=PeersSession, get_last_error=lambda: ""
+                ChosenEtcd(STANDALONE_ETCD_SPEC, is_own=True), self, get_session=PeersSession, get_last_error=lambda: ""
             )
         self.members: list[Member] = []
         self.join()
@@ -258,7 +258,7 @@ class SharedState(Subject):
     def join(self) -> None:
         member: Any = Member(len(self.members))
         self.members.append(member)
-        self._daemon.subscribe(member, "shop", {**member.copy.fields, "id": 1})
+        self._daemon.subscribe_member(member, "shop", {**member.copy.fields, "id": 1})
 
     def known(self) -> dict[str, int]:
         first, *others = (each.copy.snapshot_entries() for each in self.members)

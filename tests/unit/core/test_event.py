@@ -53,8 +53,8 @@ def test__immediate_restart__is_an_event_although_the_state_is_the_same() -> Non
 
 
 def test__new_deadline_alone__is_no_event() -> None:
-    before = group(member(MemberState.SERVING, deadline=1.0))
-    after = group(member(MemberState.SERVING, deadline=2.0))
+    before = group(member(MemberState.SERVING, state_deadline=1.0))
+    after = group(member(MemberState.SERVING, state_deadline=2.0))
     assert list_state_change_events(before, after, agent="W", at=1.0) == []
 
 

@@ -14,7 +14,13 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from support.profiles import examples
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import DeadlinesDue, Event, MemberFactReported, MembersReconfigured, StartAll
+from quaestor_actors.core.agent.state import (
+    AgentSpecChanged,
+    AgentStartRequested,
+    DeadlineCheckDue,
+    Event,
+    MemberEventReported,
+)
 from quaestor_actors.core.member.state import (
     Effect,
     Health,
@@ -147,7 +153,7 @@ class RestartMachine(RuleBasedStateMachine):
         self.failing = 0
         self.predicted = Prediction(rules)
         self.group = group.create_agent_state(WANTED)
-        self.feed(StartAll())
+        self.feed(AgentStartRequested())
 
     def feed(self, *events: Event) -> None:
         self.group, effects = group.apply_agent_events(self.group, events, self.now, self.rules, 0.5)
@@ -171,18 +177,18 @@ class RestartMachine(RuleBasedStateMachine):
             if isinstance(watched, StartProbe):
                 self.predicted.serve(watched.member_id, self.now)
                 health = HealthReported(incarnation=watched.incarnation, health=Health.SERVING, detail="serves")
-                self.feed(MemberFactReported(member_id=watched.member_id, fact=health))
+                self.feed(MemberEventReported(member_id=watched.member_id, fact=health))
 
-    def started(self, spawn: SpawnProcess, *, fails: bool) -> MemberFactReported:
+    def started(self, spawn: SpawnProcess, *, fails: bool) -> MemberEventReported:
         incarnation = spawn.incarnation
         process = ProcessId(pid=1000 * NAMES.index(spawn.member_id) + incarnation, start_ticks=1)
         fact = ProcessSpawned(incarnation=incarnation, process=process, port=5161)
         failed = SpawnFailed(incarnation=incarnation, reason="no such file")
-        return MemberFactReported(member_id=spawn.member_id, fact=failed if fails else fact)
+        return MemberEventReported(member_id=spawn.member_id, fact=failed if fails else fact)
 
-    def end(self, name: str) -> MemberFactReported:
+    def end(self, name: str) -> MemberEventReported:
         exited = ProcessExited(incarnation=self.group.members[name].incarnation, reason="exited")
-        return MemberFactReported(member_id=name, fact=exited)
+        return MemberEventReported(member_id=name, fact=exited)
 
     # Events
 
@@ -203,7 +209,7 @@ class RestartMachine(RuleBasedStateMachine):
         self.predicted.fail(self.up(names), self.now)
         self.group, effects = group.resume_agent_state(self.group, living, self.now, self.rules, 0.5)
         self.answer(effects)
-        self.feed(MembersReconfigured(configured_fingerprints=WANTED), StartAll(is_fresh_launch=False))
+        self.feed(AgentSpecChanged(configured_fingerprints=WANTED), AgentStartRequested(is_fresh_launch=False))
 
     @rule(name=st.sampled_from(NAMES))
     def start_by_hand(self, name: str) -> None:
@@ -211,12 +217,12 @@ class RestartMachine(RuleBasedStateMachine):
         names = NAMES if self.predicted.given_up else [name]
         for each in names:
             self.predicted.start_by_hand(each, self.now)
-        self.feed(*(MemberFactReported(member_id=each, fact=StartRequested(reason="by hand")) for each in names))
+        self.feed(*(MemberEventReported(member_id=each, fact=StartRequested(reason="by hand")) for each in names))
 
     @rule(seconds=st.sampled_from([0.25, 1.0, 2.0, 4.0, STABLE_S, 3600.0]))
     def time_passes(self, seconds: float) -> None:
         self.now += seconds
-        self.feed(DeadlinesDue())
+        self.feed(DeadlineCheckDue())
 
     @rule(early=st.booleans())
     def time_passes_to_the_next_change(self, early: bool) -> None:  # noqa: FBT001 - by name
@@ -244,7 +250,7 @@ class RestartMachine(RuleBasedStateMachine):
         assert [n for n, m in members.items() if m.state is MemberState.SERVING] == self.up(NAMES)
         failed = [name for name, each in predicted.items() if not each.is_up and each.due is None]
         assert [n for n, m in members.items() if m.state is MemberState.FAILED] == failed
-        pauses = {n: m.deadline for n, m in members.items() if m.state is MemberState.BACKING_OFF}
+        pauses = {n: m.state_deadline for n, m in members.items() if m.state is MemberState.BACKING_OFF}
         assert pauses == {name: each.due for name, each in predicted.items() if (each.due or 0.0) > self.now}
 
 

@@ -11,7 +11,7 @@ from unit.importing.imports import refusal, translated
 from quaestor_actors.importing.references import UntranslatableSettingError
 from quaestor_actors.importing.schedules import (
     convert_cron_to_schedule,
-    convert_interval_to_schedule,
+    convert_interval_to_cron,
     convert_on_calendar_to_schedule,
 )
 
@@ -125,9 +125,9 @@ def test_a_calendar_that_cron_cannot_say_is_not_approximated(calendar: str) -> N
 
 
 def test_seconds_get_a_sixth_field():
-    assert (convert_interval_to_schedule(15), convert_cron_to_schedule("*/10 * * * * *")) == (
+    assert (convert_interval_to_cron(15), convert_cron_to_schedule("*/10 * * * * *")) == (
         "*/15 * * * * *",
         "*/10 * * * * *",
     )
     with pytest.raises(UntranslatableSettingError):
-        convert_interval_to_schedule(45)
+        convert_interval_to_cron(45)

@@ -50,11 +50,11 @@ def at(text: str) -> float:
     ],
 )
 def test__time__is_understood(text: str, meant: str) -> None:
-    assert parse_time(text, NOW).at == at(meant)
+    assert parse_time(text, NOW).epoch_s == at(meant)
 
 
 def test__seconds_since_the_epoch__are_understood() -> None:
-    assert parse_time("1766373300", NOW).at == datetime(2025, 12, 22, 3, 15, tzinfo=UTC).timestamp()
+    assert parse_time("1766373300", NOW).epoch_s == datetime(2025, 12, 22, 3, 15, tzinfo=UTC).timestamp()
 
 
 @pytest.mark.parametrize(

@@ -23,11 +23,11 @@ from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.session_state import PeersSession
 from quaestor_actors.core.store import Delete, Listing, Operation, Put, StoreUnavailableError, WatchBatch
 from quaestor_actors.peers import states
-from quaestor_actors.peers.own_etcd import OWN_ETCD_SPEC
+from quaestor_actors.peers.own_etcd import STANDALONE_ETCD_SPEC
 from quaestor_actors.peers.stores import ChosenEtcd
 
 KEYS = ("apple", "pear", "plum", "fig", "lime")
-PREFIX = keys.build_state_prefix("shop", "stock")
+PREFIX = keys.build_shared_state_prefix("shop", "stock")
 Entry = tuple[str, str | None, int]
 
 
@@ -73,7 +73,7 @@ class World:
         self.list_members: list[Member] = []
         self.tasks: set[asyncio.Task[None]] = set()
         with patch.object(states, "EtcdStore", lambda *_, **__: self):
-            store = ChosenEtcd(OWN_ETCD_SPEC, is_own=True)
+            store = ChosenEtcd(STANDALONE_ETCD_SPEC, is_own=True)
             self.daemon = states.SharedStateServer(store, self, get_session=PeersSession, get_last_error=lambda: "")
 
     def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -139,7 +139,7 @@ class World:
             LocalStateCopy("stock", unsafe=True) if self.random.random() < 0.5 else StateChangeFeed("stock", revision)
         )
         self.list_members.append(Member(len(self.list_members), feed))
-        self.daemon.subscribe(self.list_members[-1], "shop", {**feed.fields, "id": 1})
+        self.daemon.subscribe_member(self.list_members[-1], "shop", {**feed.fields, "id": 1})
 
     async def hang(self) -> None:
         if self.list_members:
@@ -182,14 +182,14 @@ class World:
         expected = [(key, text) for key, text, revision in self.journal if revision > since]
         found = [(each.key, None if each.is_deleted else str(each.value)) for each in log.pop_changes()]
         assert found == expected[: len(found)]
-        assert len(found) == len(expected) or log.answer is not None
+        assert len(found) == len(expected) or log.final_answer is not None
 
 
 def test__state_whose_parts_are_sent_anew__has_nothing_of_the_first_ones() -> None:
     copy = LocalStateCopy("stock", unsafe=True)
     deleted, present = ({"key": key, "value": "1", "revision": 2} for key in ("apple", "fig"))
-    copy.apply_chunk({"revision": 3, "entries": [deleted], "is_whole": True, "has_more": True})
-    copy.apply_chunk({"revision": 9, "entries": [present], "is_whole": True, "has_more": False})
+    copy.receive_update_chunk({"revision": 3, "entries": [deleted], "is_whole": True, "has_more": True})
+    copy.receive_update_chunk({"revision": 9, "entries": [present], "is_whole": True, "has_more": False})
     assert list(copy.snapshot_entries()) == ["fig"]
 
 
@@ -199,7 +199,7 @@ def test__changes_that_begin_at_a_compaction__count_as_lost_because_etcd_may_dro
         member = Member(0, StateChangeFeed("stock", await world.store.put(PREFIX + "fig", "1")))
         await world.store.delete(PREFIX + "fig")
         await world.compact()
-        world.daemon.subscribe(member, "shop", {**member.feed.fields, "id": 1})
+        world.daemon.subscribe_member(member, "shop", {**member.feed.fields, "id": 1})
         await asyncio.sleep(1)
         with pytest.raises(ChangesLostError):
             member.feed.unwrap_answer()

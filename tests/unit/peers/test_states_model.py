@@ -33,15 +33,15 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
 )
 from quaestor_actors.peers import states
-from quaestor_actors.peers.own_etcd import OWN_ETCD_SPEC
+from quaestor_actors.peers.own_etcd import STANDALONE_ETCD_SPEC
 from quaestor_actors.peers.stores import ChosenEtcd
 
 Answer = TypeVar("Answer")
 KEYS = ("apple", "pear")
-PREFIX = keys.build_state_prefix("shop", "stock")
+PREFIX = keys.build_shared_state_prefix("shop", "stock")
 LOCAL = LocalMember(
     group="shop",
-    peer=PeerRecord(identifier="a", process=ProcessId(pid=1, start_ticks=1)),
+    peer_record=PeerRecord(identifier="a", process=ProcessId(pid=1, start_ticks=1)),
     value="",
     last_heartbeat_at=0.0,
 )
@@ -144,7 +144,7 @@ class World:
     def start_daemon(self) -> None:
         with patch.object(states, "EtcdStore", lambda *_, **__: self):
             self.daemon = states.SharedStateServer(
-                ChosenEtcd(OWN_ETCD_SPEC, is_own=self.random.random() < 0.5),
+                ChosenEtcd(STANDALONE_ETCD_SPEC, is_own=self.random.random() < 0.5),
                 loop=None,  # type: ignore[arg-type]
                 get_session=lambda: self.session,
                 get_last_error=lambda: "",
@@ -160,7 +160,7 @@ class World:
         lease = self.session.lease.number
         with suppress(StoreError):
             revision = await self.store.put(keys.build_daemon_key(lease), "", lease=lease)
-            self.session = PeersSession(follower=self.session.follower, daemon_key_revision=revision)
+            self.session = PeersSession(follower=self.session.follower, lease_takeover_revision=revision)
         self.start_daemon()
 
     async def lose_lease(self) -> None:

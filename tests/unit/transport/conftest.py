@@ -50,7 +50,7 @@ def tiny_system(tmp_path: Path) -> Iterator[TinySystem]:
 @pytest.fixture
 def connection(tiny_system: TinySystem) -> Iterator[ActorSystemConnection]:
     """Yield a connection to the tiny system."""
-    settings.configure(cookie=COOKIE)
-    attached = ActorSystemConnection(actor_system.attach(tiny_system.admin_port))
+    settings.configure_transport(cookie=COOKIE)
+    attached = ActorSystemConnection(actor_system.attach_to_actor_system(tiny_system.admin_port))
     yield attached
     attached.close()

@@ -69,7 +69,7 @@ def test__record_that_cannot_be_written__is_written_as_soon_as_it_can(tmp_path: 
     files.publish_system_record(RECORD)
     assert len(messages) == 1
     assert "members are kept, but commands do not find this cluster" in messages[0]
-    assert files.retry_at is not None
+    assert files.next_write_retry_at is not None
     directory.unlink()
 
     def is_there() -> bool:
@@ -78,5 +78,5 @@ def test__record_that_cannot_be_written__is_written_as_soon_as_it_can(tmp_path: 
 
     wait_until(is_there, what="the record")
     assert messages[1:] == ["commands find this cluster again"]
-    assert files.retry_at is None
+    assert files.next_write_retry_at is None
     lock.release()

@@ -39,13 +39,17 @@ def test__only_host__listens_on_loopback_and_creates_its_own_cookie(
     assert endpoint.interface == NetworkInterface(address=LOOPBACK, allowed_networks=())
     cookie = endpoint.obtain_cookie(tmp_path)
     assert endpoint.obtain_cookie(tmp_path) == cookie
-    assert endpoint.choose_admin_port() > 0
+    assert endpoint.choose_thespian_admin_port() > 0
 
 
 def test__one_of_several__listens_for_the_others_only() -> None:
     endpoint = build_host_endpoint(spec(allowed_networks=("10.1.0.0/16",)))
     assert endpoint.peer_admin_addresses == ("10.0.0.1:7071", "10.0.0.3:7071")
-    assert (endpoint.name, endpoint.choose_admin_port(), endpoint.interface.address) == ("a2", 7000, "10.0.0.2")
+    assert (endpoint.name, endpoint.choose_thespian_admin_port(), endpoint.interface.address) == (
+        "a2",
+        7000,
+        "10.0.0.2",
+    )
     expected = ("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.1.0.0/16")
     assert endpoint.interface.allowed_networks == tuple(ip_network(text) for text in expected)
 

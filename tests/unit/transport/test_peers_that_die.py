@@ -103,7 +103,7 @@ def test__sender_stands_still_while_a_retry_becomes_due__still_retries(
         if self._waitingTransmits and not stood_still:
             stood_still.append(True)
             # The test needs time to pass here.
-            time.sleep(transport.RETRY_DELAY_STEP.total_seconds())
+            time.sleep(transport.SEND_RETRY_DELAY_INCREMENT.total_seconds())
 
     monkeypatch.setattr(SealedTCPTransport, "_processIntentTimeouts", look_and_stand_still)
     assert learns_the_fate(connection, peer)
@@ -158,10 +158,10 @@ def test__peer_closes_one_connection__later_messages_do_not_overtake(
     connection.send(address, Count(0))
     cut = cut_next_connection(monkeypatch)
     # This message uses the connection of the one before. It waits for its next attempt when the others are sent.
-    connection.start_send(address, Count(1))
+    connection.send_without_waiting(address, Count(1))
     assert cut
-    connection.start_send(address, Count(2))
-    connection.start_send(address, Count(3))
+    connection.send_without_waiting(address, Count(2))
+    connection.send_without_waiting(address, Count(3))
     answer = connection.ask(address, AskCounts(), timeout_s=10, match=lambda message: isinstance(message, Counts))
     assert answer == Counts((0, 1, 2, 3))
 
@@ -181,7 +181,7 @@ def test__idle_connection_to_the_same_target__makes_no_message_due() -> None:
 
 
 def test__peer_dies__all_messages_that_wait_for_it_fail_at_once(peer: Peer, connection: ActorSystemConnection) -> None:
-    failed = [connection.start_send(peer.address, number) for number in range(5)]
+    failed = [connection.send_without_waiting(peer.address, number) for number in range(5)]
     connection.receive(0.1)
     assert not any(each() for each in failed)
     peer.die()
@@ -194,12 +194,12 @@ def test__peer_dies__all_messages_that_wait_for_it_fail_at_once(peer: Peer, conn
 def test__message_expires_behind_another_one__is_given_up_in_time(
     peer: Peer, connection: ActorSystemConnection
 ) -> None:
-    first_failed = connection.start_send(peer.address, "waiting")
+    first_failed = connection.send_without_waiting(peer.address, "waiting")
     failed: list[object] = []
     intent = TransmitIntent(
         peer.address, "too late", onError=lambda _, each: failed.append(each), maxPeriod=timedelta(milliseconds=50)
     )
-    connection._base.transport.scheduleTransmit(None, intent)
+    connection._thespian_system_base.transport.scheduleTransmit(None, intent)
     give_up_at = time.monotonic() + LONG.total_seconds()
     while not failed and time.monotonic() < give_up_at:
         connection.receive(0.1)
@@ -211,9 +211,9 @@ def test__peer_is_silent__messages_to_it_do_not_block_others(
     peer: Peer, tiny_system: TinySystem, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for number in range(200):
-        connection.start_send(peer.address, number)
+        connection.send_without_waiting(peer.address, number)
     address = connection.parse_address(tiny_system.parent_address)
-    connection.start_send(address, Echo("meanwhile"))
+    connection.send_without_waiting(address, Echo("meanwhile"))
     assert connection.receive(10) == Echo("meanwhile")
     look = SealedTCPTransport._processIntentTimeouts
     looks: list[bool] = []
@@ -233,8 +233,8 @@ def test__actor_ends_while_its_last_messages_wait__ignores_readable_descriptors(
 ) -> None:
     readable, writable = os.pipe()
     os.write(writable, b"for an actor that no longer reads")
-    sending = connection._base.transport
-    connection.start_send(peer.address, "the last message")
+    sending = connection._thespian_system_base.transport
+    connection.send_without_waiting(peer.address, "the last message")
     sending.set_watch([readable])
     sending.abort_run(drain=True)
     look = SealedTCPTransport._processIntentTimeouts

@@ -7,7 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.transport import sealing
-from quaestor_actors.transport.sealing import EpochClock, FrameKind, LateFrameError, RejectedFrameError, Sealer
+from quaestor_actors.transport.sealing import (
+    FrameCipher,
+    FrameKind,
+    FrameTimestampError,
+    NonDecreasingWallClock,
+    RejectedFrameError,
+)
 
 COOKIE = bytes(range(32))
 ME = b"127.0.0.1:1900"
@@ -23,8 +29,8 @@ class Clock:
         return self.now
 
 
-def pair(clock: Clock) -> tuple[Sealer, Sealer]:
-    return Sealer(COOKIE, clock), Sealer(COOKIE, clock)
+def pair(clock: Clock) -> tuple[FrameCipher, FrameCipher]:
+    return FrameCipher(COOKIE, clock), FrameCipher(COOKIE, clock)
 
 
 @given(payload=st.binary(max_size=2000), kind=st.sampled_from(FrameKind))
@@ -47,14 +53,14 @@ def test__any_altered_bit__is_rejected(data: st.DataObject) -> None:
 @given(junk=st.binary(max_size=200))
 def test__junk__is_rejected(junk: bytes) -> None:
     with pytest.raises(RejectedFrameError):
-        Sealer(COOKIE, Clock()).open(junk, ME)
+        FrameCipher(COOKIE, Clock()).open(junk, ME)
 
 
 def test__another_cookie__is_rejected() -> None:
     clock = Clock()
-    frame = Sealer(bytes(32), clock).seal(FrameKind.DATA, b"", ME)
+    frame = FrameCipher(bytes(32), clock).seal(FrameKind.DATA, b"", ME)
     with pytest.raises(RejectedFrameError):
-        Sealer(COOKIE, clock).open(frame, ME)
+        FrameCipher(COOKIE, clock).open(frame, ME)
 
 
 def test__another_destination__is_rejected() -> None:
@@ -82,7 +88,7 @@ def test__frames_out_of_order__each_counts_once() -> None:
 def test__a_frame_behind_the_window__counts_as_seen() -> None:
     sender, receiver = pair(Clock())
     first = sender.seal(FrameKind.DATA, b"", ME)
-    for _ in range(sealing.REPLAY_WINDOW):
+    for _ in range(sealing.REPLAY_DETECTION_WINDOW_FRAMES):
         latest = sender.seal(FrameKind.DATA, b"", ME)
     receiver.open(latest, ME)
     assert receiver.open(first, ME).is_duplicate
@@ -99,9 +105,9 @@ def test__an_old_frame__is_rejected() -> None:
 
 def test__a_frame_from_before_the_receiver_started__is_rejected() -> None:
     clock = Clock()
-    frame = Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME)
+    frame = FrameCipher(COOKIE, clock).seal(FrameKind.DATA, b"", ME)
     clock.now += sealing.CLOCK_SKEW_S + 1
-    successor = Sealer(COOKIE, clock)
+    successor = FrameCipher(COOKIE, clock)
     with pytest.raises(RejectedFrameError):
         successor.open(frame, ME)
 
@@ -118,18 +124,18 @@ def test__a_frame_from_the_future__is_rejected() -> None:
 
 def test__many_senders__are_forgotten_in_time_and_number() -> None:
     clock = Clock()
-    receiver = Sealer(COOKIE, clock)
+    receiver = FrameCipher(COOKIE, clock)
     for _ in range(sealing.MAX_TRACKED_SENDERS + 10):
-        receiver.open(Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
+        receiver.open(FrameCipher(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
     assert len(receiver._windows_by_sender) <= sealing.MAX_TRACKED_SENDERS
     clock.now += sealing.MAX_FRAME_AGE_S + 2
-    receiver.open(Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
+    receiver.open(FrameCipher(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
     assert len(receiver._windows_by_sender) == 1
 
 
 def test__frames_of_any_senders__have_their_own_nonces_and_each_counts() -> None:
     clock = Clock()
-    receiver = Sealer(COOKIE, clock)
+    receiver = FrameCipher(COOKIE, clock)
     frames = [sender.seal(FrameKind.DATA, b"", ME) for sender in pair(clock) for _ in range(2)]
     assert len({frame[1 : 1 + sealing.NONCE_BYTES] for frame in frames}) == 4
     assert [receiver.open(frame, ME).is_duplicate for frame in frames] == [False] * 4
@@ -143,7 +149,7 @@ def test__a_sender__is_remembered_while_its_last_frame_is_fresh() -> None:
         receiver.open(frame, ME)
         clock.now += sealing.MAX_FRAME_AGE_S - 1
     # A new sender makes the receiver forget silent ones.
-    receiver.open(Sealer(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
+    receiver.open(FrameCipher(COOKIE, clock).seal(FrameKind.DATA, b"", ME), ME)
     assert receiver.open(frame, ME).is_duplicate
 
 
@@ -152,13 +158,13 @@ def test__an_old_message_with_the_awaited_tag__does_not_pass_as_an_answer() -> N
     sender, receiver = pair(clock)
     frame = sender.seal(FrameKind.DATA, b"tag", ME)
     clock.now += sealing.MAX_FRAME_AGE_S + 1
-    with pytest.raises(LateFrameError):
+    with pytest.raises(FrameTimestampError):
         receiver.open(frame, ME, awaited_tag=b"tag")
 
 
 def test__epoch_clock__follows_the_wall_clock_and_never_goes_back() -> None:
     wall, boot = Clock(), Clock()
-    clock = EpochClock(wall, boot)
+    clock = NonDecreasingWallClock(wall, boot)
     times = [clock()]
     for wall_s, boot_s in ((1, 1), (-3600, 0), (10, 10), (7200, 1), (-7200, 0), (5, 5)):
         wall.now += wall_s
@@ -168,8 +174,8 @@ def test__epoch_clock__follows_the_wall_clock_and_never_goes_back() -> None:
     assert [at - begin for at in times] == [0, 1, 1, 11, 3611, 3611, 3616]
 
 
-def late(receiver: Sealer, frame: bytes) -> LateFrameError:
-    with pytest.raises(LateFrameError) as caught:
+def late(receiver: FrameCipher, frame: bytes) -> FrameTimestampError:
+    with pytest.raises(FrameTimestampError) as caught:
         receiver.open(frame, ME)
     return caught.value
 
@@ -178,10 +184,12 @@ def late(receiver: Sealer, frame: bytes) -> LateFrameError:
 def test__sender_with_another_clock__learns_the_time_and_is_accepted(ahead_s: float) -> None:
     here, there = Clock(), Clock()
     there.now += ahead_s
-    sender, receiver = Sealer(COOKIE, there), Sealer(COOKIE, here)
+    sender, receiver = FrameCipher(COOKIE, there), FrameCipher(COOKIE, here)
     frame = sender.seal(FrameKind.DATA, b"news", ME)
-    refusal = receiver.seal_late_answer(late(receiver, frame), b"sender")
-    sender.learn_clock_offset(sender.open(refusal, b"sender", awaited_tag=frame[-sealing.TAG_BYTES :]), ME)
+    refusal = receiver.seal_timestamp_rejection(late(receiver, frame), b"sender")
+    sender.learn_clock_offset(
+        sender.open(refusal, b"sender", awaited_tag=frame[-sealing.AUTHENTICATION_TAG_BYTES :]), ME
+    )
     opened = receiver.open(sender.seal(FrameKind.DATA, b"news", ME), ME)
     assert (opened.payload, opened.is_duplicate) == (b"news", False)
 
@@ -189,7 +197,7 @@ def test__sender_with_another_clock__learns_the_time_and_is_accepted(ahead_s: fl
 def test__answer__is_fresh_by_the_clock_of_the_sender() -> None:
     here, there = Clock(), Clock()
     there.now += sealing.CLOCK_SKEW_S - 0.1
-    sender, receiver = Sealer(COOKIE, there), Sealer(COOKIE, here)
+    sender, receiver = FrameCipher(COOKIE, there), FrameCipher(COOKIE, here)
     opened = receiver.open(sender.seal(FrameKind.DATA, b"", ME), ME)
     here.now -= 3600
     assert sender.open(receiver.seal_answer(FrameKind.ACK, opened, b"sender"), b"sender").kind is FrameKind.ACK
@@ -198,10 +206,10 @@ def test__answer__is_fresh_by_the_clock_of_the_sender() -> None:
 def test__refusal_of_another_frame__is_late_itself() -> None:
     here, there = Clock(), Clock()
     there.now += 3600
-    sender, receiver = Sealer(COOKIE, there), Sealer(COOKIE, here)
-    recorded = receiver.seal_late_answer(late(receiver, sender.seal(FrameKind.DATA, b"", ME)), b"sender")
-    awaited = sender.seal(FrameKind.DATA, b"", ME)[-sealing.TAG_BYTES :]
-    with pytest.raises(LateFrameError):
+    sender, receiver = FrameCipher(COOKIE, there), FrameCipher(COOKIE, here)
+    recorded = receiver.seal_timestamp_rejection(late(receiver, sender.seal(FrameKind.DATA, b"", ME)), b"sender")
+    awaited = sender.seal(FrameKind.DATA, b"", ME)[-sealing.AUTHENTICATION_TAG_BYTES :]
+    with pytest.raises(FrameTimestampError):
         sender.open(recorded, b"sender", awaited_tag=awaited)
 
 
@@ -209,7 +217,7 @@ def test__clocks_of_many_destinations__are_forgotten_in_number() -> None:
     clock = Clock()
     sender, receiver = pair(clock)
     clock.now += 3600
-    for number in range(sealing.MAX_CLOCK_OFFSETS + 10):
+    for number in range(sealing.MAX_TRACKED_CLOCK_OFFSETS + 10):
         opened = receiver.open(sender.seal(FrameKind.LATE, b"", ME), ME)
         sender.learn_clock_offset(opened, str(number).encode())
-    assert len(sender._clock_offsets) == sealing.MAX_CLOCK_OFFSETS
+    assert len(sender._clock_offsets) == sealing.MAX_TRACKED_CLOCK_OFFSETS

@@ -20,7 +20,7 @@ from unit.transport.tiny_system import COOKIE, TinySystem
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.transport import actor_system, settings, transport, wire
 from quaestor_actors.transport.actor_system import ActorSystemConnection
-from quaestor_actors.transport.sealing import EpochClock, Sealer
+from quaestor_actors.transport.sealing import FrameCipher, NonDecreasingWallClock
 
 
 def pids_of(tiny_system: TinySystem, connection: ActorSystemConnection) -> Pids:
@@ -51,10 +51,10 @@ def test__a_large_message__arrives(tiny_system: TinySystem, connection: ActorSys
 def test__process_whose_wall_clock_differs__gets_answers(
     tiny_system: TinySystem, monkeypatch: pytest.MonkeyPatch, ahead_s: float
 ) -> None:
-    clock = EpochClock(lambda: time.time() + ahead_s)
-    monkeypatch.setattr(transport, "Sealer", partial(Sealer, clock=clock))
-    settings.configure(cookie=COOKIE)
-    connection = ActorSystemConnection(actor_system.attach(tiny_system.admin_port))
+    clock = NonDecreasingWallClock(lambda: time.time() + ahead_s)
+    monkeypatch.setattr(transport, "FrameCipher", partial(FrameCipher, clock=clock))
+    settings.configure_transport(cookie=COOKIE)
+    connection = ActorSystemConnection(actor_system.attach_to_actor_system(tiny_system.admin_port))
     try:
         assert all(echoes(tiny_system, connection, str(number)) for number in range(5))
     finally:
@@ -113,19 +113,19 @@ def test__a_killed_admin__takes_everything_and_frees_its_port(
 
 
 def test__another_cookie__cannot_attach(tiny_system: TinySystem) -> None:
-    settings.configure(cookie=b"w" * 32)
+    settings.configure_transport(cookie=b"w" * 32)
     with pytest.raises(NotRunningError):
-        actor_system.attach(tiny_system.admin_port)
+        actor_system.attach_to_actor_system(tiny_system.admin_port)
 
 
 def test__attach_without_a_system__raises_and_starts_none() -> None:
-    settings.configure(cookie=b"w" * 32)
+    settings.configure_transport(cookie=b"w" * 32)
     before = set(psutil.Process().children(recursive=True))
     with socket.socket() as silent:
         # The port is the test's own, and no process listens on it.
         silent.bind(("127.0.0.1", 0))
         with pytest.raises(NotRunningError):
-            actor_system.attach(silent.getsockname()[1])
+            actor_system.attach_to_actor_system(silent.getsockname()[1])
     assert set(psutil.Process().children(recursive=True)) == before
 
 

@@ -24,7 +24,7 @@ from unit.transport.tiny_system import COOKIE, TinySystem
 
 from quaestor_actors.transport.actor_system import ActorSystemConnection
 from quaestor_actors.transport.frames import to_wire
-from quaestor_actors.transport.sealing import FrameKind, RejectedFrameError, Sealer
+from quaestor_actors.transport.sealing import FrameCipher, FrameKind, RejectedFrameError
 from quaestor_actors.transport.transport import MAX_UNFINISHED_CONNECTIONS, SealedTCPTransport
 
 GONE = b"127.0.0.1:9"
@@ -64,7 +64,7 @@ class Target:
         assert answer is not None
         return list(answer.numbers)
 
-    def sealed(self, sealer: Sealer, message: object) -> bytes:
+    def sealed(self, sealer: FrameCipher, message: object) -> bytes:
         """Return a genuine message to the actor as it goes on the wire. Its sender has ended."""
         content = pickle.dumps((self._connection.parse_address(GONE.decode()), message))
         return to_wire(sealer.seal(FrameKind.DATA, GONE + b" " + content, self.name))
@@ -130,7 +130,7 @@ def test__any_forgeries_on_any_port__leave_nothing_and_do_no_harm(
 @pytest.mark.hypothesis
 @pytest.mark.timeout(deadline_s(300))
 def test__genuine_frames_many_times__count_once_each(target: Target) -> None:
-    sealer = Sealer(COOKIE)
+    sealer = FrameCipher(COOKIE)
     numbers = count()
 
     @settings(max_examples=examples(20))
@@ -143,7 +143,7 @@ def test__genuine_frames_many_times__count_once_each(target: Target) -> None:
             for at in order:
                 peer.sendall(frames[at])
                 # Each frame gets an answer, also a repeated one.
-                assert Sealer(COOKIE).open(peer.recv(4096).partition(b">")[2], GONE).kind is FrameKind.ACK
+                assert FrameCipher(COOKIE).open(peer.recv(4096).partition(b">")[2], GONE).kind is FrameKind.ACK
         assert target.counts()[before:] == [messages[at].number for at in dict.fromkeys(order)]
 
     check()
@@ -160,7 +160,7 @@ def test__many_half_open_connections__do_not_block_others(target: Target) -> Non
                 assert target.counts() == []
         # The actor accepts connections in their order, so it has accepted all when it answers on this one.
         peers.append(socket.create_connection(("127.0.0.1", target.port), timeout=20))
-        peers[-1].sendall(target.sealed(Sealer(COOKIE), Count(1)))
+        peers[-1].sendall(target.sealed(FrameCipher(COOKIE), Count(1)))
         assert peers[-1].recv(1)
         # Some connections between the actors may have opened, too.
         assert sum(target.descriptors()) <= before + MAX_UNFINISHED_CONNECTIONS + 10
@@ -171,7 +171,7 @@ def test__many_half_open_connections__do_not_block_others(target: Target) -> Non
 
 
 def test__genuine_frame_from_another_network__is_not_delivered(target: Target) -> None:
-    sealer = Sealer(COOKIE)
+    sealer = FrameCipher(COOKIE)
     for number, source in enumerate(("127.0.0.2", "127.0.0.1")):
         with (
             socket.create_connection(("127.0.0.1", target.port), timeout=10, source_address=(source, 0)) as peer,
@@ -198,10 +198,10 @@ def test__genuine_message_of_an_unknown_class__is_refused_and_the_actor_lives(ta
     with socket.socket() as me, socket.create_connection(("127.0.0.1", target.port), timeout=5) as peer:
         me.bind(("127.0.0.1", 0))
         name = f"127.0.0.1:{me.getsockname()[1]}".encode()
-        peer.sendall(to_wire(Sealer(COOKIE).seal(FrameKind.DATA, name + b" " + content, target.name)))
+        peer.sendall(to_wire(FrameCipher(COOKIE).seal(FrameKind.DATA, name + b" " + content, target.name)))
         # The sender learns of it at once. Otherwise it would try again for minutes.
         answer = peer.recv(4096)
-    assert Sealer(COOKIE).open(answer.partition(b">")[2], name).kind is FrameKind.NAK
+    assert FrameCipher(COOKIE).open(answer.partition(b">")[2], name).kind is FrameKind.NAK
     target.check_alive()
 
 
@@ -219,14 +219,14 @@ def test__message_of_an_unknown_class__fails_at_once(target: Target, connection:
 
 
 def test__frame_of_an_unknown_kind__is_rejected() -> None:
-    sealer = Sealer(COOKIE)
+    sealer = FrameCipher(COOKIE)
     frame = sealer.seal(9, b"", b"me")  # type: ignore[arg-type] # as from another version
     with pytest.raises(RejectedFrameError):
-        Sealer(COOKIE).open(frame, b"me")
+        FrameCipher(COOKIE).open(frame, b"me")
 
 
 def test__first_frame_with_a_huge_counter__takes_little_memory() -> None:
-    sender, receiver = Sealer(COOKIE), Sealer(COOKIE)
+    sender, receiver = FrameCipher(COOKIE), FrameCipher(COOKIE)
     sender._frame_counter = 2**50
     frames = [sender.seal(FrameKind.DATA, b"", b"me") for _ in range(3)]
     assert [receiver.open(frame, b"me").is_duplicate for frame in (frames[2], frames[0], frames[2])] == [

@@ -35,7 +35,7 @@ from quaestor_actors.core import wire_message
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.scaling import Unscalable
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
+from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason
 from quaestor_actors.core.job.record import JobRun
 from quaestor_actors.core.spec import ApplyChanges
 from quaestor_actors.core.wire_message import WireMessage, explain_protocol_mismatch, rebuild_message
@@ -81,7 +81,7 @@ BETWEEN_HOSTS = (
 NAMES = {
     **vars(view),
     **{each.__name__: each for each in (MemberCommand, OutputPosition, Event, ChangePlan, JobRun, Unscalable)},
-    **{each.__name__: each for each in (ActorAvailability, ActorProblem, ActorAddress)},
+    **{each.__name__: each for each in (ActorAvailability, ActorUnavailableReason, ActorAddress)},
 }
 """Names in annotations that only type checkers import."""
 
@@ -202,7 +202,10 @@ def test__classes_between_hosts__have_changed_only_by_the_rules() -> None:
             needed = "" if (kind, field.name) in DEFAULTS else ", needed"
             hint = re.sub(r"\w+", lambda word: wire_names.get(word[0], word[0]), str(field.type))
             lines.append(f"    {field.name}: {hint}{needed}")
-    lines += [f"{WIRE_NAMES[kind]}: {', '.join(travelling(kind))}" for kind in (MemberCommand, EventKind, ActorProblem)]
+    lines += [
+        f"{WIRE_NAMES[kind]}: {', '.join(travelling(kind))}"
+        for kind in (MemberCommand, EventKind, ActorUnavailableReason)
+    ]
     expect_golden(GOLDEN / "wire-messages.txt", "\n".join(lines))
 
 

@@ -41,7 +41,7 @@ class Listener(Actor):
 def run(directory: Path, address: str, port: int, peers: tuple[str, ...]) -> None:
     """Run a host until standard input ends; each line from there becomes its capability."""
     accepted = (address, *(peer.partition(":")[0] for peer in peers))
-    settings.configure(
+    settings.configure_transport(
         cookie=COOKIE,
         log_path=directory / "system.log",
         pid_path=directory / "admin.pid",

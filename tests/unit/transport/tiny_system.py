@@ -27,7 +27,7 @@ class TinySystem:
 
 def launch(directory: Path, port: int) -> None:
     """Start the system, print its actor's address, and shut it down when standard input ends."""
-    settings.configure(
+    settings.configure_transport(
         cookie=COOKIE,
         log_path=directory / "system.log",
         pid_path=directory / "admin.pid",

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from support.installed_copy import install
 
-from quaestor_actors.operations.queries.restart_due import is_restart_due
+from quaestor_actors.operations.queries.restart_due import needs_restart_after_upgrade
 from quaestor_actors.util import running_code
 
 PROGRAM = """
@@ -92,4 +92,4 @@ def test__launcher_of_0_2_0__needs_a_restart_if_it_runs_from_this_installation(
     command = [python, "-I", "-c", OLD_LAUNCHER, tmp_path / "launcher.lock", library]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as launcher:
         launcher.stdout.readline()
-        assert is_restart_due(tmp_path) is is_from_here
+        assert needs_restart_after_upgrade(tmp_path) is is_from_here

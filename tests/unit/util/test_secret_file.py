@@ -114,7 +114,7 @@ def test__what_is_no_regular_file__is_refused_at_once(tmp_path: Path, monkeypatc
     before = len(list(Path("/proc/self/fd").iterdir()))
     for name in ("fifo", "link", "socket", ".", "/dev/zero"):
         with pytest.raises(IrregularFileError):
-            read_secret_file(name, secret_file.UNCHECKED_FILE_RULES, max_bytes=1)
+            read_secret_file(name, secret_file.ALLOW_ALL_FLAWS_RULES, max_bytes=1)
     assert len(list(Path("/proc/self/fd").iterdir())) <= before
 
 

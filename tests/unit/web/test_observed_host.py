@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, ObservationReply, ObservationRequest
 from quaestor_actors.actors.messages.view import ActorView, MemberView, TreeView
-from quaestor_actors.web.observed_host import ObservedHost, apply_reply_to_tree
+from quaestor_actors.web.observed_host import VersionedHostState, apply_host_update_to_tree
 
 FIRST = ObservationRequest(request_id="")
 
@@ -37,15 +37,15 @@ def after(reply: ObservationReply | None) -> ObservationRequest:
     return ObservationRequest(request_id="", observer=reply.observer, number=reply.number)
 
 
-def observed(*members: MemberView) -> tuple[ObservedHost, ObservationRequest]:
+def observed(*members: MemberView) -> tuple[VersionedHostState, ObservationRequest]:
     """Return a host, and the next request of a follower that knows all of it."""
-    host = ObservedHost("one")
+    host = VersionedHostState("one")
     host.update_tree(tree(*members))
-    return host, after(host.build_incremental_reply(FIRST))
+    return host, after(host.build_update_for_subscriber(FIRST))
 
 
 def test__request_before_the_first_tree__waits() -> None:
-    assert ObservedHost("one").build_incremental_reply(FIRST) is None
+    assert VersionedHostState("one").build_update_for_subscriber(FIRST) is None
 
 
 def test__the_same_again__is_no_news() -> None:
@@ -54,24 +54,26 @@ def test__the_same_again__is_no_news() -> None:
     host.update_tree(tree(member(1), actors=(supervisor,)))
     host.update_members([member(1)], removed_names=["Worker/7"])
     host.update_host_facts(HostFacts())
-    assert host.build_incremental_reply(request) is None
+    assert host.build_update_for_subscriber(request) is None
 
 
 def test__reply__has_only_the_parts_that_have_changed() -> None:
     host, request = observed(member(1), member(2))
     host.update_members([member(2, pid=9)])
-    reply = host.build_incremental_reply(request)
+    reply = host.build_update_for_subscriber(request)
     assert reply == ObservationReply(request_id="", observer="one", number=request.number + 1, members=(member(2, 9),))
     measurement = HostMeasurement(at=1, members=(), loads=(), cpu_percent=None, memory_percent=1)
     host.update_measurement(measurement)
-    assert host.build_incremental_reply(after(reply)) == replace(
+    assert host.build_update_for_subscriber(after(reply)) == replace(
         reply, number=reply.number + 1, members=(), measurement=measurement
     )
 
 
 def test__follower_of_an_earlier_observer__gets_everything() -> None:
     host, request = observed(member(1))
-    assert host.build_incremental_reply(replace(request, observer="former")) == host.build_incremental_reply(FIRST)
+    assert host.build_update_for_subscriber(replace(request, observer="former")) == host.build_update_for_subscriber(
+        FIRST
+    )
 
 
 MEMBERS = st.lists(
@@ -94,6 +96,6 @@ def test__follower__ends_with_the_members_of_the_host(steps: list[tuple[str, lis
         elif step == "gone":
             host.update_members((), removed_names=named)
             expected = {name: each for name, each in expected.items() if name not in named}
-        elif (reply := host.build_incremental_reply(request)) is not None and step == "ask":
-            known, request = apply_reply_to_tree(known, reply), after(reply)
+        elif (reply := host.build_update_for_subscriber(request)) is not None and step == "ask":
+            known, request = apply_host_update_to_tree(known, reply), after(reply)
     assert {each.member: each for each in known.members} == expected

@@ -12,7 +12,7 @@ from testbed.cluster import ROOT
 from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, LeaderView
 from quaestor_actors.actors.messages.view import AgentView, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.core.access.limited_answers import TokenResponseFilter
-from quaestor_actors.web.overview import HostObservation, build_host_overview, build_overview, diff_overviews
+from quaestor_actors.web.overview import HostStatusSnapshot, build_host_overview, build_overview, diff_overviews
 
 NOW = 1_800_000_000.0
 SCHEMA = json.loads((ROOT / "docs" / "schemas" / "overview.json").read_text())
@@ -31,13 +31,13 @@ MAILER = member("Mailer/1", 2)
 FAILED = replace(MAILER, state="failed", pid=None, failures=1, failed_at=NOW, last_failure="KeyError: 'EUR'")
 
 
-def seen(name: str, *members: MemberView, is_current: bool = True, **parts: Any) -> HostObservation:
+def seen(name: str, *members: MemberView, is_current: bool = True, **parts: Any) -> HostStatusSnapshot:
     tree = TreeView(cluster="shop", actors=(), agents=AGENTS, members=members, balancer_address=None)
     state, reason = ("joined", "") if is_current else ("lost", "not heard any more")
     view = HostView(
         name=name, address="", state=state, since=NOW, reason=reason, tree=tree, tree_at=NOW, is_current=is_current
     )
-    return HostObservation(view=view, **parts)
+    return HostStatusSnapshot(view=view, **parts)
 
 
 def measured(at: float, started: int | None) -> HostMeasurement:
@@ -54,7 +54,7 @@ def measured(at: float, started: int | None) -> HostMeasurement:
     return HostMeasurement(at=at, members=members, loads=(load,), cpu_percent=1.0, memory_percent=2.0)
 
 
-def overview(*hosts: HostObservation) -> Any:
+def overview(*hosts: HostStatusSnapshot) -> Any:
     found = build_overview([build_host_overview(each, NOW) for each in hosts])
     jsonschema.validate({"schemaVersion": 1, "is_whole": True, "now": "", "utc_offset_s": 0, **found}, SCHEMA)
     return found
@@ -63,7 +63,7 @@ def overview(*hosts: HostObservation) -> Any:
 def test__ejected_member__is_a_problem_and_has_its_errors_beside_its_usage_and_location() -> None:
     measurement, reason = measured(1.0, 0), "9 of 9 calls failed, and 0 of 30 on other members"
     load = replace(measurement.loads[0], error_rate=0.98765, ejected_at=NOW, ejection=reason)
-    found = overview(seen("", WORKER, MAILER, measurement=replace(measurement, loads=(load,))))
+    found = overview(seen("", WORKER, MAILER, usage_measurement=replace(measurement, loads=(load,))))
     (problem,) = found["problems"]
     assert (problem["severity"], problem["members"], problem["why"]) == ("error", ["Worker/1"], reason)
     for entry in (found["usage"]["Worker/1"], found["locations"]["prod/Greeter at h:1"]):
@@ -85,7 +85,7 @@ def test__problems__have_a_lost_host_first_and_warnings_last() -> None:
 
 def test__requests_a_second__follow_from_two_measurements_of_one_process() -> None:
     def rate(before: int | None, after: int | None) -> float | None:
-        host = seen("", WORKER, previous_measurement=measured(10, before), measurement=measured(12, after))
+        host = seen("", WORKER, previous_usage_measurement=measured(10, before), usage_measurement=measured(12, after))
         return overview(host)["locations"]["prod/Greeter at h:1"]["requests_per_s"]
 
     assert [rate(100, 125), rate(100, 100), rate(100, 3), rate(None, None)] == [12.5, 0, None, None]
@@ -100,11 +100,11 @@ def test__difference__has_changed_entries_and_none_for_removed_ones() -> None:
 
 def test__part_that_builds_on_the_last_one__equals_a_new_one() -> None:
     hosts = [
-        seen("a1", WORKER, MAILER, measurement=(first := measured(1, 1))),
-        seen("a1", WORKER, FAILED, measurement=first),
+        seen("a1", WORKER, MAILER, usage_measurement=(first := measured(1, 1))),
+        seen("a1", WORKER, FAILED, usage_measurement=first),
         seen("a1", WORKER, FAILED, is_current=False),
         replace(hung := seen("a1", WORKER, is_current=False), view=replace(hung.view, state="joined")),
-        seen("a1", FAILED, WORKER, measurement=measured(3, 9)),
+        seen("a1", FAILED, WORKER, usage_measurement=measured(3, 9)),
     ]
     part = None
     for each in hosts:
@@ -115,7 +115,7 @@ def test__part_that_builds_on_the_last_one__equals_a_new_one() -> None:
 def test__token_for_an_agent__sees_nothing_of_others() -> None:
     group = LeaderView(group="mail", members=("Mailer/1",), leader="Mailer/1", pid=2, since=NOW, why="")
     around = HostFacts(warnings=("Mailer has a fault",), groups=(group,))
-    whole = overview(seen("a1", WORKER, FAILED, measurement=measured(1, 1), host_facts=around))
+    whole = overview(seen("a1", WORKER, FAILED, usage_measurement=measured(1, 1), host_facts=around))
     limited = TokenResponseFilter(["worker"], lambda: frozenset({"Worker", "Mailer"}))
     found, emptied = limited.apply("overview", [whole, diff_overviews(whole, overview(seen("a1")))])
     assert emptied["members"] == {"Worker/1@a1": None}

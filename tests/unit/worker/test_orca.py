@@ -288,7 +288,7 @@ def test__watchers__get_reports_and_take_no_thread(
         for watcher in watchers:
             watcher.cancel()
         if isinstance(behaviour, OrcaStreamHandler):
-            wait_until(lambda: not behaviour._watchers, what="the watchers to be forgotten")
+            wait_until(lambda: not behaviour._subscribers, what="the watchers to be forgotten")
 
 
 @contextmanager

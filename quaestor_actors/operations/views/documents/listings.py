@@ -8,10 +8,10 @@ from typing import NotRequired, TypedDict
 from quaestor_actors.operations.views.documents.status import (
     ActorFields,
     AgentDocument,
-    ClusterDocumentHeader,
-    ClusterHostField,
     ConfigurationDocument,
     MemberDocument,
+    OptionalHostNameField,
+    SchemaVersionAndClusterFields,
     SchemaVersionField,
     StateDurationFields,
 )
@@ -36,17 +36,17 @@ class EventDocument(TypedDict):
     duration_s: float | None
 
 
-class HostEventDocument(EventDocument, ClusterHostField):
+class EventWithHostDocument(EventDocument, OptionalHostNameField):
     """The JSON form of an event together with the name of its host."""
 
 
-class EventsDocument(ClusterDocumentHeader):
+class EventsDocument(SchemaVersionAndClusterFields):
     """The JSON output of `quaestor events`."""
 
-    events: Sequence[HostEventDocument]
+    events: Sequence[EventWithHostDocument]
 
 
-class LogLineFields(TypedDict):
+class LogLineMetadataFields(TypedDict):
     """The JSON fields that precede the text in each line of `quaestor logs`."""
 
     time: str | None
@@ -61,7 +61,7 @@ class XdsRejectionDocument(TypedDict):
     reason: str
 
 
-class XdsClientDocument(ClusterHostField, StateDurationFields):
+class XdsClientDocument(OptionalHostNameField, StateDurationFields):
     """The JSON form of one client of the xDS control plane."""
 
     address: str
@@ -76,14 +76,14 @@ class XdsClientDocument(ClusterHostField, StateDurationFields):
     rejections: Sequence[XdsRejectionDocument]
 
 
-class XdsDocument(ClusterDocumentHeader):
+class XdsCommandDocument(SchemaVersionAndClusterFields):
     """The JSON output of `quaestor xds`."""
 
     addresses: Sequence[str]
     clients: Sequence[XdsClientDocument]
 
 
-class ErrorRateFields(TypedDict):
+class ErrorRateAndEjectionFields(TypedDict):
     """The JSON fields for the error rate of a member or location, and for its ejection."""
 
     error_rate: float | None
@@ -91,13 +91,13 @@ class ErrorRateFields(TypedDict):
     ejection: str
 
 
-class LocationErrorsDocument(ErrorRateFields):
+class LocationErrorRateDocument(ErrorRateAndEjectionFields):
     """The JSON form of the error rate of one location of a service."""
 
     address: str
 
 
-class HostReachabilityFields(ClusterHostField, total=False):
+class HostReachabilityFields(OptionalHostNameField, total=False):
     """The JSON fields of `quaestor explain` that name a member's or actor's host and say if it answers.
 
     Both fields are omitted if the cluster has a single host.
@@ -106,7 +106,7 @@ class HostReachabilityFields(ClusterHostField, total=False):
     is_current: bool
 
 
-class CommonExplainFields(ClusterDocumentHeader):
+class CommonExplainFields(SchemaVersionAndClusterFields):
     """The JSON fields that `quaestor explain` writes for every kind of subject."""
 
     subject: str
@@ -138,7 +138,7 @@ class ExplainServiceDocument(CommonExplainFields):
     """The JSON output of `quaestor explain` for a service."""
 
     locations: Sequence[str]
-    errors: Sequence[LocationErrorsDocument]
+    errors: Sequence[LocationErrorRateDocument]
     clients: Sequence[XdsClientDocument]
 
 
@@ -161,14 +161,14 @@ class HistoryEntryDocument(TypedDict):
     links: Mapping[str, str]
 
 
-class HistoryDocument(ClusterDocumentHeader):
+class HistoryDocument(SchemaVersionAndClusterFields):
     """The JSON output of `quaestor history`."""
 
     entries: Sequence[HistoryEntryDocument]
     difference: NotRequired[Sequence[str]]
 
 
-class PlanHostField(TypedDict, total=False):
+class PlanEntryHostNameField(TypedDict, total=False):
     """The JSON field that names the host of a plan's action or step.
 
     It is missing if the plan is only for this host.
@@ -193,7 +193,7 @@ class ConfigValueChangeDocument(TypedDict):
     after: Json
 
 
-class PlanActionDocument(PlanActionFields, PlanHostField):
+class PlanActionDocument(PlanActionFields, PlanEntryHostNameField):
     """The JSON form of one action of a configuration plan."""
 
     changes: Sequence[ConfigValueChangeDocument]
@@ -202,14 +202,14 @@ class PlanActionDocument(PlanActionFields, PlanHostField):
     has_gap: bool
 
 
-class PlanStepDocument(PlanHostField):
+class PlanStepDocument(PlanEntryHostNameField):
     """The JSON form of one step of a configuration plan."""
 
     step: int
     text: str
 
 
-class PlanDocument(ClusterDocumentHeader):
+class PlanDocument(SchemaVersionAndClusterFields):
     """The JSON output of `quaestor plan`."""
 
     actions: Sequence[PlanActionDocument]
@@ -218,7 +218,7 @@ class PlanDocument(ClusterDocumentHeader):
     under_way: Sequence[PlanActionFields]
 
 
-class LeaseOwnerDocument(TypedDict):
+class EtcdLeaseOwnerDocument(TypedDict):
     """The JSON form of the process that holds an etcd lease. See `LeaseOwner`."""
 
     cluster: str
@@ -226,7 +226,7 @@ class LeaseOwnerDocument(TypedDict):
     pid: int
 
 
-class RegistrationFields(TypedDict):
+class RegistryEntryFields(TypedDict):
     """The JSON fields for a registered location and its owner."""
 
     key: str
@@ -236,10 +236,10 @@ class RegistrationFields(TypedDict):
     port: int
     use_tls: bool
     owner: str
-    owner_record: LeaseOwnerDocument | None
+    owner_record: EtcdLeaseOwnerDocument | None
 
 
-class LeaseDocument(TypedDict):
+class EtcdLeaseDocument(TypedDict):
     """The JSON form of the etcd lease of a registered location."""
 
     id: str | None
@@ -247,10 +247,10 @@ class LeaseDocument(TypedDict):
     ttl_s: float | None
 
 
-class RegistrationDocument(RegistrationFields):
+class RegistryEntryDocument(RegistryEntryFields):
     """The JSON form of a registered location with its lease and health."""
 
-    lease: LeaseDocument | None
+    lease: EtcdLeaseDocument | None
     health: str | None
     health_reason: str | None
 
@@ -260,11 +260,11 @@ class RegistryListDocument(SchemaVersionField):
 
     source: str
     has_leases: bool
-    registrations: Sequence[RegistrationDocument]
+    registrations: Sequence[RegistryEntryDocument]
     strangers: Sequence[str]
 
 
-class RegistryChangeDocument(SchemaVersionField, RegistrationFields):
+class RegistryChangeDocument(SchemaVersionField, RegistryEntryFields):
     """One JSON line of `quaestor registry watch`, which reports one change."""
 
     time: str
@@ -281,7 +281,7 @@ class DiscoveredLocationDocument(TypedDict):
     use_tls: bool | None
 
 
-class DiscoverDocument(SchemaVersionField):
+class DiscoverCommandDocument(SchemaVersionField):
     """The JSON output of `quaestor discover`."""
 
     balancer: str
@@ -301,7 +301,7 @@ class DoctorFindingDocument(TypedDict):
     remedy: str
 
 
-class DoctorDocument(SchemaVersionField):
+class DoctorCommandDocument(SchemaVersionField):
     """The JSON output of `quaestor doctor`."""
 
     findings: Sequence[DoctorFindingDocument]
@@ -316,7 +316,7 @@ class HealthCheckDocument(TypedDict):
     reason: str
 
 
-class HealthDocument(SchemaVersionField):
+class HealthCommandDocument(SchemaVersionField):
     """The JSON output of `quaestor health`."""
 
     checks: Sequence[HealthCheckDocument]
@@ -338,7 +338,7 @@ class ServiceLoadDocument(TypedDict):
     changed_at: str | None
 
 
-class LoadDocument(SchemaVersionField):
+class LoadCommandDocument(SchemaVersionField):
     """The JSON output of `quaestor load`."""
 
     loads: Sequence[ServiceLoadDocument]
@@ -351,7 +351,7 @@ class TestNotificationDocument(TypedDict):
     problem: str
 
 
-class ReceiverDocument(TypedDict):
+class AlertReceiverDocument(TypedDict):
     """The JSON form of one receiver of alert notifications."""
 
     name: str
@@ -362,10 +362,10 @@ class ReceiverDocument(TypedDict):
     trial: TestNotificationDocument | None
 
 
-class NotifyDocument(SchemaVersionField):
+class NotifyCommandDocument(SchemaVersionField):
     """The JSON output of `quaestor notify`."""
 
-    receivers: Sequence[ReceiverDocument]
+    receivers: Sequence[AlertReceiverDocument]
 
 
 class VersionsDocument(SchemaVersionField):

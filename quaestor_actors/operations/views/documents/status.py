@@ -12,13 +12,13 @@ class SchemaVersionField(TypedDict):
     schemaVersion: int
 
 
-class ClusterDocumentHeader(SchemaVersionField):
+class SchemaVersionAndClusterFields(SchemaVersionField):
     """The schema version and cluster name, with which every JSON document about a cluster begins."""
 
     cluster: str
 
 
-class ClusterHostField(TypedDict, total=False):
+class OptionalHostNameField(TypedDict, total=False):
     """The JSON field that names an entry's host. It is missing if the cluster has a single host."""
 
     cluster_host: str
@@ -143,7 +143,7 @@ class MultiHostActorDocument(ActorDocument):
     cluster_host: str
 
 
-class RegistryDocument(StateDurationFields):
+class RegistryStateDocument(StateDurationFields):
     """The JSON form of the state of a host's registry. See `RegistryView`."""
 
     store: str
@@ -181,7 +181,7 @@ class FloatingPlacementDocument(TypedDict):
     claimed_by: str
 
 
-class CoordinationDocument(TypedDict):
+class HostCoordinationDocument(TypedDict):
     """The JSON form of the coordinator and the placement of floating members. See `CoordinationView`."""
 
     host: str
@@ -194,7 +194,7 @@ class CoordinationDocument(TypedDict):
     withheld: Sequence[str]
 
 
-class HostDocument(StateDurationFields):
+class HostStateDocument(StateDurationFields):
     """The JSON form of a host's state, without its members and actors."""
 
     name: str
@@ -208,35 +208,35 @@ class HostDocument(StateDurationFields):
     scaled: Sequence[str]
 
 
-class StatusHostDocument(HostDocument):
+class HostInStatusDocument(HostStateDocument):
     """The JSON form of one host in the output of `quaestor status`."""
 
     balancer_address: str | None
-    registry: RegistryDocument | None
+    registry: RegistryStateDocument | None
     change: ConfigurationDocument | None
 
 
-class CommonStatusFields(ClusterDocumentHeader):
+class StatusAndTopSharedFields(SchemaVersionAndClusterFields):
     """The JSON fields that `quaestor status` and `quaestor top` share.
 
     The optional fields are there if the cluster has several hosts.
     """
 
     host: NotRequired[str]
-    hosts: NotRequired[Sequence[StatusHostDocument]]
+    hosts: NotRequired[Sequence[HostInStatusDocument]]
     coordinator: NotRequired[str | None]
     differences: NotRequired[Sequence[str]]
     launcher_pid: int | None
     balancer_address: str | None
-    registry: RegistryDocument | None
+    registry: RegistryStateDocument | None
     agents: Sequence[AgentDocument]
     actors: Sequence[ActorDocument]
     change: ConfigurationDocument | None
     refused: Sequence[str]
-    coordination: NotRequired[CoordinationDocument]
+    coordination: NotRequired[HostCoordinationDocument]
 
 
-class TreeDocument(CommonStatusFields):
+class SupervisionTreeDocument(StatusAndTopSharedFields):
     """The JSON output of `quaestor tree`, which holds the status that the cluster itself reports."""
 
     members: Sequence[MemberDocument]
@@ -265,7 +265,7 @@ class OrphanedMemberDocument(TypedDict):
     pid: int
 
 
-class StatusDocument(TreeDocument):
+class StatusCommandDocument(SupervisionTreeDocument):
     """The JSON output of `quaestor status`."""
 
     canary: Sequence[CanaryCohortDocument]
@@ -286,7 +286,7 @@ class TopMemberDocument(MemberDocument, ResourceUsageFields):
     """The JSON form of a member's status and resource usage in `quaestor top`."""
 
 
-class MachineLoadDocument(TypedDict):
+class MachineUsageDocument(TypedDict):
     """The JSON form of this machine's load average, CPU count and memory usage."""
 
     load_average: float
@@ -294,14 +294,14 @@ class MachineLoadDocument(TypedDict):
     memory_percent: float | None
 
 
-class TopDocument(CommonStatusFields):
+class TopCommandDocument(StatusAndTopSharedFields):
     """The JSON output of `quaestor top`."""
 
     members: Sequence[TopMemberDocument]
-    machine: MachineLoadDocument
+    machine: MachineUsageDocument
 
 
-class HostRowDocument(HostDocument):
+class HostsTableRowDocument(HostStateDocument):
     """The JSON form of one host in `quaestor hosts`, with its member counts."""
 
     members: int | None
@@ -309,10 +309,10 @@ class HostRowDocument(HostDocument):
     coordinates: bool | None
 
 
-class HostsDocument(ClusterDocumentHeader):
+class HostsCommandDocument(SchemaVersionAndClusterFields):
     """The JSON output of `quaestor hosts`."""
 
     host: str
     coordinator: str | None
     differences: Sequence[str]
-    hosts: Sequence[HostRowDocument]
+    hosts: Sequence[HostsTableRowDocument]

@@ -121,14 +121,14 @@ def test__job__starts_at_its_times_alone_and_keeps_each_result(start):
 def test__time_that_passes_while_the_supervisor_works__is_not_lost(start, monkeypatch):
     tree = start(job())
     tree.pass_time(99)
-    write_events = JobRunManager.write_run_events
+    write_events = JobRunManager.log_started_and_ended_runs
 
     def slowly(*arguments):
         monkeypatch.undo()
         tree.clock.jump(2)
         write_events(*arguments)
 
-    monkeypatch.setattr(JobRunManager, "write_run_events", slowly)
+    monkeypatch.setattr(JobRunManager, "log_started_and_ended_runs", slowly)
     tree.command(MemberCommand.START, "Backup")
     tree.pass_time(0.1)
     assert len(tree.spawned) == 1
@@ -410,7 +410,7 @@ def test__host_that_takes_over_with_a_slow_clock__repeats_no_time_and_reports_th
     tree.pass_time(3)
     due_at, before = tree.shown(JOB).job.next_at, stored(tree)
     run = JobRun(number=1, outcome="running", at=due_at, due_at=due_at, host="a2")
-    of_other = JobHistory(schedule=before.schedule, handled_periods=((due_at - 100, due_at),), runs=(run,))
+    of_other = JobHistory(schedule=before.schedule, handled_schedule_periods=((due_at - 100, due_at),), runs=(run,))
     lose_lease(tree)
     in_store(tree, lambda store: store.transact([Put(key=RECORD_KEY, value=format_job_record(of_other))]))
     tree.pass_time(15)

@@ -26,7 +26,7 @@ def test__details_of_the_prober__lose_their_secrets_and_keep_harmless_values(tmp
         changes=(MemberHealthChanged(health=Health.NOT_SERVING, **said),),
         idle_members=(MemberIdle(**said),),
     )
-    facts = MemberProbes(TreeActor(), specs).extract_member_facts(update)
+    facts = MemberProbes(TreeActor(), specs).convert_health_update_to_events(update)
     assert [each.fact.detail for each in facts] == ["*** is wrong in production"] * 2
 
 

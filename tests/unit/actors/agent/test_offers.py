@@ -16,7 +16,7 @@ from quaestor_actors.actors.agent.registrations import AgentRegistrations
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.agent import AgentPlan, MemberCommand
-from quaestor_actors.actors.messages.launcher import ReloadSpec, TrialVerdictReached
+from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, ConfigurationTrialEnded
 from quaestor_actors.core.agent.offers import MIN_OFFER_TIMEOUT_S
 from quaestor_actors.core.agent.rules import build_registrations
 from quaestor_actors.core.agent.state import AgentState
@@ -146,13 +146,14 @@ def try_out(tree: SimpleTree, new: AgentSpec) -> None:
     spec = replace(tree.spec, agents=(new,))
     steps = plan_change(tree.spec, None, spec, dict.fromkeys(tree.members, RunningMember())).steps
     tree.send(
-        tree.root, ReloadSpec(spec=spec, change=ConfigurationChange(number=2, previous_spec=tree.spec, steps=steps))
+        tree.root,
+        ApplyClusterSpec(spec=spec, change=ConfigurationChange(number=2, previous_spec=tree.spec, steps=steps)),
     )
     tree.settle()
 
 
 def verdicts(tree: SimpleTree) -> list[str]:
-    return [each.verdict.error for each in tree.heard if isinstance(each, TrialVerdictReached)]
+    return [each.verdict.error for each in tree.heard if isinstance(each, ConfigurationTrialEnded)]
 
 
 CHANGES = {

@@ -15,7 +15,7 @@ from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.location import ClientTls, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
-from quaestor_actors.core.registry.location_key import PREFIX
+from quaestor_actors.core.registry.location_key import LOCATION_KEY_PREFIX
 from quaestor_actors.core.spec import (
     AgentSpec,
     BalancerSpec,
@@ -28,7 +28,7 @@ from quaestor_actors.core.spec import (
     StoreSpec,
 )
 
-FOREIGN = f"{PREFIX}/Worker/far/9001/https"
+FOREIGN = f"{LOCATION_KEY_PREFIX}/Worker/far/9001/https"
 Begin = Callable[[ClusterSpec], SimpleTree]
 Seen = tuple[set[tuple[Any, ...]], set[str]]
 
@@ -136,7 +136,7 @@ def seen(tree: SimpleTree) -> Seen:
         for at in known
     }
     assert len(registered) == len(known) or not all(each.ports for each in tree.spec.agents)
-    listing = tree.world.loop.run_until_complete(tree.world.store.range(PREFIX))
+    listing = tree.world.loop.run_until_complete(tree.world.store.range(LOCATION_KEY_PREFIX))
     keys = {entry.key for entry in listing.entries}
     return registered, keys if all(each.ports for each in tree.spec.agents) else {str(len(keys))}
 

@@ -23,7 +23,7 @@ from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, build_status_listing
 from quaestor_actors.operations.waiting import waiting
 from quaestor_actors.operations.waiting.goals import WantedState
-from quaestor_actors.web.overview import HostObservation, build_host_overview, build_overview
+from quaestor_actors.web.overview import HostStatusSnapshot, build_host_overview, build_overview
 
 OTHER = agent("Other", count=1, first_port=6001)
 REASON = "its supervisor does not answer; was serving"
@@ -73,7 +73,7 @@ def test__status_wait_doctor_metrics_and_page__agree(silent, tmp_path):
     for wanted in (WantedState.SERVING, WantedState.STOPPED):
         assert len(waiting.find_wait_blockers([host], (), wanted, now=now).blockers) == 3
     (finding,) = clusters._check_failing_members(tmp_path, view)
-    assert "is unknown" in finding.what
+    assert "is unknown" in finding.problem_description
     metrics = render_metrics(
         build_metric_families(
             view, build=BuildInfo(version="", python=""), read_counters=lambda _: [], measurements=HostMeasurements()
@@ -81,7 +81,7 @@ def test__status_wait_doctor_metrics_and_page__agree(silent, tmp_path):
     )
     assert 'quaestor_members{agent="Worker",state="unknown"} 2' in metrics
     assert 'quaestor_members{agent="Worker",state="serving"} 0' in metrics
-    page = build_overview([build_host_overview(HostObservation(view=host), now)])
+    page = build_overview([build_host_overview(HostStatusSnapshot(view=host), now)])
     assert {each["state"] for each in page["members"].values()} == {"unknown"}
     assert {(each["severity"], each["why"]) for each in page["problems"]} == {
         ("error", "its supervisor does not answer")

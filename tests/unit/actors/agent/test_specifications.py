@@ -33,7 +33,7 @@ def test__canary_whose_change_has_ended__keeps_its_own_health_check(tmp_path, th
     specs = AgentSpecifications(plan(release(2), former=release(1)), tmp_path)
     fingerprint = compute_launch_fingerprints(specs.plan.spec)["Worker/1"]
     canary = SupervisedMember(member_id="Worker/1", process=ProcessId(pid=1, start_ticks=1), fingerprint=fingerprint)
-    specs.remember_members_spec({"Worker/1": canary}, specs.plan.spec)
+    specs.remember_spec_of_running_members({"Worker/1": canary}, specs.plan.spec)
     specs.apply_plan(then)
     found = specs.select_probe_plan(canary, AgentState())
     assert (found.probe, found.timeout_s) == (release(2).probe, 2.0)

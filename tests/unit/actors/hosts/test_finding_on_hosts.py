@@ -17,14 +17,14 @@ from quaestor_actors.actors.hosts.hosts_actor import HOST_REPLY_TIMEOUT_S, Hosts
 from quaestor_actors.actors.messages.hosts import ForwardedRequest, StartHosts
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply
-from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
+from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason
 from quaestor_actors.core.hosts.membership import HOST_NAME_CAPABILITY, ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.core.spec import HostSpec
 
 NAMES = ("a1", "a2", "a3")
 HOSTS = tuple(HostSpec(name=name, address=f"10.0.0.{name[1]}") for name in NAMES)
 WORKS = ActorAvailability()
-UNKNOWN = ActorAvailability(trouble=ActorProblem.UNKNOWN, reason="there is none")
+UNKNOWN = ActorAvailability(trouble=ActorUnavailableReason.UNKNOWN, reason="there is none")
 
 
 class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
@@ -129,14 +129,14 @@ def test__silent_host__is_waited_for_until_the_time_is_over(world: World) -> Non
     world.system.clock.advance(HOST_REPLY_TIMEOUT_S, at_due=world.settle)
     world.settle()
     assert world.answer is not None
-    expected = ActorAvailability(trouble=ActorProblem.AWAY, reason="a2 is there, and does not answer")
+    expected = ActorAvailability(trouble=ActorUnavailableReason.AWAY, reason="a2 is there, and does not answer")
     assert world.answer.standing == expected
 
 
 def test__lost_host__is_reported_at_once_also_while_it_is_waited_for(world: World) -> None:
     assert world.find("a2") is None
     world.heard("a2", there=False)
-    lost = ActorAvailability(trouble=ActorProblem.LOST, reason="a2 is lost: not heard any more")
+    lost = ActorAvailability(trouble=ActorUnavailableReason.LOST, reason="a2 is lost: not heard any more")
     assert world.answer is not None
     assert world.answer.standing == lost
     Root.says = {"a3": UNKNOWN}

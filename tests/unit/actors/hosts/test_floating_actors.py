@@ -177,7 +177,7 @@ def test__hanging_coordinator__no_member_starts_after_the_end_of_the_term(begin:
 
 def test__member_that_is_placed_elsewhere__is_released_after_its_end(begin: Start) -> None:
     tree = begin()
-    moved = Put(key=cluster_keys.build_placement_key("hello", TWO), value="a2")
+    moved = Put(key=cluster_keys.build_member_placement_key("hello", TWO), value="a2")
     # The other host is present, and a coordinator has placed the member there.
     tree.world.loop.run_until_complete(
         tree.world.store.transact([Put(key=cluster_keys.build_host_key("hello", "a2"), value="a2"), moved])
@@ -196,7 +196,7 @@ def test__stop__ends_floating_members_and_deletes_the_hosts_keys(begin: Start, s
     # The stop must wait neither for the end of the lease nor for an actor that waits in vain.
     tree.pass_time(1.0)
     assert tree.has_stopped
-    places = {cluster_keys.build_placement_key("hello", slot) for slot in (ONE, TWO)}
+    places = {cluster_keys.build_member_placement_key("hello", slot) for slot in (ONE, TWO)}
     assert set(keys(tree)) == {cluster_keys.build_agreement_key("hello"), *places}
     assert not tree.members
     assert not [each for each in tree.processes.alive if each.name == "warden"]

@@ -12,7 +12,7 @@ from support.tree_changes import TreeChanges
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.hosts import cluster_keys, step_record
-from quaestor_actors.core.hosts.grants import StepRunOutcome, StepRunResult
+from quaestor_actors.core.hosts.grants import OneOffRunOutcome, OneOffRunResult
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import AgentSpec, Condition, Floating, HostSpec, RestartSpec, Slot, StoreSpec
@@ -27,7 +27,7 @@ STEP = "Migrate/1"
 CLAIM, RECORD = (
     key("hello", Slot("Migrate", 1)) for key in (cluster_keys.build_claim_key, cluster_keys.build_one_off_step_key)
 )
-SUCCEEDED, FAILED, STOPPED = StepRunOutcome.SUCCEEDED, StepRunOutcome.FAILED, StepRunOutcome.STOPPED
+SUCCEEDED, FAILED, STOPPED = OneOffRunOutcome.SUCCEEDED, OneOffRunOutcome.FAILED, OneOffRunOutcome.STOPPED
 
 
 def release(version: str, **changes: Any) -> tuple[AgentSpec, AgentSpec]:
@@ -61,12 +61,12 @@ class Site:
         return next((each.value for each in self._ask(self.tree.world.store.range(key)).entries), None)
 
     @property
-    def runs(self) -> list[tuple[str, str, StepRunOutcome]]:
+    def runs(self) -> list[tuple[str, str, OneOffRunOutcome]]:
         return [(run.digest, run.host, run.outcome) for run in self._record]
 
     @property
-    def _record(self) -> step_record.StepRuns:
-        return step_record.parse_runs(text) if (text := self.read(RECORD)) else ()
+    def _record(self) -> step_record.RecordedOneOffRuns:
+        return step_record.parse_one_off_run_record(text) if (text := self.read(RECORD)) else ()
 
     @property
     def starts(self) -> tuple[int, int]:
@@ -74,15 +74,20 @@ class Site:
         return len(self.tree.starts_of(STEP)), len(self.tree.starts_of("Web/1"))
 
     def begin_there(self, digest: str, *, ttl_s: float = 3600.0) -> None:
-        store, text = self.tree.world.store, step_record.format_runs(step_record.begin_run(self._record, digest, "a2"))
+        store, text = (
+            self.tree.world.store,
+            step_record.format_one_off_run_record(step_record.begin_run(self._record, digest, "a2")),
+        )
         lease = self._ask(store.grant(ttl_s)).lease
         self._ask(store.transact([Put(key=CLAIM, value="a2", lease=lease), Put(key=RECORD, value=text)]))
         self.tree.pass_time(0.1)
 
-    def end_there(self, outcome: StepRunOutcome, error: str = "") -> None:
-        runs = step_record.end_run(self._record, StepRunResult(token=0, outcome=outcome, error=error))
+    def end_there(self, outcome: OneOffRunOutcome, error: str = "") -> None:
+        runs = step_record.end_run(self._record, OneOffRunResult(token=0, outcome=outcome, error=error))
         self._ask(
-            self.tree.world.store.transact([Delete(key=CLAIM), Put(key=RECORD, value=step_record.format_runs(runs))])
+            self.tree.world.store.transact(
+                [Delete(key=CLAIM), Put(key=RECORD, value=step_record.format_one_off_run_record(runs))]
+            )
         )
         self.tree.pass_time(1.0)
 
@@ -108,7 +113,7 @@ def site(start: Start) -> Site:
 def test__start__runs_it_under_a_claim_without_a_place__and_then_the_service(start: Start) -> None:
     site = launch(start)
     assert (site.starts, site.read(CLAIM)) == ((1, 0), "a1")
-    assert site.read(cluster_keys.build_placement_key("hello", Slot("Migrate", 1))) is None
+    assert site.read(cluster_keys.build_member_placement_key("hello", Slot("Migrate", 1))) is None
     site.end_here(0)
     assert (site.starts, site.read(CLAIM), site.runs) == ((1, 1), None, [("v1", "a1", SUCCEEDED)])
 
@@ -214,7 +219,7 @@ def test__lease_is_lost_in_a_run__it_is_killed__and_no_failure_is_in_etcd(site: 
     loop.run_until_complete(store.revoke(loop.run_until_complete(store.range(CLAIM)).entries[0].lease))
     site.tree.pass_time(3.0)
     assert STEP not in site.tree.members
-    assert site.runs[-1] == ("v2", "a1", StepRunOutcome.RUNNING)
+    assert site.runs[-1] == ("v2", "a1", OneOffRunOutcome.RUNNING)
 
 
 def test__operator__runs_it_again__and_a_stopped_run_is_no_failure(site: Site) -> None:

@@ -36,7 +36,7 @@ from quaestor_actors.core.hosts.membership import (
     HOST_NAME_CAPABILITY,
     ROOT_ADDRESS_CAPABILITY,
 )
-from quaestor_actors.core.offer_question import LocationCallCounts, SuccessorOfferQuery
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts
 from quaestor_actors.core.spec import HostSpec
 from quaestor_actors.core.wire_message import PROTOCOL_VERSIONS_CAPABILITY, SUPPORTED_PROTOCOL_VERSIONS
 
@@ -128,7 +128,7 @@ class World:
     def find_objections(self, *services: str) -> tuple[str, ...]:
         """Ask about services. Each host objects to the one with its own name."""
         request = OffersRequest(
-            request_id="", questions=tuple(SuccessorOfferQuery(service=s, address="") for s in services)
+            request_id="", questions=tuple(IsSuccessorOfferedQuery(service=s, address="") for s in services)
         )
         external = self.system._base.actorRegistry["System:ExternalRequester"].address
         self.system.send(self.hosts, ForwardedRequest(request=request, reply_to=external))

@@ -16,11 +16,11 @@ from quaestor_actors.core.agent.restart_kind import RESTART_KINDS, RestartKind
 from quaestor_actors.core.metrics.counter_files import (
     COUNTERS_PER_RPC_METHOD,
     DISCOVER_LATENCY_BUCKETS,
-    EMPTY_ANSWER_COUNTER_INDEX,
+    NO_LOCATION_ANSWER_COUNTER_INDEX,
     PROBE_LATENCY_BUCKETS,
-    build_discover_file_name,
-    build_probes_file_name,
-    build_restarts_file_name,
+    build_discovery_counter_file_name,
+    build_probe_counter_file_name,
+    build_restart_counter_file_name,
 )
 from quaestor_actors.core.metrics.exposition import render_metrics
 
@@ -109,7 +109,7 @@ def test__discover__by_frontend_and_method() -> None:
     tree = replace(TROUBLED.tree, actors=(TROUBLED.tree.actors[0], *frontends))
     numbers = {
         COUNTERS_PER_RPC_METHOD: 7.0,
-        COUNTERS_PER_RPC_METHOD + EMPTY_ANSWER_COUNTER_INDEX: 1.0,
+        COUNTERS_PER_RPC_METHOD + NO_LOCATION_ANSWER_COUNTER_INDEX: 1.0,
         COUNTERS_PER_RPC_METHOD + DISCOVER_LATENCY_BUCKETS.sum_index: 0.25,
     }
     families = scraped(tree, discover_2=numbers)
@@ -151,7 +151,7 @@ def test__actors__their_restarts_and_the_start() -> None:
 def test__usage__of_members_and_their_host() -> None:
     usage = {4121: SessionUsageTotal(cpu_s=12.5, memory_bytes=1000), 1: SessionUsageTotal(cpu_s=1, memory_bytes=1)}
     machine = HostUsage(cpu_s=99.5, cpu_count=2, memory_bytes=4000, available_bytes=3000)
-    families = scraped(TROUBLED.tree, HostMeasurements(usage=usage, machine=machine))
+    families = scraped(TROUBLED.tree, HostMeasurements(member_usage_by_pid=usage, host_resource_usage=machine))
     assert value(families["quaestor_member_cpu_seconds"], agent="Worker", member="Worker/1") == 12.5
     assert value(families["quaestor_member_memory_bytes"]) == 1000
     assert value(families["quaestor_host_cpu_seconds"]) == 99.5
@@ -209,9 +209,9 @@ def test__certificates__by_file() -> None:
 
 def test__files__are_named_after_their_numbers() -> None:
     names = {
-        build_restarts_file_name("W"),
-        build_probes_file_name("W"),
-        build_discover_file_name(1),
-        build_discover_file_name(2),
+        build_restart_counter_file_name("W"),
+        build_probe_counter_file_name("W"),
+        build_discovery_counter_file_name(1),
+        build_discovery_counter_file_name(2),
     }
     assert names == {"W.restarts.tally", "W.probes.tally", "discover-1.tally", "discover-2.tally"}

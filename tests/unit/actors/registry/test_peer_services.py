@@ -94,7 +94,7 @@ class RegistryStory:
         self.system = system
         self.registry = system.create_actor(RegistryActor)
         identity = ActorIdentity(cluster="hello", name="registry", incarnation=1)
-        self.send(StartRegistry(identity=identity, awaited_owners=frozenset(), directory=folder))
+        self.send(StartRegistry(identity=identity, agents_to_wait_for=frozenset(), directory=folder))
 
     def send(self, message: object) -> None:
         self.system.send(self.registry, message)
@@ -138,10 +138,14 @@ def test__services_of_groups__are_registered_as_the_daemon_lists_them(story: Reg
 
 
 def test__service_of_an_agent__is_not_taken_twice(story: RegistryStory, daemon: FakeDaemon) -> None:
-    story.send(AnnounceRegistrations(owner="Worker", epoch=1, registrations=(replace(at(1, 1), is_local=False),)))
+    story.send(
+        AnnounceRegistrations(
+            owner="Worker", registry_connection_number=1, registrations=(replace(at(1, 1), is_local=False),)
+        )
+    )
     begin(daemon, 1, 2)
     assert story.owners() == {1: "Worker of hello", 2: "shop/2"}
-    story.send(AnnounceRegistrations(owner="Worker", epoch=1, registrations=()))
+    story.send(AnnounceRegistrations(owner="Worker", registry_connection_number=1, registrations=()))
     assert story.owners() == {1: "shop/1", 2: "shop/2"}
 
 

@@ -46,13 +46,16 @@ def begin(system: SimpleSystem, folder: Path, announced: int) -> None:
     identity = ActorIdentity(cluster="hello", name="registry", incarnation=2)
     registry = system.create_actor(RegistryActor)
     awaited = frozenset(f"A{number}" for number in range(OWNERS))
-    system.send(registry, StartRegistry(identity=identity, awaited_owners=awaited, directory=folder))
+    system.send(registry, StartRegistry(identity=identity, agents_to_wait_for=awaited, directory=folder))
     for number in range(announced):
         pass_time(system, 1.0)
         assert known_locations(system) == 0, "a part of the locations would remove the others"
         location = Location(service_name="S", host_name="localhost", port=5001 + number)
         registrations = (Registration(location=location, incarnation=1),)
-        system.send(registry, AnnounceRegistrations(owner=f"A{number}", epoch=1, registrations=registrations))
+        system.send(
+            registry,
+            AnnounceRegistrations(owner=f"A{number}", registry_connection_number=1, registrations=registrations),
+        )
 
 
 def test__many_owners__followers_get_nothing_before_the_last_one_has_announced(
@@ -84,7 +87,7 @@ def test__lease__is_saved_again_after_the_folder_was_removed_and_a_failure_is_lo
     identity = ActorIdentity(cluster="hello", name="registry", incarnation=1)
     store = StoreSpec(endpoints=(("etcd", 2379),))
     system.send(
-        registry, StartRegistry(identity=identity, awaited_owners=frozenset(), stores=(store,), directory=folder)
+        registry, StartRegistry(identity=identity, agents_to_wait_for=frozenset(), stores=(store,), directory=folder)
     )
     pass_time(system, 5.0)
     lease = LeaseFile(folder).load()

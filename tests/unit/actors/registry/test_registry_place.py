@@ -46,7 +46,7 @@ def test__carrier_dies_while_the_registry_moves__there_is_a_registry(start: Star
 def test__exception_in_the_registry__it_alone_is_replaced_and_clients_notice_nothing(start: Start) -> None:
     tree = start(agent())
     before = tree.discoverable
-    broken = AnnounceRegistrations(owner="Worker", epoch=9, registrations=None)  # type: ignore[arg-type]  # as a bug would
+    broken = AnnounceRegistrations(owner="Worker", registry_connection_number=9, registrations=None)  # type: ignore[arg-type]  # as a bug would
     tree.send(tree.address_of("registry"), broken)
     while tree.step():
         assert tree.discoverable == before

@@ -63,10 +63,10 @@ def test__report_of_a_client__reaches_the_others_in_parts_that_do_not_replace_ea
     async def pass_on() -> None:
         async with frontends(tmp_path, 2) as (first, second):
             first.exchange.forward_client_report(
-                ClientReport("c", ("", "Wörker"), calls, running, counts_caller_errors=True)
+                ClientReport("c", ("", "Wörker"), calls, running, counts_caller_errors_as_failures=True)
             )
             one, two = await second.next(), await second.next()
-        assert (one.client != two.client, two.counts_caller_errors) == (True, True)
+        assert (one.client != two.client, two.counts_caller_errors_as_failures) == (True, True)
         assert {each: found for each, found in (one.ended_calls | two.ended_calls).items() if found.ended} == calls
         assert {each: count for each, count in (one.running_calls | two.running_calls).items() if count} == running
 

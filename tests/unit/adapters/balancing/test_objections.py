@@ -17,7 +17,7 @@ from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, Loc
 from quaestor_actors.core.balancing.objections import PublishedLocations, explain_unsafe_replacement
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.offer_question import SuccessorOfferQuery
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 from quaestor_actors.core.spec import DnsSpec, XdsSpec
 from quaestor_actors.worker import shared_port
 
@@ -28,8 +28,8 @@ def running() -> Iterator[RunningBalancer]:
         yield found
 
 
-def question(new: Registration, old: Registration) -> SuccessorOfferQuery:
-    return SuccessorOfferQuery(service="Worker", address=new.location.address, replaced=(old.location.address,))
+def question(new: Registration, old: Registration) -> IsSuccessorOfferedQuery:
+    return IsSuccessorOfferedQuery(service="Worker", address=new.location.address, replaced=(old.location.address,))
 
 
 def ask(running: RunningBalancer, new: Registration, old: Registration) -> str:

@@ -73,7 +73,7 @@ def test__awake_timeout__ends_with_the_block_or_earlier() -> None:
         async with AwakeTimeout(SLEEP_SLICE_COUNT * NAP_S):
             pass
         async with AwakeTimeout(SLEEP_SLICE_COUNT * NAP_S) as patience:
-            patience.end()
+            patience.cancel()
             for _ in range(2 * SLEEP_SLICE_COUNT):
                 await loop.jump(NAP_S)
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import grpc
 import pytest
-from support.stores import collect_events, on_loop, open_etcd, open_watch
+from support.stores import collect_watch_events, on_loop, open_etcd, open_watch
 from testbed.etcd import EtcdCluster, run_etcd
 
 from quaestor_actors.adapters.etcd.connection import is_token_refused, should_fail_over, to_store_error
@@ -52,7 +52,7 @@ async def test__foreign_bytes__are_listed_and_watched_with_escapes(cluster: Etcd
             ("foreign/ours", "1"),
         ]
         async with open_watch(store, "foreign/", from_revision=revision + 1) as (watch, _):
-            events = await collect_events(watch, 3)
+            events = await collect_watch_events(watch, 3)
         assert [(type(event), event.key) for event in events] == [
             (KeyValue, "foreign/\\xff"),
             (Deleted, "foreign/\\xff"),

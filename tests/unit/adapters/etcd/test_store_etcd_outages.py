@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from support.grpc_servers import TinyServer
-from support.stores import collect_events, on_loop, open_etcd, open_watch, read_next_batch, retry_until_available
+from support.stores import collect_watch_events, on_loop, open_etcd, open_watch, read_next_batch, retry_until_available
 from testbed.etcd import EtcdCluster, EtcdNode, run_etcd
 from testbed.ports import free_port
 from testbed.waiting import wait_until
@@ -130,7 +130,7 @@ async def test__hanging_node__fails_in_time_and_another_one_answers(start_etcd: 
         assert store.address == other.address
         await retry_until_available(lambda: store.put("key", "2"))
         async with open_watch(store, "key", from_revision=revision + 1) as (watch, _):
-            assert (await collect_events(watch, 1))[0].mod_revision > revision
+            assert (await collect_watch_events(watch, 1))[0].mod_revision > revision
 
 
 @on_loop

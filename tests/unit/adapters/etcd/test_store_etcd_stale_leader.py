@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from support.stores import EVENT_TIMEOUT_S, collect_events, on_loop, open_etcd, open_watch, retry_until_available
+from support.stores import EVENT_TIMEOUT_S, collect_watch_events, on_loop, open_etcd, open_watch, retry_until_available
 from testbed.etcd import EtcdCluster, EtcdNode, run_etcd
 from testbed.waiting import wait_until
 from unit.adapters.etcd.slow_disk import CAN_HANG, SlowDisk
@@ -96,7 +96,7 @@ async def test__leader_with_a_hanging_disk__keeps_no_lease_alive_and_is_left_in_
             with pytest.raises(StoreError):
                 await its_own.put("other", "")
             async with open_watch(truth, alone.key, from_revision=begun) as (watch, _):
-                assert [type(event) for event in await collect_events(watch, 2)] == [KeyValue, Deleted]
+                assert [type(event) for event in await collect_watch_events(watch, 2)] == [KeyValue, Deleted]
             ended_at = time.monotonic()
             await alone.ask()
             assert alone.held_until <= ended_at

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from support.stores import EVENT_TIMEOUT_S, collect_events, on_loop, open_watch, read_next_batch
+from support.stores import EVENT_TIMEOUT_S, collect_watch_events, on_loop, open_watch, read_next_batch
 
 from quaestor_actors.adapters.etcd.memory import MAX_HISTORY_EVENTS, MemoryStore
 from quaestor_actors.core.store import (
@@ -55,7 +55,7 @@ async def test__leases__end_in_order_without_any_call() -> None:
         lease = await store.grant(ttl_s)
         revision = await store.put(str(ttl_s), "", lease=lease.lease)
     async with open_watch(store, "", from_revision=revision + 1) as (watch, _):
-        assert [event.key for event in await collect_events(watch, 3)] == ["0.02", "0.06", "0.1"]
+        assert [event.key for event in await collect_watch_events(watch, 3)] == ["0.02", "0.06", "0.1"]
     await store.close()
 
 
@@ -91,7 +91,7 @@ async def test__history__is_bounded_even_for_a_watch_that_falls_behind() -> None
             await store.transact([Put(key=f"key{number}", value="") for number in range(100)])
         with pytest.raises(CompactedError):
             await read_next_batch(slow)
-        assert len(await collect_events(barely, MAX_HISTORY_EVENTS)) == MAX_HISTORY_EVENTS
+        assert len(await collect_watch_events(barely, MAX_HISTORY_EVENTS)) == MAX_HISTORY_EVENTS
     with pytest.raises(CompactedError):
         await anext(store.watch("key", from_revision=start + 1))
     await store.close()

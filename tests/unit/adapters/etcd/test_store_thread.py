@@ -90,7 +90,7 @@ def test__lease__is_granted_with_its_owners_record__kept_alive__and_revoked() ->
     store = MemoryStore()
     with running(store) as story:
         lease = story.grant()
-        record = story.thread._loop.call(store.range(owner_record.PREFIX)).result().entries[0]
+        record = story.thread._loop.call(store.range(owner_record.LEASE_OWNER_KEY_PREFIX)).result().entries[0]
         assert (owner_record.parse_owner_key(record.key), owner_record.decode_owner(record.value)) == (lease, OWNER)
         assert record.lease == lease
         story.thread.perform(KeepLeaseAlive(lease=lease))
@@ -162,7 +162,7 @@ def test__lease_without_an_owner__has_no_owners_record() -> None:
     store = MemoryStore()
     with running(store, owner=None) as story:
         story.grant()
-        assert story.thread._loop.call(store.range(owner_record.PREFIX)).result().entries == ()
+        assert story.thread._loop.call(store.range(owner_record.LEASE_OWNER_KEY_PREFIX)).result().entries == ()
 
 
 def test__watch__delivers_changes_until_another_one_replaces_it() -> None:

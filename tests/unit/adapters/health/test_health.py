@@ -17,7 +17,7 @@ from unit.adapters.health_watching import Watching
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import ConcurrentConnectLimiter
 from quaestor_actors.adapters.health.grpc_health import (
-    HealthLink,
+    HealthCheckConnection,
     HealthReport,
     HealthTiming,
 )
@@ -245,7 +245,7 @@ async def no_obstacle() -> None:
 def test__dropped_when_its_timeout_ends__starts_nothing_more() -> None:
     async def story(turns: int) -> None:
         with socket.create_server(("127.0.0.1", 0)) as mute:
-            link = HealthLink(
+            link = HealthCheckConnection(
                 server=(f"127.0.0.1:{mute.getsockname()[1]}", None),
                 timing=PATIENT,
                 connect_limit=ConcurrentConnectLimiter(10),
@@ -260,7 +260,7 @@ def test__dropped_when_its_timeout_ends__starts_nothing_more() -> None:
                 await asyncio.sleep(0)
             assert link.channel is not None
             stub = link._stub
-            link.drop()
+            link.mark_unused()
             running.cancel()
             for _ in range(turns):
                 await asyncio.sleep(0)

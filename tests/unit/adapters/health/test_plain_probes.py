@@ -19,9 +19,9 @@ from quaestor_actors.adapters.health.grpc_health import HealthReport
 from quaestor_actors.adapters.health.plain_probes import (
     MAX_CONCURRENT_CHECKS,
     CheckResult,
-    PlainProbe,
-    PlainTarget,
-    _compute_phase_offset,
+    NonGrpcProbeTarget,
+    PeriodicHealthCheck,
+    _compute_stagger_fraction,
 )
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
@@ -118,9 +118,9 @@ class Script:
         self._verdicts = [CheckResult(health=health, detail="scripted") for health in verdicts]
         monkeypatch.setattr("quaestor_actors.adapters.health.plain_probes.asyncio.sleep", self._sleep)
 
-    def play(self, target: PlainTarget) -> list[float]:
+    def play(self, target: NonGrpcProbeTarget) -> list[float]:
         """Return the pauses in seconds, until the last verdict."""
-        probe = PlainProbe(target=target, check=self._check, phase_offset=0.25, on_result=Heard())
+        probe = PeriodicHealthCheck(target=target, check=self._check, phase_offset=0.25, on_result=Heard())
         with pytest.raises(asyncio.CancelledError):
             asyncio.run(probe.run())
         return self.pauses
@@ -174,8 +174,8 @@ def test__simultaneous_checks__are_limited(probing: Probing) -> None:
 
 
 def test__spread__is_the_same_in_every_process_and_differs_between_keys() -> None:
-    shares = [_compute_phase_offset((f"Worker/{number}", 1)) for number in range(100)]
-    assert _compute_phase_offset(("Worker/1", 1)) == pytest.approx(0.698074390180409)
+    shares = [_compute_stagger_fraction((f"Worker/{number}", 1)) for number in range(100)]
+    assert _compute_stagger_fraction(("Worker/1", 1)) == pytest.approx(0.698074390180409)
     assert all(0 <= share < 1 for share in shares)
     for tenth in range(10):
         assert any(tenth / 10 <= share < (tenth + 1) / 10 for share in shares)

@@ -113,7 +113,7 @@ async def test__member_that_runs_and_does_not_answer__ends_the_round(tmp_path: P
         async with connected(cluster) as store:
             await fill(store)
             async with kept(cluster, reaches_others=False):
-                while len(asked := ASKED.findall(caplog.text)) < upkeep.DEFRAGMENT_ATTEMPTS_IF_FULL:  # noqa: ASYNC110 - no event
+                while len(asked := ASKED.findall(caplog.text)) < upkeep.MAX_DEFRAGMENTATIONS_OF_FULL_DB:  # noqa: ASYNC110 - no event
                     await asyncio.sleep(0.02)
     assert len(set(asked)) == 1
     assert "was defragmented" not in caplog.text

@@ -22,7 +22,7 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.etcd.wal import read_data_owner
 from quaestor_actors.adapters.members.etcd_start import EtcdStartOptions, EtcdUserAccount, build_etcd_start_command
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, build_etcd_arguments
-from quaestor_actors.core.etcd.last_run import CRASHES_MEANING_DAMAGE
+from quaestor_actors.core.etcd.last_run import CRASH_COUNT_TO_ASSUME_DAMAGED_DATA
 
 NEW = "127.0.0.2"
 HASTE = ("--unsafe-no-fsync", "--heartbeat-interval", "50", "--election-timeout", "500")
@@ -47,7 +47,7 @@ class Newcomer:
         member = EtcdMember(
             client_listener=clients,
             peer_listener=peers,
-            hosts=("127.0.0.1", NEW),
+            all_member_hosts=("127.0.0.1", NEW),
             data_directory=str(self.data),
             token="c",  # noqa: S106 - no secret
         )
@@ -184,7 +184,7 @@ def test__member_with_damaged_or_copied_data__joins_as_a_new_one(cluster: EtcdCl
         cluster.ctl("put", "key", "v" * 2000)
         log = next(new.data.glob("member/wal/*.wal"))
         wait_until(lambda: b"v" * 2000 in _read_start(log), 20, "the put in its log")
-    for harm, crashes in ((damage_log, 1), (cut_database, CRASHES_MEANING_DAMAGE), (copy_other_disk, 0)):
+    for harm, crashes in ((damage_log, 1), (cut_database, CRASH_COUNT_TO_ASSUME_DAMAGED_DATA), (copy_other_disk, 0)):
         before = read_data_owner(new.data / "member" / "wal")
         harm(new, cluster)
         void = {None, before, read_data_owner(new.data / "member" / "wal")}
@@ -254,7 +254,7 @@ def test__etcd_of_another_user__is_prepared_by_root_and_runs_as_that_user() -> N
         member = EtcdMember(
             client_listener=listener,
             peer_listener=listener,
-            hosts=(NEW,),
+            all_member_hosts=(NEW,),
             data_directory=f"{name}/data",
             token="c",  # noqa: S106 - no secret
         )

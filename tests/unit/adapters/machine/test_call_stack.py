@@ -1,11 +1,11 @@
-"""Calls below `with_large_stack_chunk` need no new memory, however deep they are."""
+"""Calls below `with_preallocated_call_stack` need no new memory, however deep they are."""
 
 from __future__ import annotations
 
 import resource
 from collections.abc import Callable
 
-from quaestor_actors.adapters.machine.call_stack import with_large_stack_chunk
+from quaestor_actors.adapters.machine.call_stack import with_preallocated_call_stack
 
 CALLS = 200
 
@@ -13,7 +13,7 @@ CALLS = 200
 def test__call_at_any_depth__maps_no_memory() -> None:
     # Without room, one depth of a hundred or so costs each call a page.
     assert max(faults_by_depth()) >= CALLS
-    assert max(with_large_stack_chunk(faults_by_depth)()) < CALLS / 2
+    assert max(with_preallocated_call_stack(faults_by_depth)()) < CALLS / 2
 
 
 def faults_by_depth() -> list[int]:

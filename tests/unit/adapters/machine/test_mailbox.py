@@ -5,11 +5,11 @@ from __future__ import annotations
 import select
 import threading
 
-from quaestor_actors.adapters.machine.mailbox import Mailbox
+from quaestor_actors.adapters.machine.mailbox import PollableQueue
 
 
 def test__items__come_in_order_and_make_the_descriptor_readable() -> None:
-    mailbox: Mailbox[int] = Mailbox()
+    mailbox: PollableQueue[int] = PollableQueue()
     assert mailbox.drain() == []
     mailbox.post(1)
     mailbox.post(2)
@@ -20,7 +20,7 @@ def test__items__come_in_order_and_make_the_descriptor_readable() -> None:
 
 
 def test__many_threads__lose_no_item() -> None:
-    mailbox: Mailbox[int] = Mailbox()
+    mailbox: PollableQueue[int] = PollableQueue()
     threads = [
         threading.Thread(target=lambda first=first: [mailbox.post(first + n) for n in range(500)])
         for first in range(0, 4000, 500)

@@ -12,7 +12,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.members.launching import remove_secrets
+from quaestor_actors.adapters.members.launching import remove_uninheritable_variables
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.spec import AgentSpec
@@ -83,7 +83,7 @@ def test__child_that_has_outlived_the_member__is_not_the_member(house: House, sc
 
 
 def test__cluster_that_a_member_has_launched__does_not_inherit_the_mark() -> None:
-    assert remove_secrets({processes.MEMBER_TAG_VARIABLE: "m", "TERM": "dumb"}) == {"TERM": "dumb"}
+    assert remove_uninheritable_variables({processes.MEMBER_TAG_VARIABLE: "m", "TERM": "dumb"}) == {"TERM": "dumb"}
 
 
 @pytest.mark.parametrize("incarnations", [(1, 2), (1, 1)])

@@ -21,7 +21,7 @@ from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.adapters.records.term_file import LeaseTermFile, SavedLeaseTerm
 from quaestor_actors.core.agent.state import AgentState
-from quaestor_actors.core.hosts.grants import LeaseTerm
+from quaestor_actors.core.hosts.grants import HostLease
 from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import Slot
@@ -68,8 +68,10 @@ class Place:
         )
 
     def remember(self, *agents: str, ends_in_s: float | None) -> None:
-        term = None if ends_in_s is None else LeaseTerm(lease=1, ends_at=read_boot_clock() + ends_in_s)
-        LeaseTermFile(self.directory).save(SavedLeaseTerm(term=term, kill_margin_s=0.5, agents=frozenset(agents)))
+        term = None if ends_in_s is None else HostLease(lease=1, expires_at=read_boot_clock() + ends_in_s)
+        LeaseTermFile(self.directory).save(
+            SavedLeaseTerm(lease_and_expiry=term, kill_margin_s=0.5, agents=frozenset(agents))
+        )
 
     def start_warden(self) -> WatchedProcess:
         started = fencing_watchdog.ensure_watchdog(self.directory)

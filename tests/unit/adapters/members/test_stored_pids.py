@@ -151,7 +151,7 @@ def test__etcd_that_has_locked_its_file_but_not_written_it__the_daemon_goes_on(
         etcd.restart()
         await asyncio.sleep(0)
         await etcd.stop()
-        return etcd.recent_error
+        return etcd.recent_exit_reason
 
     with Path("etcd.lock").open("w") as lock:
         print(thread.pid, file=lock, flush=True)

@@ -12,10 +12,10 @@ import pytest
 from testbed.command_line import quaestor
 
 from quaestor_actors.adapters.records.backup_file import read_backup, write_backup
-from quaestor_actors.core.backup.contents import Backup, JobName
+from quaestor_actors.core.backup.contents import Backup, JobHistoryKey
 from quaestor_actors.core.backup.file_format import UnusableBackupError, parse_backup
 from quaestor_actors.core.job.record import JobHistory, JobRun
-from quaestor_actors.core.peers.keys import ValueName
+from quaestor_actors.core.peers.keys import GroupDataKey
 from quaestor_actors.errors import ConflictError, OperationError
 
 SAMPLE = (Path(__file__).parent / "golden" / "format-1.backup").read_bytes()
@@ -26,8 +26,10 @@ BACKUP = Backup(
     cluster="shop",
     highest_revision=402,
     groups=frozenset({"shop", "a/b"}),
-    values={ValueName("shop", "", "last"): "Monday\n", ValueName("shop", "stock", "größe/s"): "[5]"},
-    job_histories={JobName("Bills", "a1"): JobHistory(runs=(RUN,), paused="stopped by hand", totals={"succeeded": 7})},
+    values={GroupDataKey("shop", "", "last"): "Monday\n", GroupDataKey("shop", "stock", "größe/s"): "[5]"},
+    job_histories={
+        JobHistoryKey("Bills", "a1"): JobHistory(runs=(RUN,), paused="stopped by hand", totals={"succeeded": 7})
+    },
     steps={"Migrate": '{"version":1,"runs":[]}'},
 )
 NIGHTLY = replace(BACKUP, source_id="3fa2")
@@ -134,5 +136,5 @@ def test__write__without_room__keeps_the_previous_backup(tmp_path: Path):
 def test__write__contents_that_do_not_come_back__keeps_the_previous_backup(tmp_path: Path):
     (file := tmp_path / "file").write_bytes(SAMPLE)
     with pytest.raises(OperationError, match="when read back, the new file is damaged in line 2"):
-        write_backup(file, replace(BACKUP, values={ValueName("shop", "", "last"): 5}), is_forced=True)
+        write_backup(file, replace(BACKUP, values={GroupDataKey("shop", "", "last"): 5}), is_forced=True)
     assert (file.read_bytes(), list(tmp_path.iterdir())) == (SAMPLE, [file])

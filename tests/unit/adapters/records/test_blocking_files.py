@@ -30,17 +30,17 @@ from quaestor_actors.adapters.machine.file_watch import FileChangeDetector, read
 from quaestor_actors.adapters.members import launching, processes
 from quaestor_actors.adapters.members.start_prerequisites import describe_missing_prerequisite
 from quaestor_actors.adapters.output.member_output import read_last_lines, read_log_excerpt
-from quaestor_actors.adapters.output.output_file import move_unlinked_output
-from quaestor_actors.adapters.output.own_output import wrap_nonblocking
+from quaestor_actors.adapters.output.output_file import move_output_from_deleted_file
+from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.adapters.output.write_times import WriteTimeRecorder
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.adapters.records.event_log import ClusterEventReader
-from quaestor_actors.adapters.records.history import HistoryStore
+from quaestor_actors.adapters.records.history import ConfigurationHistoryStore
 from quaestor_actors.adapters.records.job_file import JobHistoryFile
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import build_launch_spec
-from quaestor_actors.core.changes.plan import has_no_new_missing_prerequisite
+from quaestor_actors.core.changes.plan import are_added_prerequisites_available
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import Health
@@ -50,7 +50,7 @@ from quaestor_actors.errors import ConfigError, SpawnError
 from quaestor_actors.operations.queries import disks
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
-from quaestor_actors.util.secret_file import UNCHECKED_FILE_RULES, load_secret
+from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
 
 @pytest.fixture(autouse=True)
@@ -121,7 +121,7 @@ def test__pipes_in_place_of_the_other_files_in_the_log_directory__block_nothing(
     with pytest.raises(LogRotationError):
         rotate(log, max_bytes=1, files=1)
     with log.open() as removed, pytest.raises(OSError, match="No such device"):
-        move_unlinked_output(removed.fileno(), tmp_path / "Web-2.log")
+        move_output_from_deleted_file(removed.fileno(), tmp_path / "Web-2.log")
     assert (
         JobHistoryFile(tmp_path, "Job", runtime=tmp_path / "run").load().runs,
         alert_file.load_alerts(tmp_path).pending_notifications,
@@ -129,7 +129,7 @@ def test__pipes_in_place_of_the_other_files_in_the_log_directory__block_nothing(
         (),
         {},
     )
-    assert HistoryStore(tmp_path).read().entries == ()
+    assert ConfigurationHistoryStore(tmp_path).read().entries == ()
     assert not bounded.has_hanging_calls()
 
 
@@ -175,22 +175,25 @@ def test__events_whose_write_is_late__arrive_once_and_in_order(tmp_path):
     assert [each.after for each in ClusterEventReader(tmp_path).read_new_events()] == ["0", "1", "2"]
 
 
-def add(history: HistoryStore, digest: str):
+def add(history: ConfigurationHistoryStore, digest: str):
     return history.add_entry(Configuration(files={}, folder="/srv", links={}, digest=digest), by="anna", how="apply")
 
 
 def test__history__keeps_entries_until_its_directory_answers_and_overwrites_none(tmp_path):
-    history = HistoryStore(tmp_path)
+    history = ConfigurationHistoryStore(tmp_path)
     history.record_result(add(history, "first"), ConfigurationOutcome.GOOD)
     with unresponsive(tmp_path):
         second = add(history, "second")
-        launched_meanwhile = HistoryStore(tmp_path)
+        launched_meanwhile = ConfigurationHistoryStore(tmp_path)
         assert add(launched_meanwhile, "unaware").number == 1
         assert history.write_error == f"{tmp_path} does not answer"
     history.write_pending_entries()
     launched_meanwhile.write_pending_entries()
     assert (second.number, second.former, history.write_error) == (2, 1, "")
-    assert [each.configuration.digest for each in HistoryStore(tmp_path).read().entries] == ["first", "second"]
+    assert [each.configuration.digest for each in ConfigurationHistoryStore(tmp_path).read().entries] == [
+        "first",
+        "second",
+    ]
 
 
 def test__file_that_does_not_answer__counts_as_unchanged_and_hides_no_other_change(tmp_path):
@@ -205,7 +208,7 @@ def test__file_that_does_not_answer__counts_as_unchanged_and_hides_no_other_chan
         shared.unlink()
         assert read_file_signature(shared) == signature
         with pytest.raises(UnresponsiveError, match=str(shared)):
-            load_secret(shared, UNCHECKED_FILE_RULES)
+            load_secret(shared, ALLOW_ALL_FLAWS_RULES)
         assert not any(watch.has_changed() for _ in range(3))
         own.write_text("22")
         assert any(watch.has_changed() for _ in range(3))
@@ -217,7 +220,7 @@ def test__own_output_to_a_pipe_that_nobody_reads__waits_in_memory():
     size = fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, 4096)
     lines = [f"{number:099}\n" for number in range(size // 25)]
     with open(reading) as reader, open(writing, "w") as stream:  # noqa: PTH123 - descriptors
-        output = wrap_nonblocking(stream)
+        output = make_stream_nonblocking(stream)
         for line in lines:
             output.write(line)
         assert [reader.readline() for _ in lines] == lines
@@ -225,7 +228,7 @@ def test__own_output_to_a_pipe_that_nobody_reads__waits_in_memory():
 
 def test__check_whose_command_cannot_be_opened__is_named_and_delays_no_other(tmp_path, monkeypatch):
     monkeypatch.setattr(plain_probes, "MAX_CONCURRENT_CHECKS", 1)
-    monkeypatch.setattr(plain_probes, "MAX_CHECK_SLOT_HOLD_S", 0.05)
+    monkeypatch.setattr(plain_probes, "MAX_CONCURRENCY_PERMIT_HOLD_S", 0.05)
     (program := tmp_path / "check").write_text("#!/bin/sh\n")
     program.chmod(0o700)
     with closing(Probing()) as probing, leased(program):
@@ -260,20 +263,20 @@ def test__start_below_a_path_that_does_not_answer__makes_no_process(tmp_path):
 
 def test__shell__inherits_no_directory_on_another_disk_that_it_does_not_need(monkeypatch):
     monkeypatch.setattr(launching, "is_on_root_disk", lambda path: path == "/srv")
-    assert launching.remove_risky_pwd_variables({"PWD": "/mnt", "OLDPWD": "/srv"}, "/") == {"OLDPWD": "/srv"}
-    assert launching.remove_risky_pwd_variables({"PWD": "/mnt", "OLDPWD": "/mnt"}, None) == {"PWD": "/mnt"}
+    assert launching.remove_pwd_variables_that_may_hang({"PWD": "/mnt", "OLDPWD": "/srv"}, "/") == {"OLDPWD": "/srv"}
+    assert launching.remove_pwd_variables_that_may_hang({"PWD": "/mnt", "OLDPWD": "/mnt"}, None) == {"PWD": "/mnt"}
 
 
 def test__unwritten_history__reaches_the_next_launcher(tmp_path):
     (runtime := tmp_path / "run").mkdir()
-    history = HistoryStore(folder := tmp_path / "history", runtime=runtime)
+    history = ConfigurationHistoryStore(folder := tmp_path / "history", runtime=runtime)
     add(history, "first")
     with unresponsive(folder):
         history.record_result(add(history, "second"), ConfigurationOutcome.GOOD)
-    successor = HistoryStore(folder, runtime=runtime)
+    successor = ConfigurationHistoryStore(folder, runtime=runtime)
     assert successor.read().entry_in_force.configuration.digest == "second"
     successor.write_pending_entries()
-    assert HistoryStore(folder).read().last_good_entry.number == 2
+    assert ConfigurationHistoryStore(folder).read().last_good_entry.number == 2
     assert not list(runtime.iterdir())
 
 
@@ -292,7 +295,7 @@ def test__name_that_was_found__is_used_while_the_name_service_does_not_answer(mo
     monkeypatch.setattr(socket, "getaddrinfo", fail)
     assert find() == find() == found == [(socket.AF_INET, "127.0.0.1")]
     back.set()
-    tcp._caches_by_host_name["known.example"]._lookup.result(timeout=20)
+    tcp._caches_by_host_name["known.example"]._latest_lookup_future.result(timeout=20)
     assert lookups == [True]
     monkeypatch.setattr(tcp, "_CACHED_NAME_LOOKUP_WAIT_S", 20)
     with pytest.raises(socket.gaierror):
@@ -321,7 +324,7 @@ def test__tokens_and_many_directories_that_do_not_answer__prevent_no_change(tmp_
     running = load_cluster(tmp_path, environ={}).spec
     with unresponsive(share), pytest.raises(ConfigError, match="tokens does not answer") as raised:
         load_cluster(tmp_path, environ={})
-    assert has_no_new_missing_prerequisite(running, raised.value.spec)
+    assert are_added_prerequisites_available(running, raised.value.spec)
 
 
 def test__alert_program__leaves_a_current_directory_that_does_not_answer(tmp_path, monkeypatch):

@@ -35,7 +35,7 @@ MEMBERS = st.builds(
     has_foreign_process=st.booleans(),
     health=st.none() | st.sampled_from(Health),
     consecutive_failures=st.integers(0, 1000),
-    deadline=st.none() | TIMES,
+    state_deadline=st.none() | TIMES,
     due=st.none() | st.text(max_size=10),
 )
 GROUPS = st.builds(
@@ -50,7 +50,7 @@ GROUPS = st.builds(
         reason=st.text(max_size=20),
         remaining_members=st.lists(st.sampled_from(["Worker/1", "Worker/2"]), max_size=2).map(tuple),
         abort_reason=st.text(max_size=20),
-        number=st.integers(0, 9),
+        rolling_restart_count=st.integers(0, 9),
     ),
     retired_incarnations=st.dictionaries(st.sampled_from(["Worker/1", "Worker/2"]), st.integers(0, 9)).map(
         MappingProxyType

@@ -10,22 +10,22 @@ import pytest
 
 from quaestor_actors.adapters.records import term_file
 from quaestor_actors.adapters.records.term_file import TERM_FILE_NAME, LeaseTermFile, SavedLeaseTerm
-from quaestor_actors.core.hosts.grants import LeaseTerm
+from quaestor_actors.core.hosts.grants import HostLease
 from quaestor_actors.core.spec import Slot
 
 CRON = Slot("Cron", 1)
 HELD = SavedLeaseTerm(
-    term=LeaseTerm(lease=5, ends_at=100.0),
+    lease_and_expiry=HostLease(lease=5, expires_at=100.0),
     kill_margin_s=1.0,
     agents=frozenset({"Cron", "A B"}),
-    tokens_by_slot={CRON: 7},
+    fencing_tokens_by_slot={CRON: 7},
 )
 
 
 def test__saved_term__is_loaded(tmp_path: Path) -> None:
     file = LeaseTermFile(tmp_path)
     assert file.load() is None
-    for each in (HELD, SavedLeaseTerm(term=None, kill_margin_s=0.5)):
+    for each in (HELD, SavedLeaseTerm(lease_and_expiry=None, kill_margin_s=0.5)):
         file.save(each)
         assert LeaseTermFile(tmp_path).load() == each
     assert (tmp_path / TERM_FILE_NAME).stat().st_mode & 0o777 == 0o600
@@ -48,17 +48,17 @@ def test__file_of_another_boot__counts_as_missing(tmp_path: Path, monkeypatch: p
 
 
 def test__floating_members__stop_the_margin_before_the_end_of_the_term() -> None:
-    assert HELD.members_stop_at == 99.0
-    assert SavedLeaseTerm(term=None, kill_margin_s=1.0).members_stop_at == -math.inf
+    assert HELD.floating_members_must_stop_at == 99.0
+    assert SavedLeaseTerm(lease_and_expiry=None, kill_margin_s=1.0).floating_members_must_stop_at == -math.inf
 
 
 def test__start__is_refused_without_the_grant_and_when_the_term_is_over(tmp_path: Path) -> None:
     file = LeaseTermFile(tmp_path)
-    assert file.explain_start_refusal(CRON, 7, now=0.0) == "this host may not run it now"
+    assert file.explain_why_member_may_not_start(CRON, 7, now=0.0) == "this host may not run it now"
     file.save(HELD)
-    assert file.explain_start_refusal(CRON, 7, now=98.9) is None
-    assert file.explain_start_refusal(CRON, 6, now=98.9) == "this host may not run it now"
-    assert file.explain_start_refusal(Slot("Cron", 2), 7, now=98.9) == "this host may not run it now"
-    assert file.explain_start_refusal(CRON, 7, now=99.0) == (
+    assert file.explain_why_member_may_not_start(CRON, 7, now=98.9) is None
+    assert file.explain_why_member_may_not_start(CRON, 6, now=98.9) == "this host may not run it now"
+    assert file.explain_why_member_may_not_start(Slot("Cron", 2), 7, now=98.9) == "this host may not run it now"
+    assert file.explain_why_member_may_not_start(CRON, 7, now=99.0) == (
         "this host may not run it any more: its lease could not be kept alive"
     )

@@ -20,7 +20,7 @@ from support.running_balancer import RunningBalancer
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
-from quaestor_actors.adapters.xds.call_reports import DELAY_AFTER_REPORT_S, MAX_REPORT_ENTRIES
+from quaestor_actors.adapters.xds.call_reports import MAX_REPORT_ENTRIES, MIN_DELAY_BETWEEN_REPORTS_S
 from quaestor_actors.core.spec import XdsSpec
 from quaestor_actors.core.xds.clients import Rejection, XdsRejected
 from quaestor_actors.core.xds.stream import ResourceKind
@@ -133,7 +133,7 @@ def test__reports_of_calls__are_read_slowly_and_in_part(start: Start, servers: l
         stream = method(iter(requests), timeout=10)
         assert lrs_pb2.LoadStatsResponse.FromString(next(stream)).send_all_clusters
         assert stream.code() is grpc.StatusCode.INVALID_ARGUMENT
-        assert time.monotonic() - began >= 2 * DELAY_AFTER_REPORT_S
+        assert time.monotonic() - began >= 2 * MIN_DELAY_BETWEEN_REPORTS_S
     status = balancer.status_of(one)
     assert status is not None
     assert status.errors.total_calls == (MAX_REPORT_ENTRIES - 1, 0)

@@ -15,7 +15,7 @@ def test__member_without_address__delays_no_other_service() -> None:
     catalog = ClientCatalog(services, ENVOY, "10.0.0.1")
     assert catalog.list_names(ResourceKind.CLUSTER) is None
     assert catalog.get_version(ResourceKind.CLUSTER, "Slow") is None
-    services.has_all_services = True
+    services.are_all_services_known = True
     services.services_by_name["Slow"] = XdsService(spec=ServiceSpec(name="Slow"), is_awaiting_addresses=True)
     # Envoy follows all clusters, and gets them together.
     assert catalog.get_version(ResourceKind.CLUSTER, "Slow") is not None
@@ -25,9 +25,9 @@ def test__member_without_address__delays_no_other_service() -> None:
 
 def test__clients__share_endpoints_unless_one_prefers_its_host() -> None:
     services = ServiceResourceCache(BalancerSpec().find_service)
-    services.has_all_services = True
+    services.are_all_services_known = True
     members = member(1), member(2, host="10.0.0.2")
-    services.services_by_name["Worker"] = service(*members, hosts_preferring_local=frozenset({"10.0.0.1"}))
+    services.services_by_name["Worker"] = service(*members, hosts_calling_only_local_members=frozenset({"10.0.0.1"}))
     first, neighbour, second, third = (
         services.find_resource(ResourceKind.ENDPOINTS, "Worker", GRPC, f"10.0.0.{number}") for number in (1, 1, 2, 3)
     )

@@ -16,7 +16,7 @@ from testbed.command_line import quaestor
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ScaleRequest
-from quaestor_actors.core.changes.history import FILES_SAVED_ORIGIN
+from quaestor_actors.core.changes.history import APPLIED_BY_FILE_WATCHER_TEXT
 from quaestor_actors.operations.queries.configuration import read_cluster_config
 
 CONFIGURATION = """
@@ -160,7 +160,7 @@ def test__apply__file_breaks_while_it_asks__exits_2_with_the_place(
 def test__apply__watch_takes_the_same_files_while_it_asks__is_no_error(
     third_member: CommandedTree, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sys.stdin", Terminal("y\n", partial(third_member.take_files, FILES_SAVED_ORIGIN)))
+    monkeypatch.setattr("sys.stdin", Terminal("y\n", partial(third_member.take_files, APPLIED_BY_FILE_WATCHER_TEXT)))
     answer = quaestor("apply")
     assert (answer.code, answer.err.count("Go on?"), len(third_member.tree.states)) == (0, 1, 3)
 
@@ -177,7 +177,7 @@ def test__apply__digest__confirms_only_its_plan(third_member: CommandedTree, fil
     assert (quaestor("apply", "--digest", digest).code, len(third_member.tree.states)) == (0, 3)
 
 
-@pytest.mark.parametrize(("how", "code"), [(FILES_SAVED_ORIGIN, 5), ("apply", 0)])
+@pytest.mark.parametrize(("how", "code"), [(APPLIED_BY_FILE_WATCHER_TEXT, 5), ("apply", 0)])
 def test__apply__canary_of_a_good_configuration__is_too_late_after_the_watch(
     third_member: CommandedTree, how: str, code: int
 ) -> None:

@@ -9,7 +9,7 @@ import pytest
 from support.directories import point_at
 from testbed.command_line import Answer, quaestor
 
-from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.operations.queries.configuration import read_cluster_config
@@ -27,7 +27,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (tmp_path / "releases" / "42").mkdir()
     folder = tmp_path / "current"
     folder.symlink_to("releases/41")
-    history = HistoryStore(tmp_path / "log" / "demo" / HISTORY_DIRECTORY_NAME)
+    history = ConfigurationHistoryStore(tmp_path / "log" / "demo" / HISTORY_DIRECTORY_NAME)
     for count, result in (
         (1, ConfigurationOutcome.GOOD),
         (2, ConfigurationOutcome.ROLLED_BACK),
@@ -72,7 +72,7 @@ def test__stored_file__is_printed_as_it_was(folder: Path) -> None:
     balanced = "clusterConfig: {name: demo}\nagents: [{agentType: LoadBalancer}]"
     (folder / CLUSTER_FILE).write_text(balanced)
     (folder / LOAD_BALANCER_FILE).write_bytes(b"loadBalancerConfig: {port: 5155} # \xe9\r\n")
-    history = HistoryStore(folder.parent / "log" / "demo" / HISTORY_DIRECTORY_NAME)
+    history = ConfigurationHistoryStore(folder.parent / "log" / "demo" / HISTORY_DIRECTORY_NAME)
     history.add_entry(read_cluster_config(folder).configuration, by="anna", how="apply")
     assert shown("4", "--files", CLUSTER_FILE).out == balanced
     answer = shown("4", "--files")

@@ -79,7 +79,7 @@ class World:
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
     monkeypatch.setattr(host_rollout, "read_own_host_name", lambda _: "a2")
-    monkeypatch.setattr(host_rollout, "ask_hosts", made.ask)
+    monkeypatch.setattr(host_rollout, "send_requests_to_hosts", made.ask)
     for module in (host_rollout, polling):
         monkeypatch.setattr(module, "fetch_host_views", made.status)
     monkeypatch.setattr(following, "find_running_cluster", Path)

@@ -16,16 +16,16 @@ from pathlib import Path
 import pytest
 from testbed.cluster import QUAESTOR, Cluster, make_cluster
 
-from quaestor_actors.cli.commands.install_service import (
+from quaestor_actors.cli.commands.install_service import list_next_steps
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction, StopSpec
+from quaestor_actors.errors import OperationError
+from quaestor_actors.operations.views.systemd_unit import (
     SystemdService,
     format_directory_value,
-    list_next_steps,
     quote_argument,
     quote_program,
     render_unit_file,
 )
-from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction, StopSpec
-from quaestor_actors.errors import OperationError
 
 VERB = "install-service"
 ANALYZE = shutil.which("systemd-analyze")

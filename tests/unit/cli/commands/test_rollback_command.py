@@ -9,7 +9,7 @@ import pytest
 from support.commanded_tree import CommandedTree, commanded_tree
 from testbed.command_line import quaestor
 
-from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
 from quaestor_actors.config import CLUSTER_FILE
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.operations.queries.configuration import read_cluster_config
@@ -24,7 +24,7 @@ agents: [{agentType: Worker, executablePath: /bin/sleep, serviceNames: [Worker],
 def commanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[CommandedTree]:
     """Run a cluster that had one member first, then two, and has three now."""
     monkeypatch.setenv("QUAESTOR_LOG_DIR", str(tmp_path / "log"))
-    history = HistoryStore(tmp_path / "log" / "demo" / HISTORY_DIRECTORY_NAME)
+    history = ConfigurationHistoryStore(tmp_path / "log" / "demo" / HISTORY_DIRECTORY_NAME)
     for count in (1, 2, 3):
         (tmp_path / CLUSTER_FILE).write_text(TEXT % count)
         history.record_result(

@@ -10,12 +10,12 @@ from support.listings import EXPLAINED, MEASURED, NOW, TROUBLED, member
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.cli.terminal.top_screen import (
-    KeyEffect,
+    KeyPressEffect,
+    ScrollableContent,
     TopPage,
     TopState,
-    Viewport,
     handle_key,
-    move_advice_to_top,
+    move_advice_section_above_events,
     render_bottom_line,
     render_help_page,
     render_members_page,
@@ -25,14 +25,14 @@ from quaestor_actors.cli.terminal.top_screen import (
 from quaestor_actors.operations.views.explain import build_explain_listing
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
 from quaestor_actors.operations.views.text import measure_display_width
-from quaestor_actors.operations.views.top import SortBy, TopRow, build_top_listing
+from quaestor_actors.operations.views.top import TopRow, TopSortOrder, build_top_listing
 from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
 
-MEMBERS = Viewport(members=("Worker/1", "Worker/2", "Worker/3"), page_size=2)
+MEMBERS = ScrollableContent(member_names=("Worker/1", "Worker/2", "Worker/3"), visible_row_count=2)
 CAUSE = "ModuleNotFoundError: No module named 'shop'"
 
 
-def after(state: TopState, *keys: str, seen: Viewport = MEMBERS) -> TopState:
+def after(state: TopState, *keys: str, seen: ScrollableContent = MEMBERS) -> TopState:
     """Return the state after several keys."""
     for key in keys:
         state, _ = handle_key(state, key, seen)
@@ -42,7 +42,7 @@ def after(state: TopState, *keys: str, seen: Viewport = MEMBERS) -> TopState:
 def many(count: int) -> OutputListing[TopRow]:
     """Return so many serving members."""
     tree = replace(TROUBLED.tree, members=tuple(member(number) for number in range(1, count + 1)))
-    return build_top_listing(replace(TROUBLED, tree=tree), MEASURED, SortBy.MEMORY)
+    return build_top_listing(replace(TROUBLED, tree=tree), MEASURED, TopSortOrder.MEMORY)
 
 
 def page(listing: OutputListing[TopRow], state: TopState, *, width: int = 80, height: int = 24) -> list[str]:
@@ -71,7 +71,7 @@ def test__selecting(keys: tuple[str, ...], selected: str) -> None:
 
 def test__selected_member__stays_selected_in_another_order() -> None:
     state = after(TopState(), "down")
-    seen = replace(MEMBERS, members=("Worker/3", "Worker/2", "Worker/1"))
+    seen = replace(MEMBERS, member_names=("Worker/3", "Worker/2", "Worker/1"))
     assert after(state, "m", "up", seen=seen).selected_member == "Worker/3"
 
 
@@ -82,38 +82,41 @@ def test__selected_member__stays_selected_in_another_order() -> None:
 def test__command__is_asked_about_once(key: str, command: MemberCommand) -> None:
     asked = after(TopState(), "down", key)
     assert f"{command} Worker/2?" in render_bottom_line(asked, 80)
-    assert handle_key(asked, "y", MEMBERS) == (asked, KeyEffect.COMMAND)
+    assert handle_key(asked, "y", MEMBERS) == (asked, KeyPressEffect.COMMAND)
     for other in ("n", "enter", "q", key):
-        assert handle_key(asked, other, MEMBERS) == (replace(asked, pending_command=None), KeyEffect.NOTHING)
+        assert handle_key(asked, other, MEMBERS) == (
+            replace(asked, command_awaiting_confirmation=None),
+            KeyPressEffect.NOTHING,
+        )
 
 
 def test__question__keeps_its_member_when_that_is_gone() -> None:
     asked = after(TopState(), "down", "s")
-    state, wish = handle_key(asked, "y", replace(MEMBERS, members=("Worker/1", "Worker/3")))
-    assert (state.selected_member, wish) == ("Worker/2", KeyEffect.COMMAND)
+    state, wish = handle_key(asked, "y", replace(MEMBERS, member_names=("Worker/1", "Worker/3")))
+    assert (state.selected_member, wish) == ("Worker/2", KeyPressEffect.COMMAND)
 
 
 def test__outcome__stays_until_it_is_settled_and_seen() -> None:
-    state = TopState(status_message="restart Worker/1: stopping", is_message_final=False)
+    state = TopState(status_message="restart Worker/1: stopping", is_status_message_final=False)
     assert after(state, "down").status_message == state.status_message
-    assert not after(replace(state, is_message_final=True), "down").status_message
+    assert not after(replace(state, is_status_message_final=True), "down").status_message
 
 
 def test__q__goes_back_before_it_ends() -> None:
-    assert handle_key(TopState(), "q", MEMBERS)[1] is KeyEffect.QUIT
+    assert handle_key(TopState(), "q", MEMBERS)[1] is KeyPressEffect.QUIT
     for key, opened in (("enter", TopPage.LOG), ("e", TopPage.WHY), ("?", TopPage.HELP), ("h", TopPage.HELP)):
         state = after(TopState(), key)
-        assert state.page is opened
+        assert state.current_page is opened
         assert handle_key(state, "q", MEMBERS) == (
-            replace(state, page=TopPage.MEMBERS, scroll_position=None),
-            KeyEffect.NOTHING,
+            replace(state, current_page=TopPage.MEMBERS, scroll_position=None),
+            KeyPressEffect.NOTHING,
         )
 
 
 def test__no_members__only_the_end_is_left() -> None:
-    nothing = Viewport(members=())
+    nothing = ScrollableContent(member_names=())
     assert after(TopState(), "down", "r", "enter", "e", "end", seen=nothing) == TopState()
-    assert handle_key(TopState(), "q", nothing)[1] is KeyEffect.QUIT
+    assert handle_key(TopState(), "q", nothing)[1] is KeyPressEffect.QUIT
 
 
 @pytest.mark.parametrize(("width", "height"), [(80, 24), (60, 15), (200, 50), (20, 6), (2, 1)])
@@ -151,14 +154,14 @@ def test__what_to_do__is_on_the_first_screen_of_an_explanation() -> None:
     text = render_listing(
         build_explain_listing(EXPLAINED, width=80), OutputFormat.TABLE, width=80, has_colours=False
     ).split("\n")
-    shown = move_advice_to_top(text)
+    shown = move_advice_section_above_events(text)
     assert shown.index("what to do") < shown.index("events, the newest first")
     assert sorted(shown) == sorted(text)
     assert "" not in {before for before, line in pairwise(shown) if not line}
 
 
 def test__help__fits_the_usual_terminal() -> None:
-    shown = render_help_page(TopState(page=TopPage.HELP), width=80, height=24)
+    shown = render_help_page(TopState(current_page=TopPage.HELP), width=80, height=24)
     assert len(shown) == 24
     assert not any("…" in line for line in shown)
 
@@ -166,11 +169,13 @@ def test__help__fits_the_usual_terminal() -> None:
 def test__log__follows_new_lines_until_it_is_scrolled() -> None:
     def shown(state: TopState, count: int, dropped: int = 0) -> list[str]:
         lines = [f"line {number}" for number in range(dropped, count)]
-        seen = Viewport(members=(), rows=wrap_text_rows(lines, 80, first=dropped), page_size=3)
+        seen = ScrollableContent(member_names=(), rows=wrap_text_rows(lines, 80, first=dropped), visible_row_count=3)
         return render_text_page("log", state, seen, width=80, height=7)[2:5]
 
-    seen = Viewport(members=(), rows=wrap_text_rows([f"line {number}" for number in range(10)], 80), page_size=3)
-    state = TopState(selected_member="Worker/1", page=TopPage.LOG)
+    seen = ScrollableContent(
+        member_names=(), rows=wrap_text_rows([f"line {number}" for number in range(10)], 80), visible_row_count=3
+    )
+    state = TopState(selected_member="Worker/1", current_page=TopPage.LOG)
     assert shown(state, 10) == ["line 7", "line 8", "line 9"]
     assert shown(state, 12) == ["line 9", "line 10", "line 11"]
     scrolled = after(state, "up", "page up", seen=seen)

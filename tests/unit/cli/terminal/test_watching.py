@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 from support.listings import listings
 
-from quaestor_actors.cli.terminal.screen import Screen
+from quaestor_actors.cli.terminal.screen import TerminalProperties
 from quaestor_actors.cli.terminal.watch_mode import watch_listing
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 
-APPENDED = Screen(is_terminal=False, width=None, height=None, has_colours=False)
-IN_PLACE = Screen(is_terminal=True, width=80, height=24, has_colours=False)
+APPENDED = TerminalProperties(is_terminal=False, width=None, height=None, has_colours=False)
+IN_PLACE = TerminalProperties(is_terminal=True, width=80, height=24, has_colours=False)
 PLAN = listings()["plan"]
 
 
@@ -32,7 +32,7 @@ def looks(*outcomes: OutputListing[Any] | BaseException) -> Callable[[], OutputL
     return look
 
 
-def watched(form: OutputFormat, screen: Screen, *outcomes: OutputListing[Any] | BaseException) -> None:
+def watched(form: OutputFormat, screen: TerminalProperties, *outcomes: OutputListing[Any] | BaseException) -> None:
     """Watch until Ctrl+C is among the outcomes."""
     with pytest.raises(KeyboardInterrupt):
         watch_listing(looks(*outcomes, KeyboardInterrupt()), form, interval_s=0.001, screen=lambda: screen)

@@ -55,7 +55,7 @@ def test__notes_lost__process_is_checked_anew_under_its_own_number() -> None:
     member = adopted(processes=(found(7, OTHER),)).agent_state.members["W/1"]
     assert (member.state, member.incarnation, member.process, member.port) == (MemberState.STARTING, 7, OTHER, 5161)
     assert member.fingerprint == "now"
-    assert member.deadline == 100.0 + MemberRules().startup_deadline_s
+    assert member.state_deadline == 100.0 + MemberRules().startup_deadline_s
 
 
 def test__notes_too_old__the_newest_process_goes_on_and_older_ones_go() -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.core.agent import group
-from quaestor_actors.core.agent.state import StartAll
+from quaestor_actors.core.agent.state import AgentStartRequested
 from quaestor_actors.core.member.state import MemberRules, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
@@ -146,7 +146,9 @@ def test__report_of__waiting_group__has_reached_nothing() -> None:
 
 
 def test__report_of__group_that_gave_up__carries_its_reason() -> None:
-    state = group.apply_agent_events(group.create_agent_state({"W/1": "f1"}), [StartAll()], 0.0, MemberRules(), 0.5)[0]
+    state = group.apply_agent_events(
+        group.create_agent_state({"W/1": "f1"}), [AgentStartRequested()], 0.0, MemberRules(), 0.5
+    )[0]
     found = cluster_agents.build_agent_report(replace(state, phase=AgentPhase.GAVE_UP, reason="too many restarts"))
     assert (found.phase, found.reason) == (AgentPhase.GAVE_UP, "too many restarts")
 

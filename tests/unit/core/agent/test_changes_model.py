@@ -8,7 +8,7 @@ import pytest
 from support.profiles import examples
 from unit.core.agent.test_group_model import NAMES, GroupMachine
 
-from quaestor_actors.core.agent.state import MemberFactReported
+from quaestor_actors.core.agent.state import MemberEventReported
 from quaestor_actors.core.member.state import LIVE_STATES, Health, MemberRules, ProcessExited, to_successor_id
 from quaestor_actors.core.restart import Backoff
 from quaestor_actors.core.states import MemberState
@@ -58,7 +58,7 @@ class Walk:
         if live := sorted(set(self.agent.live) - unanswered):
             name = self.random.choice([*live, *(each for each in live if each not in NAMES)])
             fact = ProcessExited(incarnation=self.agent.ends(name), reason="exited")
-            self.agent.feed(MemberFactReported(member_id=name, fact=fact))
+            self.agent.feed(MemberEventReported(member_id=name, fact=fact))
 
     def verdict(self) -> None:
         if checkable := self.agent.checkable():

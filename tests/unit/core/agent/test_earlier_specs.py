@@ -26,7 +26,7 @@ def reached(member: SupervisedMember, spec: AgentSpec, earlier: earlier_specs.St
 
 def test__outdated_member__is_reached_by_its_earlier_specification__and_hidden_by_the_new_one() -> None:
     old = member_of(FIRST)
-    earlier = earlier_specs.record_specs_of_running_members({}, {"Worker/1": old}, FIRST)
+    earlier = earlier_specs.collect_start_settings_by_member({}, {"Worker/1": old}, FIRST)
     found = reached(old, MOVED, earlier)
     assert (found.host_name, found.use_tls, found.service_names) == ("a", False, ("Old",))
     assert found.exclude_from_registry
@@ -35,11 +35,11 @@ def test__outdated_member__is_reached_by_its_earlier_specification__and_hidden_b
 
 def test__change_without_a_restart__counts_at_once__and_stays_when_more_changes() -> None:
     old, renamed = member_of(FIRST), replace(FIRST, service_names=("Renamed",))
-    earlier = earlier_specs.record_specs_of_running_members({}, {"Worker/1": old}, FIRST)
+    earlier = earlier_specs.collect_start_settings_by_member({}, {"Worker/1": old}, FIRST)
     assert reached(old, renamed, earlier) is renamed
-    earlier = earlier_specs.record_specs_of_running_members(earlier, {"Worker/1": old}, renamed)
+    earlier = earlier_specs.collect_start_settings_by_member(earlier, {"Worker/1": old}, renamed)
     assert reached(old, MOVED, earlier).service_names == ("Renamed",)
-    earlier = earlier_specs.record_specs_of_running_members(earlier, {"Worker/1": old}, MOVED)
+    earlier = earlier_specs.collect_start_settings_by_member(earlier, {"Worker/1": old}, MOVED)
     third = replace(MOVED, host_name="c")
     assert reached(old, third, earlier).host_name == "a"
     assert reached(old, FIRST, earlier) is FIRST, "as it was before"
@@ -48,4 +48,4 @@ def test__change_without_a_restart__counts_at_once__and_stays_when_more_changes(
 def test__successor__has_no_earlier_specifications__and_uses_the_current_one() -> None:
     assert reached(member_of(FIRST), MOVED, {}) is MOVED
     gone = replace(member_of(FIRST), process=None)
-    assert not earlier_specs.record_specs_of_running_members({}, {"Worker/1": gone}, FIRST)
+    assert not earlier_specs.collect_start_settings_by_member({}, {"Worker/1": gone}, FIRST)

@@ -123,26 +123,26 @@ def test__shared_port__the_agent_waits_for_calls_of_the_first_new_process_alone(
     doubts = []
     for version in (LocationVersion.BOTH, LocationVersion.NEW_SOON, LocationVersion.NEW):
         balancers.add("a1", old=GOOD, new=GOOD)
-        balancers.look(NEW._replace(version=version))
+        balancers.look(NEW._replace(old_or_new_version=version))
         doubts.append(balancers.has_doubt)
     assert doubts == [False, True, True]
     balancers.run(2)
-    balancers.look(NEW._replace(version=LocationVersion.NEW_SOON, incarnation=3))
+    balancers.look(NEW._replace(old_or_new_version=LocationVersion.NEW_SOON, incarnation=3))
     assert not balancers.has_doubt
 
 
 def test__shared_port__an_ejection_that_begins_with_the_successor_is_its_own() -> None:
     balancers = Balancers()
-    balancers.look(NEW._replace(version=LocationVersion.BOTH))
+    balancers.look(NEW._replace(old_or_new_version=LocationVersion.BOTH))
     for version in (LocationVersion.BOTH, LocationVersion.NEW_SOON, *[LocationVersion.NEW] * 14):
         balancers.add("a1", old=GOOD, new=CallCounts())
-        balancers.look(NEW._replace(version=version), ejected=("new:1",))
+        balancers.look(NEW._replace(old_or_new_version=version), ejected=("new:1",))
     assert balancers.failure
 
 
 def test__looks_of_a_supervisor_are_lost__the_next_one_waits_for_calls_but_not_for_ever() -> None:
     balancers = Balancers()
-    balancers.watch = CallMonitorState(has_lost_earlier_polls=True)
+    balancers.watch = CallMonitorState(were_call_counts_lost_in_restart=True)
     balancers.run(9, old=CallCounts(), new=CallCounts())
     assert balancers.has_doubt
     balancers.run(2, old=CallCounts(), new=CallCounts())
@@ -185,7 +185,7 @@ def test__shared_port__the_errors_and_the_ejection_of_the_old_process_do_not_cou
     balancers.watch = CallMonitorState()
     for version in (LocationVersion.BOTH, LocationVersion.BOTH, LocationVersion.NEW):
         balancers.add("a1", old=GOOD, new=BAD)
-        balancers.look(NEW._replace(version=version), ejected=("new:1",))
+        balancers.look(NEW._replace(old_or_new_version=version), ejected=("new:1",))
     for _ in range(40):
         balancers.add("a1", old=GOOD, new=CallCounts())
         balancers.look(ejected=("new:1",))
@@ -208,7 +208,7 @@ def test__ejected_process_without_further_calls__fails_unless_the_old_version_is
 
 def test__two_processes_on_one_port__are_of_neither_version() -> None:
     change = Trial(
-        target_fingerprints={"Web/1": "new", "Web/2": "new"}, previous_fingerprints={"Web/1": "old", "Web/2": "old"}
+        new_fingerprints={"Web/1": "new", "Web/2": "new"}, last_good_fingerprints={"Web/1": "old", "Web/2": "old"}
     )
     process = ProcessId(pid=7, start_ticks=1)
     first = SupervisedMember(member_id="Web/1", state=MemberState.SERVING, fingerprint="old", port=1, process=process)

@@ -8,7 +8,13 @@ import pytest
 from support.agent_story import RULES, Story, by_name
 
 from quaestor_actors.core.agent.events import list_state_change_events
-from quaestor_actors.core.agent.state import Event, MembersReconfigured, ReplaceAll, RestartMember, RestartRolling
+from quaestor_actors.core.agent.state import (
+    AgentRestartRequested,
+    AgentSpecChanged,
+    Event,
+    RestartMember,
+    RollingRestartRequested,
+)
 from quaestor_actors.core.member.state import StartRequested, StopRequested
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.states import MemberState
@@ -45,7 +51,7 @@ def test__job__has_failed_only_if_it_did(kind: RestartType) -> None:
     "by_hand",
     [
         RestartMember(member_id="W/1", reason="restarted by hand"),
-        RestartRolling(members=("W/1",)),
+        RollingRestartRequested(members=("W/1",)),
     ],
 )
 def test__restart_by_hand__is_a_new_beginning(by_hand: Event) -> None:
@@ -62,8 +68,8 @@ def test__start_by_hand__while_it_waits__is_a_new_beginning() -> None:
 
 def test__restart_for_other_reasons__keeps_the_marks() -> None:
     failed = ("exited", 100.0, 100.0, 1)
-    assert marks(Story(CALM).exited().serving().feed(ReplaceAll(reason="Other has restarted"))) == failed
-    outdated = MembersReconfigured(configured_fingerprints=by_name("f2", 1))
+    assert marks(Story(CALM).exited().serving().feed(AgentRestartRequested(reason="Other has restarted"))) == failed
+    outdated = AgentSpecChanged(configured_fingerprints=by_name("f2", 1))
     assert marks(Story(CALM).exited().serving().feed(outdated)) == failed
 
 

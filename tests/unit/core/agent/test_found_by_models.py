@@ -8,7 +8,7 @@ import pytest
 
 from quaestor_actors.core.agent import adoption, group
 from quaestor_actors.core.agent.adoption import TaggedMemberProcess
-from quaestor_actors.core.agent.state import AgentState, MemberFactReported, StartAll
+from quaestor_actors.core.agent.state import AgentStartRequested, AgentState, MemberEventReported
 from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
@@ -45,7 +45,7 @@ BACKOFF = Backoff(initial_s=0.5, jitter=0.0, stable_s=10.0)
 def serving(rules: MemberRules, names: list[str], now: float = 0.0) -> AgentState:
     """Return a group whose members all serve since then."""
     state, _ = group.apply_agent_events(
-        group.create_agent_state(dict.fromkeys(names, "f1")), [StartAll()], now, rules, 0.5
+        group.create_agent_state(dict.fromkeys(names, "f1")), [AgentStartRequested()], now, rules, 0.5
     )
     for name in names:
         process = ProcessId(pid=1, start_ticks=1)
@@ -54,13 +54,13 @@ def serving(rules: MemberRules, names: list[str], now: float = 0.0) -> AgentStat
             HealthReported(incarnation=1, health=Health.SERVING, detail="serves"),
         ]
         state, _ = group.apply_agent_events(
-            state, [MemberFactReported(member_id=name, fact=fact) for fact in told], now, rules, 0.5
+            state, [MemberEventReported(member_id=name, fact=fact) for fact in told], now, rules, 0.5
         )
     return state
 
 
-def exited(name: str, incarnation: int = 1) -> MemberFactReported:
-    return MemberFactReported(member_id=name, fact=ProcessExited(incarnation=incarnation, reason="exited"))
+def exited(name: str, incarnation: int = 1) -> MemberEventReported:
+    return MemberEventReported(member_id=name, fact=ProcessExited(incarnation=incarnation, reason="exited"))
 
 
 @pytest.mark.parametrize("order", [("W/1", "W/2"), ("W/2", "W/1")])
@@ -81,7 +81,7 @@ def test__end_after_a_stable_time__told_before_anybody_looked_at_the_clock__is_a
         HealthReported(incarnation=2, health=Health.SERVING, detail="serves"),
     ]
     state, _ = group.apply_agent_events(
-        state, [MemberFactReported(member_id="W/1", fact=fact) for fact in told], 2.0, rules, 0.5
+        state, [MemberEventReported(member_id="W/1", fact=fact) for fact in told], 2.0, rules, 0.5
     )
     assert state.members["W/1"].consecutive_failures == 1
     state, _ = group.apply_agent_events(state, [exited("W/1", incarnation=2)], 12.0, rules, 0.5)
@@ -171,7 +171,7 @@ def test__stop__actor_backs_off__is_created_to_stop_what_it_kept() -> None:
 def test__removed__actor_backs_off__is_created_to_stop_what_it_kept() -> None:
     again = ChildEnded(name="agent", incarnation=2)
     effects = kept(CRASH, again, ChildrenReconfigured(specs=(OTHER,)))
-    assert effects == (CreateChild(name="agent", incarnation=3), StopChild(name="agent", is_removed=True))
+    assert effects == (CreateChild(name="agent", incarnation=3), StopChild(name="agent", is_removed_from_config=True))
 
 
 def test__restart_of_all__one_had_restarted_already_unwritten__the_others_do_not_wait_for_its_end() -> None:

@@ -10,15 +10,15 @@ from support.agent_story import AgentStory, by_name
 
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
-    DeadlinesDue,
+    AgentRestartRequested,
+    AgentSpecChanged,
+    AgentStartRequested,
+    AgentStopRequested,
+    DeadlineCheckDue,
     Event,
-    MemberFactReported,
-    MembersReconfigured,
+    MemberEventReported,
     MemberStartsAllowed,
-    ReplaceAll,
     RestartMember,
-    StartAll,
-    StopAll,
 )
 from quaestor_actors.core.member.state import (
     DeregisterMember,
@@ -37,7 +37,7 @@ from quaestor_actors.core.member.state import (
     StartRequested,
     StopRequested,
     TerminateProcess,
-    WatchIdle,
+    WatchForIdleProcess,
 )
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType
 from quaestor_actors.core.states import AgentPhase, MemberState
@@ -80,7 +80,7 @@ def test__start_all__spawns_every_member_once() -> None:
     story = Story()
     assert story.of(SpawnProcess) == ["W/1", "W/2"]
     before = story.group
-    assert story.feed(StartAll(is_fresh_launch=False)).group == before
+    assert story.feed(AgentStartRequested(is_fresh_launch=False)).group == before
     assert story.effects == ()
 
 
@@ -88,7 +88,7 @@ def test__start_all__spawns_every_member_once() -> None:
 def test__start_all__members_lost_with_the_cluster__start_at_once(*, fresh: bool, states: list[MemberState]) -> None:
     story = Story().serving(1, 2).exited(1, 2).serving(1, 2).resume()
     assert story.states == [BACKING_OFF, BACKING_OFF]
-    assert story.feed(StartAll(is_fresh_launch=fresh)).states == states
+    assert story.feed(AgentStartRequested(is_fresh_launch=fresh)).states == states
 
 
 def test__start_concurrency__members_start_as_others_serve_or_fail() -> None:
@@ -96,7 +96,7 @@ def test__start_concurrency__members_start_as_others_serve_or_fail() -> None:
     assert story.of(SpawnProcess) == ["W/1", "W/2"]
     assert story.spawned(1).of(SpawnProcess) == []
     assert story.health(Health.SERVING, 1).of(SpawnProcess) == ["W/3"]
-    assert story.spawned(2).feed(DeadlinesDue(), after_s=8).of(SpawnProcess) == ["W/4", "W/5"]
+    assert story.spawned(2).feed(DeadlineCheckDue(), after_s=8).of(SpawnProcess) == ["W/4", "W/5"]
 
 
 def test__start_concurrency__not_probed__all_at_once() -> None:
@@ -104,7 +104,7 @@ def test__start_concurrency__not_probed__all_at_once() -> None:
 
 
 def test__gate__closed__members_wait_until_it_opens() -> None:
-    story = Story(start=StartAll(can_start_members=False))
+    story = Story(start=AgentStartRequested(can_start_members=False))
     assert (story.group.phase, story.states, story.effects) == (AgentPhase.WAITING, [PENDING, PENDING], ())
     assert story.fact(1, StartRequested()).states == [PENDING, PENDING]
     assert story.feed(MemberStartsAllowed()).of(SpawnProcess) == ["W/1", "W/2"]
@@ -112,14 +112,16 @@ def test__gate__closed__members_wait_until_it_opens() -> None:
 
 
 def test__gate__closed_again_for_a_successor__keeps_what_serves() -> None:
-    story = Story().serving(1, 2).resume(1, 2).feed(StartAll(can_start_members=False, is_fresh_launch=False))
+    story = Story().serving(1, 2).resume(1, 2).feed(AgentStartRequested(can_start_members=False, is_fresh_launch=False))
     assert (story.group.phase, story.states) == (AgentPhase.WAITING, [SERVING, SERVING])
     assert story.exited(1).states == [PENDING, SERVING]
     assert story.feed(MemberStartsAllowed()).states == [STARTING, SERVING]
 
 
 def test__gate__closed__giving_up_and_a_start_by_hand_do_not_open_it() -> None:
-    story = Story(FRAGILE).serving(1, 2).feed(StartAll(can_start_members=False, is_fresh_launch=False)).exited(1)
+    story = (
+        Story(FRAGILE).serving(1, 2).feed(AgentStartRequested(can_start_members=False, is_fresh_launch=False)).exited(1)
+    )
     assert story.group.phase is AgentPhase.GAVE_UP
     story.exited(2).fact(1, StartRequested())
     assert (story.group.phase, story.states) == (AgentPhase.WAITING, [PENDING, FAILED])
@@ -128,9 +130,9 @@ def test__gate__closed__giving_up_and_a_start_by_hand_do_not_open_it() -> None:
 def test__start_all__fresh__also_starts_what_rested() -> None:
     story = Story(FRAGILE).serving(1, 2).fact(1, StopRequested()).exited(1, 2)
     assert story.states == [STOPPED, FAILED]
-    assert story.feed(StartAll(is_fresh_launch=False)).states == [STOPPED, FAILED]
+    assert story.feed(AgentStartRequested(is_fresh_launch=False)).states == [STOPPED, FAILED]
     story.group = group.mark_agent_unsupervised(story.group)
-    assert story.feed(StartAll()).states == [STARTING, STARTING]
+    assert story.feed(AgentStartRequested()).states == [STARTING, STARTING]
 
 
 def test__start_all__fresh_after_a_killed_launcher__what_a_person_stopped_rests() -> None:
@@ -138,13 +140,13 @@ def test__start_all__fresh_after_a_killed_launcher__what_a_person_stopped_rests(
     story.fact(2, SpawnFailed(incarnation=2, reason="no memory"))
     story.fact(3, DrainRequested(reason="drained by hand")).fact(4, StopRequested())
     assert story.states == [STOPPED, BACKING_OFF, MemberState.DRAINED, STOPPING]
-    assert story.feed(StartAll()).states == [STOPPED, STARTING, MemberState.DRAINED, STOPPING]
+    assert story.feed(AgentStartRequested()).states == [STOPPED, STARTING, MemberState.DRAINED, STOPPING]
     assert story.exited(4).states[3] is STOPPED
 
 
 def test__start_all__fresh_while_stopping__members_come_back() -> None:
-    story = Story(replace(RULES, drain_s=10)).serving(1, 2).feed(StopAll(reason="cluster stop")).exited(1)
-    story.feed(StartAll()).exited(2)
+    story = Story(replace(RULES, drain_s=10)).serving(1, 2).feed(AgentStopRequested(reason="cluster stop")).exited(1)
+    story.feed(AgentStartRequested()).exited(2)
     assert (story.group.phase, story.states) == (AgentPhase.RUNNING, [STARTING, STARTING])
 
 
@@ -152,26 +154,26 @@ def test__start_all__fresh_while_stopping__members_come_back() -> None:
 def test__start_all__of_a_successor__leaves_other_phases_alone(phase: AgentPhase) -> None:
     story = Story()
     story.group = replace(story.group, phase=phase)
-    assert story.feed(StartAll(is_fresh_launch=False)).group.phase is phase
+    assert story.feed(AgentStartRequested(is_fresh_launch=False)).group.phase is phase
 
 
 # Stopping
 
 
 def test__stop_all__asks_every_member_at_once() -> None:
-    story = Story(members=3).serving(1, 2, 3).feed(StopAll(reason="cluster stop"))
+    story = Story(members=3).serving(1, 2, 3).feed(AgentStopRequested(reason="cluster stop"))
     assert story.of(TerminateProcess) == ["W/1", "W/2", "W/3"]
     assert story.group.phase is AgentPhase.STOPPING
     assert not group.are_all_members_stopped(story.group)
 
 
 def test__stop_all__by_force__kills_also_what_was_asked_before() -> None:
-    story = Story().serving(1, 2).fact(1, StopRequested()).feed(StopAll(reason="cluster stop", force=True))
+    story = Story().serving(1, 2).fact(1, StopRequested()).feed(AgentStopRequested(reason="cluster stop", force=True))
     assert story.of(KillProcess) == ["W/1", "W/2"]
 
 
 def test__stop_all__then_every_end__leaves_all_stopped_and_nothing_to_wait_for() -> None:
-    story = Story().serving(1, 2).feed(StopAll(reason="cluster stop"))
+    story = Story().serving(1, 2).feed(AgentStopRequested(reason="cluster stop"))
     for number in (1, 2):
         assert not group.are_all_members_stopped(story.group)
         assert story.exited(number).of(SpawnProcess) == []
@@ -182,15 +184,15 @@ def test__stop_all__then_every_end__leaves_all_stopped_and_nothing_to_wait_for()
 @pytest.mark.parametrize(
     "event",
     [
-        MemberFactReported(member_id="W/1", fact=StartRequested()),
+        MemberEventReported(member_id="W/1", fact=StartRequested()),
         RestartMember(member_id="W/1", reason="by hand"),
-        ReplaceAll(reason="afresh"),
-        MembersReconfigured(configured_fingerprints=by_name("f2", 3)),
+        AgentRestartRequested(reason="afresh"),
+        AgentSpecChanged(configured_fingerprints=by_name("f2", 3)),
         MemberStartsAllowed(),
     ],
 )
 def test__stopping__nothing_but_a_fresh_start_starts_anything(event: Event) -> None:
-    story = Story().serving(1, 2).feed(StopAll(reason="cluster stop")).exited(1).feed(event).exited(2)
+    story = Story().serving(1, 2).feed(AgentStopRequested(reason="cluster stop")).exited(1).feed(event).exited(2)
     assert story.of(SpawnProcess) == []
     assert group.are_all_members_stopped(story.group)
 
@@ -201,7 +203,7 @@ def test__stopping__nothing_but_a_fresh_start_starts_anything(event: Event) -> N
 def test__fact__about_a_stranger__changes_nothing() -> None:
     story = Story()
     before = story.group
-    assert story.feed(MemberFactReported(member_id="W/9", fact=StartRequested())).group == before
+    assert story.feed(MemberEventReported(member_id="W/9", fact=StartRequested())).group == before
     assert story.feed(RestartMember(member_id="W/9", reason="by hand")).group == before
 
 
@@ -225,7 +227,7 @@ def test__start_by_hand__done__runs_again() -> None:
 
 def test__replace_all__whatever_the_members_do__all_start_together() -> None:
     story = Story(members=3).serving(1, 2, 3).fact(2, StopRequested()).exited(2)
-    story.feed(ReplaceAll(reason="agent A gave up"))
+    story.feed(AgentRestartRequested(reason="agent A gave up"))
     assert story.states == [STOPPING, PENDING, STOPPING]
     assert story.exited(1).of(SpawnProcess) == []
     assert story.exited(3).of(SpawnProcess) == ["W/1", "W/2", "W/3"]
@@ -233,7 +235,7 @@ def test__replace_all__whatever_the_members_do__all_start_together() -> None:
 
 
 def test__replace_all__gave_up__runs_again_with_no_restarts_counted() -> None:
-    story = Story(FRAGILE).serving(1, 2).exited(1, 2).feed(ReplaceAll(reason="started afresh"))
+    story = Story(FRAGILE).serving(1, 2).exited(1, 2).feed(AgentRestartRequested(reason="started afresh"))
     assert (story.group.phase, story.group.restart_times, story.states) == (
         AgentPhase.RUNNING,
         (),
@@ -245,20 +247,20 @@ def test__replace_all__gave_up__runs_again_with_no_restarts_counted() -> None:
 
 
 def test__scale_up__touches_nobody_else() -> None:
-    story = Story(members=1).serving(1).feed(MembersReconfigured(configured_fingerprints=by_name("f1", 3)))
+    story = Story(members=1).serving(1).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 3)))
     assert (story.states, story.of(SpawnProcess)) == ([SERVING, STARTING, STARTING], ["W/2", "W/3"])
     assert story.reason(3) == "added to the configuration"
 
 
 def test__scale_up__behind_a_closed_gate__waits_since_it_was_added() -> None:
-    story = Story(members=1, start=StartAll(can_start_members=False))
+    story = Story(members=1, start=AgentStartRequested(can_start_members=False))
     story.now += 7
-    story.feed(MembersReconfigured(configured_fingerprints=by_name("f1", 2)))
+    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 2)))
     assert (story.states, story.group.members["W/2"].since) == ([PENDING, PENDING], story.now)
 
 
 def test__scale_down__members_end_and_are_forgotten() -> None:
-    story = Story(members=3).serving(1, 2, 3).feed(MembersReconfigured(configured_fingerprints=by_name("f1", 1)))
+    story = Story(members=3).serving(1, 2, 3).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1)))
     assert story.states == [SERVING, STOPPING, STOPPING]
     assert list(story.exited(2, 3).group.members) == ["W/1"]
 
@@ -266,8 +268,8 @@ def test__scale_down__members_end_and_are_forgotten() -> None:
 @pytest.mark.parametrize("drain_s", [0, 10])
 def test__scale_down_and_up__while_stopping__the_member_comes_back(drain_s: float) -> None:
     story = Story(replace(RULES, drain_s=drain_s)).serving(1, 2)
-    story.feed(MembersReconfigured(configured_fingerprints=by_name("f1", 1))).feed(
-        MembersReconfigured(configured_fingerprints=by_name("f1", 2))
+    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1))).feed(
+        AgentSpecChanged(configured_fingerprints=by_name("f1", 2))
     )
     assert story.exited(2).states == [SERVING, STARTING]
 
@@ -276,37 +278,35 @@ def test__scale_down_and_up__stopped_by_hand_meanwhile__stays_stopped() -> None:
     story = (
         Story()
         .serving(1, 2)
-        .feed(MembersReconfigured(configured_fingerprints=by_name("f1", 1)))
-        .feed(MembersReconfigured(configured_fingerprints=by_name("f1", 2)))
+        .feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1)))
+        .feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 2)))
     )
     assert story.fact(2, StopRequested(reason="by hand")).exited(2).states == [SERVING, STOPPED]
 
 
 def test__scale_down_and_up__late_facts_of_the_old_process__are_dropped() -> None:
-    story = Story().serving(1, 2).feed(MembersReconfigured(configured_fingerprints=by_name("f1", 1))).exited(2)
-    story.feed(MembersReconfigured(configured_fingerprints=by_name("f1", 2))).serving(2)
+    story = Story().serving(1, 2).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1))).exited(2)
+    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 2))).serving(2)
     story.fact(2, ProcessExited(incarnation=1, reason="late"))
     assert story.states == [SERVING, SERVING]
     assert story.group.members["W/2"].restarts == 0
 
 
 def test__scale_down_and_up__member_that_waits_for_its_start__keeps_its_last_incarnation() -> None:
-    story = Story().serving(1, 2).feed(MembersReconfigured(configured_fingerprints=by_name("f1", 1))).exited(2)
-    story.feed(StartAll(can_start_members=False, is_fresh_launch=False))
-    story.feed(MembersReconfigured(configured_fingerprints=by_name("f1", 2)))
+    story = Story().serving(1, 2).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 1))).exited(2)
+    story.feed(AgentStartRequested(can_start_members=False, is_fresh_launch=False))
+    story.feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 2)))
     assert (story.member(2).state, story.member(2).incarnation) == (PENDING, 1)
 
 
 def test__scale_up__gave_up__new_members_start() -> None:
-    story = (
-        Story(FRAGILE).serving(1, 2).exited(1, 2).feed(MembersReconfigured(configured_fingerprints=by_name("f1", 3)))
-    )
+    story = Story(FRAGILE).serving(1, 2).exited(1, 2).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 3)))
     assert (story.group.phase, story.states[2]) == (AgentPhase.RUNNING, STARTING)
 
 
 def test__scale_up__done__nothing_waits() -> None:
     rules = replace(RULES, restart=RestartType.TEMPORARY, auto_shutdown=AutoShutdown.ANY_SIGNIFICANT)
-    story = Story(rules).serving(1, 2).exited(1, 2).feed(MembersReconfigured(configured_fingerprints=by_name("f1", 3)))
+    story = Story(rules).serving(1, 2).exited(1, 2).feed(AgentSpecChanged(configured_fingerprints=by_name("f1", 3)))
     assert (story.group.phase, story.states) == (AgentPhase.DONE, [STOPPED] * 3)
 
 
@@ -317,8 +317,8 @@ def test__clock__moves_only_the_members_that_are_due() -> None:
     story = Story(members=1).spawned(1)
     before = story.group
     assert group.find_next_agent_deadline(before) == story.now + 8.0
-    assert story.feed(DeadlinesDue(), after_s=7.9).group == before
-    assert story.feed(DeadlinesDue(), after_s=0.1).states == [STOPPING]
+    assert story.feed(DeadlineCheckDue(), after_s=7.9).group == before
+    assert story.feed(DeadlineCheckDue(), after_s=0.1).states == [STOPPING]
 
 
 def test__resume__dead_member_beside_a_live_one__only_the_dead_one_is_replaced() -> None:
@@ -342,7 +342,7 @@ def test__resume__stopping__is_asked_again(deadline_s: float, end: type[Effect])
 
 def test__resume__draining__is_watched_again() -> None:
     story = Story(replace(RULES, drain_s=10)).serving(1, 2).fact(1, StopRequested()).resume(1, 2)
-    assert (story.states, story.of(WatchIdle)) == ([DRAINING, SERVING], ["W/1"])
+    assert (story.states, story.of(WatchForIdleProcess)) == ([DRAINING, SERVING], ["W/1"])
 
 
 def test__resume__died_while_spawning__counts_as_a_failed_start() -> None:

@@ -15,26 +15,26 @@ from support.profiles import examples
 from quaestor_actors.core.agent import adoption, group, rolling
 from quaestor_actors.core.agent.adoption import TaggedMemberProcess
 from quaestor_actors.core.agent.state import (
+    AgentRestartRequested,
+    AgentSpecChanged,
+    AgentStartRequested,
     AgentState,
-    DeadlinesDue,
+    AgentStopRequested,
+    DeadlineCheckDue,
     Event,
-    MemberFactReported,
-    MembersReconfigured,
+    MemberEventReported,
     MemberStartsAllowed,
-    ReplaceAll,
     RestartMember,
-    StartAll,
-    StopAll,
 )
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
     DeregisterMember,
     Effect,
-    Fact,
     ForeignProcessFound,
     Health,
     HealthReported,
     KillProcess,
+    MemberEvent,
     MemberRules,
     MemoryMeasured,
     ProcessBecameIdle,
@@ -50,7 +50,7 @@ from quaestor_actors.core.member.state import (
     StopRequested,
     SupervisedMember,
     TerminateProcess,
-    WatchIdle,
+    WatchForIdleProcess,
     strip_successor_suffix,
     to_successor_id,
 )
@@ -101,7 +101,7 @@ class GroupMachine(RuleBasedStateMachine):
         self.configured = configured
         self.good = configured
         """The last specification that has passed its trial."""
-        self.reconfiguration = MembersReconfigured(configured_fingerprints=configured)
+        self.reconfiguration = AgentSpecChanged(configured_fingerprints=configured)
         self.gate_open = gate_open
         self.pids, self.changes = 1000, 0
         # The cluster's processes by member, each with its incarnation; the processes that got a signal; the foreign
@@ -114,10 +114,10 @@ class GroupMachine(RuleBasedStateMachine):
         self.idle_watched: set[tuple[str, int]] = set()
         self.stopped_by_hand: set[str] = set()
         self.restarts: list[float] = []
-        self.history: list[MemberFactReported] = []
+        self.history: list[MemberEventReported] = []
         self.dies_after: int | None = None
         self.group = group.create_agent_state(configured)
-        self.feed(StartAll(can_start_members=gate_open))
+        self.feed(AgentStartRequested(can_start_members=gate_open))
         self.all_is_well_for_a_while()
 
     # The supervisor
@@ -148,7 +148,7 @@ class GroupMachine(RuleBasedStateMachine):
                     self.registered.add((effect.member_id, effect.incarnation))
                 case DeregisterMember():
                     self.registered.discard((effect.member_id, effect.incarnation))
-                case WatchIdle():
+                case WatchForIdleProcess():
                     self.idle_watched.add((effect.member_id, effect.incarnation))
                 case PromoteSuccessor():
                     self.processes_switch(effect.member_id)
@@ -174,7 +174,7 @@ class GroupMachine(RuleBasedStateMachine):
             for name, old, new in kept
             if new.consecutive_failures > old.consecutive_failures and new.state in again and new.should_run
         ]
-        failed = [name for name in failed if not before.trial.is_applied_to_member(before.members[name])]
+        failed = [name for name in failed if not before.trial.is_member_running_new_spec(before.members[name])]
         alone = self.kept_by.strategy is Strategy.ONE_FOR_ONE
         counted = failed if alone else [name for name in failed if name not in before.held_members][:1]
         self.restarts += [self.now for _ in counted]
@@ -225,10 +225,10 @@ class GroupMachine(RuleBasedStateMachine):
         self.perform(effects)
         serving = [each for each in self.group.all_processes if each.state is MemberState.SERVING]
         self.registered = {(each.member_id, each.incarnation) for each in serving}
-        self.feed(self.reconfiguration, StartAll(is_fresh_launch=False, can_start_members=self.gate_open))
+        self.feed(self.reconfiguration, AgentStartRequested(is_fresh_launch=False, can_start_members=self.gate_open))
 
-    def fact(self, name: str, fact: Fact) -> None:
-        self.history.append(MemberFactReported(member_id=name, fact=fact))
+    def fact(self, name: str, fact: MemberEvent) -> None:
+        self.history.append(MemberEventReported(member_id=name, fact=fact))
         self.feed(self.history[-1])
 
     @rule(after=st.integers(0, 4))
@@ -294,7 +294,7 @@ class GroupMachine(RuleBasedStateMachine):
             data.draw(st.lists(st.sampled_from(answered), unique=True, min_size=1), label="ending") if answered else []
         )
         ends = {n: ProcessExited(incarnation=self.ends(n), reason="exited", is_normal=normal) for n in ending}
-        told = [MemberFactReported(member_id=name, fact=fact) for name, fact in ends.items()]
+        told = [MemberEventReported(member_id=name, fact=fact) for name, fact in ends.items()]
         self.history += told
         self.feed(*told)
 
@@ -322,7 +322,7 @@ class GroupMachine(RuleBasedStateMachine):
         if each := self.group.members.get(name):
             before, dies = self.group, self.dies_after is not None
             late = HealthReported(incarnation=each.incarnation - age, health=health, detail="late")
-            self.feed(MemberFactReported(member_id=name, fact=late))
+            self.feed(MemberEventReported(member_id=name, fact=late))
             assert dies or self.group == before
 
     @precondition(lambda self: self.history)
@@ -347,7 +347,7 @@ class GroupMachine(RuleBasedStateMachine):
     @rule(seconds=st.sampled_from([0.1, 1.0, 6.0, 40.0]))
     def time_passes(self, seconds: float) -> None:
         self.now += seconds
-        self.feed(DeadlinesDue())
+        self.feed(DeadlineCheckDue())
 
     @precondition(lambda self: self.asked)
     @rule()
@@ -362,14 +362,14 @@ class GroupMachine(RuleBasedStateMachine):
     def start_by_hand(self, name: str, restart: bool) -> None:  # noqa: FBT001 - by name
         if self.group.phase is not AgentPhase.STOPPING:
             self.stopped_by_hand.discard(name)
-        fact = MemberFactReported(member_id=name, fact=StartRequested(reason="by hand"))
+        fact = MemberEventReported(member_id=name, fact=StartRequested(reason="by hand"))
         self.feed(RestartMember(member_id=name, reason="by hand") if restart else fact)
 
     @rule(name=names, force=st.booleans())
     def stop_by_hand(self, name: str, force: bool) -> None:  # noqa: FBT001 - by name
         if name in self.group.configured_fingerprints:
             self.stopped_by_hand.add(name)
-        self.feed(MemberFactReported(member_id=name, fact=StopRequested(reason="by hand", force=force)))
+        self.feed(MemberEventReported(member_id=name, fact=StopRequested(reason="by hand", force=force)))
 
     @rule(
         configured=specifications,
@@ -385,16 +385,16 @@ class GroupMachine(RuleBasedStateMachine):
         self.configured = configured
         self.changes += 1
         if is_on_trial:
-            self.reconfiguration = MembersReconfigured(
+            self.reconfiguration = AgentSpecChanged(
                 configured_fingerprints=configured,
                 change_number=self.changes,
-                previous_fingerprints=self.good,
+                last_good_fingerprints=self.good,
                 max_members=most,
                 has_new_health_check=has_new_check,
             )
         else:
             self.good = configured
-            self.reconfiguration = MembersReconfigured(configured_fingerprints=configured)
+            self.reconfiguration = AgentSpecChanged(configured_fingerprints=configured)
         self.feed(self.reconfiguration)
 
     @rule()
@@ -407,14 +407,14 @@ class GroupMachine(RuleBasedStateMachine):
         if self.group.phase is not AgentPhase.STOPPING:
             self.stopped_by_hand.clear()
             self.restarts.clear()
-        self.feed(ReplaceAll(reason="afresh"))
+        self.feed(AgentRestartRequested(reason="afresh"))
 
     @rule(force=st.booleans())
     def agent_stops_and_starts(self, force: bool) -> None:  # noqa: FBT001 - by name
-        self.feed(StopAll(reason="cluster stop", force=force))
+        self.feed(AgentStopRequested(reason="cluster stop", force=force))
         self.stopped_by_hand.clear()
         self.restarts.clear()
-        self.feed(StartAll(can_start_members=self.gate_open))
+        self.feed(AgentStartRequested(can_start_members=self.gate_open))
 
     # Rules that must hold after each step
 
@@ -437,10 +437,10 @@ class GroupMachine(RuleBasedStateMachine):
     def every_waiting_state_has_a_deadline(self) -> None:
         for each in self.group.all_processes:
             name = each.member_id
-            assert each.state not in WAITING or each.deadline is not None
+            assert each.state not in WAITING or each.state_deadline is not None
             if each.state is MemberState.PENDING and self.group.phase is AgentPhase.RUNNING:
                 ahead = [other for other in self.group.all_processes if other.member_id != name]
-                assert any(other.deadline is not None for other in ahead), "it waits for nobody"
+                assert any(other.state_deadline is not None for other in ahead), "it waits for nobody"
             assert each.state is not MemberState.PENDING or self.group.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}
 
     @invariant()
@@ -502,8 +502,8 @@ class GroupMachine(RuleBasedStateMachine):
 
     def change_ends(self) -> None:
         """Wait for the verdict on a change, as the launcher does, and commit it or go back."""
-        self.comes_to(lambda: bool(self.group.trial.stop_reason))
-        goes_back = self.group.trial.stop_reason or self.reconfiguration.max_members is not None
+        self.comes_to(lambda: bool(self.group.trial.change_stop_reason))
+        goes_back = self.group.trial.change_stop_reason or self.reconfiguration.max_members is not None
         self.reconfigure(configured=self.good if goes_back else self.configured, is_on_trial=False, most=None)
 
     def teardown(self) -> None:
@@ -514,7 +514,7 @@ class GroupMachine(RuleBasedStateMachine):
         self.gate_opens()
         self.change_ends()
         assert self.comes_to(self.is_settled), self.group
-        self.feed(StopAll(reason="cluster stop"))
+        self.feed(AgentStopRequested(reason="cluster stop"))
         assert self.comes_to(lambda: group.are_all_members_stopped(self.group)), self.group
         assert not self.live
         assert group.find_next_agent_deadline(self.group) is None

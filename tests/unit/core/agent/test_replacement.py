@@ -11,13 +11,13 @@ from support.profiles import examples
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.replacement import predict_immediate_restarts
 from quaestor_actors.core.agent.state import (
+    AgentRestartRequested,
+    AgentStartRequested,
     AgentState,
+    AgentStopRequested,
     Event,
-    MemberFactReported,
-    ReplaceAll,
+    MemberEventReported,
     RestartMember,
-    StartAll,
-    StopAll,
 )
 from quaestor_actors.core.member.state import (
     DrainRequested,
@@ -64,7 +64,7 @@ happenings = st.one_of(
 @given(rules=rules_of_agents, story=st.lists(st.tuples(st.sampled_from([0.0, 3.0, 9.0]), happenings), max_size=12))
 def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[float, tuple[str, object]]]) -> None:
     now = 0.0
-    state = carried_out(group.create_agent_state(dict.fromkeys(NAMES, "")), [StartAll()], now, rules)
+    state = carried_out(group.create_agent_state(dict.fromkeys(NAMES, "")), [AgentStartRequested()], now, rules)
     for pause, (kind, what) in story:
         now += pause
         if kind != "ends":
@@ -77,7 +77,7 @@ def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[flo
         event(f"{len(foretold)} starts")
         # The words come later, and change nothing.
         explained = {name: replace(fact, reason=f"full disk; {fact.reason}", error="E") for name, fact in exits.items()}
-        facts = [MemberFactReported(member_id=name, fact=fact) for name, fact in explained.items()]
+        facts = [MemberEventReported(member_id=name, fact=fact) for name, fact in explained.items()]
         # A failed member starts again even while the members of other agents take all turns.
         _, effects = group.apply_agent_events(state, facts, now, rules, 0.5, free_starts=0)
         assert set(foretold) <= set(effects)
@@ -86,7 +86,7 @@ def test__foretold_start__is_asked_for(rules: MemberRules, story: list[tuple[flo
 
 def test__members_that_serve__start_again_at_once() -> None:
     rules = MemberRules(has_health_check=False)
-    state = carried_out(group.create_agent_state(dict.fromkeys(NAMES, "")), [StartAll()], 0.0, rules)
+    state = carried_out(group.create_agent_state(dict.fromkeys(NAMES, "")), [AgentStartRequested()], 0.0, rules)
     exits = {name: _exit(state, name, ENDS[0]) for name in NAMES[:2]}
     assert predict_immediate_restarts(state, exits, 1.0, rules) == tuple(
         SpawnProcess(member_id=name, incarnation=2) for name in NAMES[:2]
@@ -97,7 +97,7 @@ def carried_out(state: AgentState, events: list[Event], now: float, rules: Membe
     """Return the group after events, and after all starts that follow from them."""
     while events:
         state, effects = group.apply_agent_events(state, events, now, rules, 0.5)
-        events = [MemberFactReported(member_id=each.member_id, fact=_spawned(each)) for each in _starts(effects)]
+        events = [MemberEventReported(member_id=each.member_id, fact=_spawned(each)) for each in _starts(effects)]
     return state
 
 
@@ -119,14 +119,14 @@ def _event(kind: str, what: object, state: AgentState) -> Event:
     match kind, what:
         case "health", (str(name), Health() as health):
             fact = HealthReported(incarnation=state.members[name].incarnation, health=health, detail="")
-            return MemberFactReported(member_id=name, fact=fact)
+            return MemberEventReported(member_id=name, fact=fact)
         case "stopped", str(name):
-            return MemberFactReported(member_id=name, fact=StopRequested(reason="stopped by hand"))
+            return MemberEventReported(member_id=name, fact=StopRequested(reason="stopped by hand"))
         case "drained", str(name):
-            return MemberFactReported(member_id=name, fact=DrainRequested(reason="drained by hand"))
+            return MemberEventReported(member_id=name, fact=DrainRequested(reason="drained by hand"))
         case "restarted", str(name):
             return RestartMember(member_id=name, reason="restarted by hand")
         case "all replaced", _:
-            return ReplaceAll(reason="with others")
+            return AgentRestartRequested(reason="with others")
         case _:
-            return StopAll(reason="cluster stop")
+            return AgentStopRequested(reason="cluster stop")

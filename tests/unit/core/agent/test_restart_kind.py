@@ -9,9 +9,9 @@ from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
     DeadlinePassed,
-    Fact,
     Health,
     HealthReported,
+    MemberEvent,
     MemberRules,
     ProcessExited,
     ProcessSpawned,
@@ -30,7 +30,7 @@ SERVES = HealthReported(incarnation=1, health=Health.SERVING, detail="")
 ENDS = ProcessExited(incarnation=1, reason="exited with code 1")
 
 
-def kinds(*facts: Fact) -> list[RestartKind]:
+def kinds(*facts: MemberEvent) -> list[RestartKind]:
     """Return the restarts that are counted after these facts."""
     member, found = SupervisedMember(member_id="W/1"), []
     for fact in facts:
@@ -59,7 +59,7 @@ def kinds(*facts: Fact) -> list[RestartKind]:
         ),
     ],
 )
-def test__end_before_a_restart__is_counted_once(facts: tuple[Fact, ...], kind: RestartKind) -> None:
+def test__end_before_a_restart__is_counted_once(facts: tuple[MemberEvent, ...], kind: RestartKind) -> None:
     assert kinds(*facts) == [kind]
 
 
@@ -71,7 +71,7 @@ def test__end_before_a_restart__is_counted_once(facts: tuple[Fact, ...], kind: R
         (StopRequested(), StartRequested(), *STARTED),
     ],
 )
-def test__end_without_a_restart__is_not_counted(facts: tuple[Fact, ...]) -> None:
+def test__end_without_a_restart__is_not_counted(facts: tuple[MemberEvent, ...]) -> None:
     assert kinds(*facts) == []
 
 

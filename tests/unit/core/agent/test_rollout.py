@@ -9,7 +9,7 @@ from support.agent_story import RULES, SERVING, STARTING, STOPPED, STOPPING, Sto
 
 from quaestor_actors.core.agent.events import list_state_change_events
 from quaestor_actors.core.agent.rolling import Rollout
-from quaestor_actors.core.agent.state import MembersReconfigured, RestartRolling, StopAll
+from quaestor_actors.core.agent.state import AgentSpecChanged, AgentStopRequested, RollingRestartRequested
 from quaestor_actors.core.member.state import DrainRequested, Health, SpawnFailed, StopRequested
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.states import MemberState
@@ -23,14 +23,14 @@ def names(*numbers: int) -> tuple[str, ...]:
 
 
 def rolling(story: Story, *numbers: int) -> Story:
-    return story.feed(RestartRolling(members=names(*numbers)))
+    return story.feed(RollingRestartRequested(members=names(*numbers)))
 
 
 def begun(*, members: int = 3) -> Story:
     return rolling(Story(members=members), *range(1, members + 1))
 
 
-def news(story: Story, *events: RestartRolling) -> list[str]:
+def news(story: Story, *events: RollingRestartRequested) -> list[str]:
     before = story.group
     story.feed(*events)
     return [
@@ -49,13 +49,13 @@ def test__members__go_one_by_one_when_the_replacement_serves() -> None:
         story.serving(number)
     assert story.states == [SERVING] * 3
     assert [member.incarnation for member in story.group.members.values()] == [2, 2, 2]
-    assert story.group.rollout == Rollout(number=1)
+    assert story.group.rollout == Rollout(rolling_restart_count=1)
 
 
 def test__only_those_that_were_named__go() -> None:
     story = rolling(Story(members=3), 2)
     assert story.states == [SERVING, STOPPING, SERVING]
-    assert story.exited(2).serving(2).group.rollout == Rollout(number=1)
+    assert story.exited(2).serving(2).group.rollout == Rollout(rolling_restart_count=1)
 
 
 def test__max_unavailable_two__two_by_two() -> None:
@@ -76,7 +76,7 @@ def test__report__says_who_is_still_to_go() -> None:
 
 
 def test__changed_configuration__is_reported_likewise() -> None:
-    story = Story(members=2).feed(MembersReconfigured(configured_fingerprints={"W/1": "f2", "W/2": "f2"}))
+    story = Story(members=2).feed(AgentSpecChanged(configured_fingerprints={"W/1": "f2", "W/2": "f2"}))
     assert cluster.build_agent_report(story.group).to_replace == names(1, 2)
     assert cluster.build_agent_report(story.exited(1).serving(1).group).to_replace == names(2)
 
@@ -86,7 +86,7 @@ def test__stopped_before_its_turn__stays_stopped() -> None:
     for number in (1, 2):
         story.exited(number).serving(number)
     assert story.states == [SERVING, SERVING, STOPPED]
-    assert story.group.rollout == Rollout(number=1)
+    assert story.group.rollout == Rollout(rolling_restart_count=1)
 
 
 @pytest.mark.parametrize("ending", ["exit", "time"])
@@ -155,25 +155,25 @@ def test__drained_member__goes_at_once_and_comes_back_drained() -> None:
 
 
 def test__member_leaves_the_configuration__is_left_out() -> None:
-    story = begun(members=2).feed(MembersReconfigured(configured_fingerprints={"W/1": "f1"})).exited(1).serving(1)
+    story = begun(members=2).feed(AgentSpecChanged(configured_fingerprints={"W/1": "f1"})).exited(1).serving(1)
     assert not story.group.rollout.is_active
 
 
 @pytest.mark.parametrize("why", ["stop", "too many restarts"])
 def test__agent_ends__ends_it(why: str) -> None:
     story = rolling(Story(FRAGILE, members=3), 1, 2, 3)
-    _ = story.feed(StopAll(reason="cluster stop")) if why == "stop" else story.exited(3)
+    _ = story.feed(AgentStopRequested(reason="cluster stop")) if why == "stop" else story.exited(3)
     assert story.group.rollout.abort_reason.endswith("; W/2, W/3 not restarted")
 
 
 def test__agent_that_ends_already__restarts_nobody() -> None:
-    story = rolling(Story().feed(StopAll(reason="cluster stop")), 1)
+    story = rolling(Story().feed(AgentStopRequested(reason="cluster stop")), 1)
     assert not story.group.rollout.is_active
 
 
 def test__events__say_what_becomes_of_it() -> None:
     story = Story(members=2)
-    assert news(story, RestartRolling(members=names(1, 2))) == ["of W/1, W/2"]
+    assert news(story, RollingRestartRequested(members=names(1, 2))) == ["of W/1, W/2"]
     before = story.group
     story.exited(1).spawned(1).exited(1)
     told = [

@@ -12,13 +12,13 @@ def test__agents_wait__they_are_called_in_order_when_members_serve() -> None:
     for name in ("b", "c", "d"):
         turns = start_slots.record_starting_members(turns, name, (), has_waiting_members=True)
     assert start_slots.count_free_slots(turns, 11.0) == 0
-    assert start_slots.select_agents_to_start(turns, 11.0) == (("b",), 10.0 + MAX_START_SLOT_HOLD_S)
+    assert start_slots.select_next_agents_for_start_slots(turns, 11.0) == (("b",), 10.0 + MAX_START_SLOT_HOLD_S)
     turns = start_slots.record_starting_members(turns, "a", (10.0,), has_waiting_members=False)
-    assert start_slots.select_agents_to_start(turns, 11.0) == (("b",), 11.0)
+    assert start_slots.select_next_agents_for_start_slots(turns, 11.0) == (("b",), 11.0)
     turns = start_slots.record_starting_members(turns, "a", (), has_waiting_members=False)
-    assert start_slots.select_agents_to_start(turns, 11.0) == (("b", "c"), 11.0)
+    assert start_slots.select_next_agents_for_start_slots(turns, 11.0) == (("b", "c"), 11.0)
     turns = start_slots.record_starting_members(turns, "b", (11.0,), has_waiting_members=False)
-    assert start_slots.select_agents_to_start(turns, 11.0) == (("c",), 11.0)
+    assert start_slots.select_next_agents_for_start_slots(turns, 11.0) == (("c",), 11.0)
 
 
 def test__members_that_never_serve__hold_up_others_only_for_a_turn() -> None:

@@ -8,12 +8,12 @@ from typing import Self
 import pytest
 from support.agent_story import AgentStory
 
-from quaestor_actors.core.agent.state import MemberFactReported
+from quaestor_actors.core.agent.state import MemberEventReported
 from quaestor_actors.core.member.state import (
     DeregisterMember,
-    Fact,
     Health,
     HealthReported,
+    MemberEvent,
     MemberRules,
     ProcessExited,
     SpawnFailed,
@@ -45,9 +45,9 @@ class Story(AgentStory):
     def __init__(self, rules: MemberRules = RULES, *, members: int = 1, draw: float = 0.5) -> None:
         super().__init__(rules, members=members, draw=draw)
 
-    def end(self, number: int, reason: str = "killed by SIGKILL", *, normal: bool = False) -> MemberFactReported:
+    def end(self, number: int, reason: str = "killed by SIGKILL", *, normal: bool = False) -> MemberEventReported:
         fact = ProcessExited(incarnation=self.member(number).incarnation, reason=reason, is_normal=normal)
-        return MemberFactReported(member_id=f"W/{number}", fact=fact)
+        return MemberEventReported(member_id=f"W/{number}", fact=fact)
 
     def exited(self, number: int = 1, reason: str = "killed by SIGKILL", *, normal: bool = False) -> Self:
         return self.feed(self.end(number, reason, normal=normal))
@@ -130,7 +130,7 @@ def test__exit__with_an_error_in_its_output__begins_with_that() -> None:
         HealthReported(incarnation=1, health=Health.NOT_SERVING, detail="late"),
     ],
 )
-def test__news__of_an_older_incarnation__changes_nothing(late: Fact) -> None:
+def test__news__of_an_older_incarnation__changes_nothing(late: MemberEvent) -> None:
     story = Story().serving().exited().serving()
     before = story.group
     story.fact(1, late)
@@ -142,16 +142,16 @@ def test__news__of_an_older_incarnation__changes_nothing(late: Fact) -> None:
 
 def test__second_failure_in_a_row__backs_off_and_the_third_waits_longer() -> None:
     story = Story().serving().exited().serving().exited()
-    assert (story.states, story.member().deadline) == ([BACKING_OFF], 100.5)
+    assert (story.states, story.member().state_deadline) == ([BACKING_OFF], 100.5)
     assert "failure 2 in a row, next try after 0.5 s" in story.member().reason
     assert story.time(0.5).effects == (SpawnProcess(member_id="W/1", incarnation=3),)
-    assert story.serving().exited().member().deadline == story.now + 1.0
+    assert story.serving().exited().member().state_deadline == story.now + 1.0
 
 
 @pytest.mark.parametrize("draw", [0.0, 0.3, 0.999])
 def test__backoff__jitter__stays_within_its_part(draw: float) -> None:
     story = Story(replace(RULES, backoff=replace(RULES.backoff, jitter=0.1)), draw=draw).serving().exited().exited()
-    deadline = story.serving().exited().member().deadline
+    deadline = story.serving().exited().member().state_deadline
     assert deadline is not None
     assert 0.45 <= deadline - story.now <= 0.55
 
@@ -182,7 +182,7 @@ def test__failed_starts__reach_the_limit__member_is_given_up_alone_with_a_senten
     story = failed_for_good(members=2)
     assert (story.states, story.group.phase) == ([FAILED, SERVING], AgentPhase.RUNNING)
     assert story.member().reason == "no such file; given up after 3 failed starts in a row"
-    assert story.member().deadline is None
+    assert story.member().state_deadline is None
 
 
 def test__failed_starts__one_less_than_the_limit__is_not_given_up() -> None:

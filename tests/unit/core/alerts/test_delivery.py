@@ -79,7 +79,7 @@ def test__message_that_nobody_takes__is_dropped_after_a_day() -> None:
 def test__file__keeps_what_was_decided_and_says_if_it_is_damaged(tmp_path: Path) -> None:
     assert alert_file.load_alerts(tmp_path) == SavedAlerts()
     incident = Incident(
-        subjects=("W/1",), kind=IncidentKind.GIVEN_UP, since=1.0, reported_stages=frozenset({"given_up "})
+        subjects=("W/1",), kind=IncidentKind.GIVEN_UP, since=1.0, reported_escalation_stages=frozenset({"given_up "})
     )
     remembered = SavedAlerts(
         incidents={"ops": (incident,)},

@@ -31,7 +31,9 @@ def message(action: AlertAction = AlertAction.TRIGGER) -> AlertMessage:
         )
         for at, each in enumerate(subjects)
     )
-    incident = Incident(subjects=subjects, kind=IncidentKind.GIVEN_UP, since=0.0, reported_stages=frozenset())
+    incident = Incident(
+        subjects=subjects, kind=IncidentKind.GIVEN_UP, since=0.0, reported_escalation_stages=frozenset()
+    )
     tell = SendAlert(action=action, incident=incident, conditions=troubles if action is AlertAction.TRIGGER else ())
     return build_message(tell, cluster="c" * 60, host="h" * 60, output=["o" * 200] * 10, at=60.0)
 

@@ -34,7 +34,7 @@ class Story:
         """Return the messages about an observation, as `ACTION SUBJECTS`."""
         seen = ConditionsObserved(
             conditions=troubles,
-            uncertain_subjects=frozenset(unsure),
+            subjects_with_unknown_health=frozenset(unsure),
             observed_at=EPOCH + self.now,
             is_cluster_stopping=is_last,
         )
@@ -170,7 +170,7 @@ def test__restart__ends_no_incident_before_all_have_reported() -> None:
     story.see(trouble("W/1"))
     story.wait(GROUPING_WINDOW_S)
     story.see(trouble("W/1"))
-    successor = Story(state=IncidentState(incidents=story.state.incidents, restored_at=0.0))
+    successor = Story(state=IncidentState(incidents=story.state.incidents, loaded_from_file_at=0.0))
     assert successor.see() == []
     successor.wait(RESTART_GRACE_S - 1)
     assert successor.see(trouble("W/1")) == []

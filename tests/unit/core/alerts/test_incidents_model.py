@@ -76,7 +76,7 @@ class Hearing(RuleBasedStateMachine):
 
     @rule()
     def restart(self) -> None:
-        self.state = IncidentState(incidents=self.state.incidents, restored_at=self.now)
+        self.state = IncidentState(incidents=self.state.incidents, loaded_from_file_at=self.now)
 
     @rule()
     def wait_for_long(self) -> None:
@@ -85,13 +85,15 @@ class Hearing(RuleBasedStateMachine):
             self._look()
         assert self.open.keys() >= self.troubles.keys(), "something stays silent"
         for subject, trouble in self.troubles.items():
-            assert any(each.startswith(trouble.kind) for each in self.open[subject].reported_stages)
+            assert any(each.startswith(trouble.kind) for each in self.open[subject].reported_escalation_stages)
         lasting = self.troubles.keys() | self.unsure
         assert all(lasting & set(each.subjects) for each in self.open.values()), "something does not end"
 
     def _look(self) -> None:
         seen = ConditionsObserved(
-            conditions=tuple(self.troubles.values()), uncertain_subjects=frozenset(self.unsure), observed_at=self.now
+            conditions=tuple(self.troubles.values()),
+            subjects_with_unknown_health=frozenset(self.unsure),
+            observed_at=self.now,
         )
         self.state, told = decide_alerts(self.state, seen, self.now, RECEIVER)
         for tell in told:
@@ -107,12 +109,14 @@ class Hearing(RuleBasedStateMachine):
             kind = tell.conditions[0].kind
             last = self.told_at.get(kind, -MIN_ALERT_INTERVAL_S)
             is_calm = self.now == last or self.now >= last + MIN_ALERT_INTERVAL_S
-            assert is_calm or self.state.restored_at >= last, "too many messages"
+            assert is_calm or self.state.loaded_from_file_at >= last, "too many messages"
             self.told_at[kind] = self.now
             for subject in subjects:
                 known = self.open.get(subject)
                 assert known is None or known.subjects == tell.incident.subjects, "it belongs to two incidents"
-                assert known is None or known.reported_stages < tell.incident.reported_stages, "that is no news"
+                assert known is None or known.reported_escalation_stages < tell.incident.reported_escalation_stages, (
+                    "that is no news"
+                )
                 self.open[subject] = tell.incident
         assert {subject for each in self.state.incidents for subject in each.subjects} == self.open.keys()
 

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.core.backup import changes
-from quaestor_actors.core.backup.contents import JobName
+from quaestor_actors.core.backup.contents import JobHistoryKey
 from quaestor_actors.core.job.record import DueRun, JobHistory, JobRun, merge_restored_history
 from quaestor_actors.core.peers import keys
-from quaestor_actors.core.peers.keys import ValueName
+from quaestor_actors.core.peers.keys import GroupDataKey
 from quaestor_actors.core.revision_offset import choose_revision_offset
 from quaestor_actors.core.store import MAX_OPERATIONS, Put
 
@@ -18,16 +18,20 @@ from quaestor_actors.core.store import MAX_OPERATIONS, Put
 @pytest.mark.parametrize("state", ["", "stock", "a/b%2F"])
 @pytest.mark.parametrize("key", ["pear", "/", "a//b/c/d", "%2F"])
 def test__value__has_its_name_again_from_its_key(state: str, key: str):
-    name = ValueName("shop/1%", state, key)
-    assert keys.parse_value_key(name.etcd_key) == name
+    name = GroupDataKey("shop/1%", state, key)
+    assert keys.parse_group_data_key(name.etcd_key) == name
 
 
 @pytest.mark.parametrize(
     "key",
-    [keys.build_write_slot_prefix(7, "daemon") + "1", f"{keys.VALUES_PREFIX}shop", f"{keys.VALUES_PREFIX}/shop/a"],
+    [
+        keys.build_write_guard_key_prefix(7, "daemon") + "1",
+        f"{keys.GROUP_DATA_PREFIX}shop",
+        f"{keys.GROUP_DATA_PREFIX}/shop/a",
+    ],
 )
 def test__other_keys__are_no_values(key: str):
-    assert keys.parse_value_key(key) is None
+    assert keys.parse_group_data_key(key) is None
 
 
 def test__batches__fit_a_transaction_by_number_and_by_size():
@@ -38,18 +42,20 @@ def test__batches__fit_a_transaction_by_number_and_by_size():
 
 def test__job_on_another_host__takes_a_paused_record_first():
     paused, active = JobHistory(paused="by hand"), JobHistory()
-    saved = {JobName("Sweep", "a1"): paused, JobName("Sweep", "a2"): active}
-    jobs = [JobName("Sweep", "a2"), JobName("Sweep"), JobName("New")]
-    assert changes.assign_job_histories(saved, jobs) == {jobs[0]: active, jobs[1]: paused}
+    saved = {JobHistoryKey("Sweep", "a1"): paused, JobHistoryKey("Sweep", "a2"): active}
+    jobs = [JobHistoryKey("Sweep", "a2"), JobHistoryKey("Sweep"), JobHistoryKey("New")]
+    assert changes.choose_job_histories_to_restore(saved, jobs) == {jobs[0]: active, jobs[1]: paused}
 
 
 def test__restored_record__starts_no_run_and_keeps_the_present_one():
     old, new = JobRun(number=7, outcome="running", at=10.0), JobRun(number=1, outcome="running", at=900.0)
     saved = JobHistory(
-        schedule="old", handled_periods=((0.0, 10.0),), runs=(old,), due=DueRun(at=None, reason="by hand")
+        schedule="old", handled_schedule_periods=((0.0, 10.0),), runs=(old,), due=DueRun(at=None, reason="by hand")
     )
-    restored = merge_restored_history(saved, JobHistory(schedule="new", handled_periods=((800.0, 900.0),), runs=(new,)))
-    assert (restored.schedule, restored.handled_periods, restored.due) == ("new", ((800.0, 900.0),), None)
+    restored = merge_restored_history(
+        saved, JobHistory(schedule="new", handled_schedule_periods=((800.0, 900.0),), runs=(new,))
+    )
+    assert (restored.schedule, restored.handled_schedule_periods, restored.due) == ("new", ((800.0, 900.0),), None)
     assert (restored.runs[0].outcome, restored.current_run) == ("unknown", replace(new, number=8))
     assert merge_restored_history(saved, saved).runs == (old,)
 

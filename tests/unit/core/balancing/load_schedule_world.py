@@ -11,7 +11,7 @@ from quaestor_actors.core.balancing.load_schedule import (
     LoadSchedule,
     MarkLoadUnknown,
     PollLoad,
-    WakeUp,
+    SetWakeUpTimer,
     WatchEndReason,
     WatchLoad,
 )
@@ -37,7 +37,7 @@ class World:
         assert len(effects) <= 3
         for effect in effects:
             match effect:
-                case WakeUp(at):
+                case SetWakeUpTimer(at):
                     assert at >= self.now - EPSILON_S
                     self.wake_at = at
                 case MarkLoadUnknown(key, reason):

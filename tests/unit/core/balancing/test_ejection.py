@@ -8,8 +8,8 @@ from collections import Counter
 import pytest
 
 from quaestor_actors.core.balancing.ejection import (
-    ONE_FAILED_CALL,
-    ONE_SUCCESSFUL_CALL,
+    COUNTS_OF_ONE_FAILED_CALL,
+    COUNTS_OF_ONE_SUCCESSFUL_CALL,
     CallCounts,
     EjectionTracker,
     has_clearly_higher_error_rate,
@@ -35,7 +35,9 @@ class Service:
                 self.ejections.advance(self.now)
             shares = [self.ejections.reduced_shares.get(each, 1.0) for each in range(len(rates))]
             (member,) = self._random.choices(range(len(rates)), shares)
-            result = ONE_FAILED_CALL if self._random.random() < rates[member] else ONE_SUCCESSFUL_CALL
+            result = (
+                COUNTS_OF_ONE_FAILED_CALL if self._random.random() < rates[member] else COUNTS_OF_ONE_SUCCESSFUL_CALL
+            )
             self.ejections.record_calls([(member, result)], now=self.now)
             self.ever_ejected.update(self.ejections.reduced_shares)
             calls[member] += 1

@@ -13,13 +13,13 @@ from quaestor_actors.core.balancing.live_view import (
     LoadReported,
     LoadRequested,
     LoadRequestFailed,
+    LocationListReplaced,
     LocationOffered,
-    LocationsChanged,
     LocationWithheld,
     OfferStatus,
     StartLoadMonitoring,
     StopLoadMonitoring,
-    discover,
+    discover_shuffled_locations,
     record_remote_hand_outs,
 )
 from quaestor_actors.core.balancing.load import LoadReport
@@ -109,7 +109,7 @@ def test__reports_no_load__is_discovered_but_never_among_the_best() -> None:
     refusal = LoadRequestFailed(registration=one, reason="not implemented", reports_no_load=True)
     why = "DiscoverTopServices leaves it out: not implemented"
     assert story.on(refusal) == ()
-    assert story.view.find_entry(one).reason == why
+    assert story.view.find_live_location(one).offer_status_reason == why
     assert sorted(story.all()) == [1, 2]
     assert story.top(0) == [2]
     story.on(HealthChanged(registration=one, health=Health.NOT_SERVING, detail="says NOT_SERVING"))
@@ -143,7 +143,7 @@ def test__new_incarnation__drops_the_old_one_at_once() -> None:
     old, new = registration(1, incarnation=1), registration(1, incarnation=2)
     story = Story(old)
     story.serve(old)
-    assert story.on(LocationsChanged(registrations=(new,))) == (
+    assert story.on(LocationListReplaced(registrations=(new,))) == (
         LocationWithheld(registration=old, reason="replaced by a newer incarnation"),
         DisconnectLocation(registration=old),
         ConnectLocation(registration=new),
@@ -154,7 +154,7 @@ def test__new_incarnation__drops_the_old_one_at_once() -> None:
 def test__event_of_an_older_incarnation__changes_nothing() -> None:
     old, new = registration(1, incarnation=1), registration(1, incarnation=2)
     story = Story(old)
-    story.on(LocationsChanged(registrations=(new,)))
+    story.on(LocationListReplaced(registrations=(new,)))
     before = story.view
     for event in (serving(old), LoadReported(registration=old, report=IDLE), LoadRequested(registration=old)):
         assert story.on(event) == ()
@@ -170,7 +170,7 @@ def test__no_longer_registered__is_removed_and_disconnected() -> None:
     one, two = registration(1), registration(2)
     story = Story(one, two)
     story.serve(one, two)
-    assert story.on(LocationsChanged(registrations=(two,))) == (
+    assert story.on(LocationListReplaced(registrations=(two,))) == (
         LocationWithheld(registration=one, reason="no longer registered"),
         DisconnectLocation(registration=one),
     )
@@ -182,7 +182,7 @@ def test__same_registrations_again__change_nothing() -> None:
     story = Story(one, two)
     story.serve(one, two)
     before = story.view
-    assert story.on(LocationsChanged(registrations=(two, one))) == ()
+    assert story.on(LocationListReplaced(registrations=(two, one))) == ()
     assert story.view == before
 
 
@@ -215,7 +215,7 @@ def test__discover__order_comes_from_the_shuffle() -> None:
     some = [registration(port) for port in (1, 2, 3)]
     story = Story(*some)
     story.serve(*some)
-    found = discover(
+    found = discover_shuffled_locations(
         story.view,
         scope="",
         service_name="Worker",
@@ -274,7 +274,7 @@ def test__top__old_hand_outs__expire() -> None:
         story.top()
     story.now += 5.0
     story.top()
-    entry = story.view.find_entry(one)
+    entry = story.view.find_live_location(one)
     assert entry is not None
     assert entry.ranking_candidate is not None
     assert entry.ranking_candidate.handed_out == 1
@@ -314,7 +314,7 @@ def report(story: Story, one: Registration, **changes: int) -> None:
 
 def on_their_way(story: Story, one: Registration) -> int:
     """Return the number of hand-outs of a location that the next request takes into account."""
-    entry = story.view.find_entry(one)
+    entry = story.view.find_live_location(one)
     assert entry is not None
     seen = entry.build_ranking_update(
         story.now, hand_out_lifetime_s=story.view.hand_out_lifetime_s, report_max_age_s=60.0

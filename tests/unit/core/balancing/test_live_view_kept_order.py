@@ -16,7 +16,7 @@ from quaestor_actors.core.balancing.live_view import (
     LoadReported,
     LoadRequested,
     LoadRequestFailed,
-    LocationsChanged,
+    LocationListReplaced,
     discover_top,
 )
 from quaestor_actors.core.balancing.load import LoadReport
@@ -64,7 +64,7 @@ class AnyInterleaving(RuleBasedStateMachine):
     @rule(ports=st.sets(some_ports), restarted=some_ports)
     def relist(self, ports: set[int], restarted: int) -> None:
         self.incarnations[restarted] += 1
-        self.story.on(LocationsChanged(registrations=tuple(map(self.one, ports))))
+        self.story.on(LocationListReplaced(registrations=tuple(map(self.one, ports))))
 
     @rule(port=some_ports, report=reports)
     def serve(self, port: int, report: LoadReport) -> None:
@@ -76,7 +76,7 @@ class AnyInterleaving(RuleBasedStateMachine):
 
     @rule(port=some_ports)
     def renew(self, port: int) -> None:
-        entry = self.story.view.find_entry(self.one(port))
+        entry = self.story.view.find_live_location(self.one(port))
         if entry is not None and entry.ranking_candidate is not None:
             self.story.on(LoadReported(registration=self.one(port), report=entry.ranking_candidate.report))
 

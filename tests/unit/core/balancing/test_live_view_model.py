@@ -17,9 +17,9 @@ from quaestor_actors.core.balancing.live_view import (
     LoadReported,
     LoadRequested,
     LoadRequestFailed,
+    LocationListReplaced,
     LocationOffered,
-    LocationsChanged,
-    LocationsUpdated,
+    LocationsAddedOrRemoved,
     LocationWithheld,
     OfferStatus,
     StartLoadMonitoring,
@@ -76,14 +76,14 @@ class AnyEvents(RuleBasedStateMachine):
     @rule(registered=st.dictionaries(ports, incarnations))
     def relist(self, registered: dict[int, int]) -> None:
         wanted = self.register(registered)
-        self.happen(LocationsChanged(registrations=tuple(wanted)))
+        self.happen(LocationListReplaced(registrations=tuple(wanted)))
 
     @rule(added=st.dictionaries(ports, incarnations), removed=st.sets(ports))
     def update(self, added: dict[int, int], removed: set[int]) -> None:
         removed -= set(added)
         self.register({port: number for port, number in self.registered.items() if port not in removed} | added)
         self.happen(
-            LocationsUpdated(
+            LocationsAddedOrRemoved(
                 added_registrations=tuple(registration(port, incarnation=number) for port, number in added.items()),
                 removed_locations=tuple(registration(port).location for port in removed),
             )
@@ -136,7 +136,7 @@ class AnyEvents(RuleBasedStateMachine):
             self.busy = self.busy | {one} if is_busy and could_work else self.busy - {one}
             self.unranked = self.unranked | {one} if is_refusal else self.unranked - {one}
         self.happen(
-            LoadRequestFailed(registration=one, reason="no answer", is_busy=is_busy, reports_no_load=is_refusal)
+            LoadRequestFailed(registration=one, reason="no answer", is_server_busy=is_busy, reports_no_load=is_refusal)
         )
 
     @rule(count=st.integers(0, 3))
@@ -159,7 +159,7 @@ class AnyEvents(RuleBasedStateMachine):
         assert self.asking == {one for one, entry in entries.items() if entry.health is Health.SERVING}
         for entry in entries.values():
             assert (entry.status is OfferStatus.OFFERED) == entry.is_offered
-            assert entry.reason
+            assert entry.offer_status_reason
             assert entry.ranking_candidate is None or entry.ranking_candidate.handed_out >= 0
 
 

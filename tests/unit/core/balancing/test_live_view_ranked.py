@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 import pytest
 from support.live_view_story import IDLE, RANKING, Story, registration
 
-from quaestor_actors.core.balancing.live_view import LoadReported, LoadRequested, LocationsChanged, discover_top
+from quaestor_actors.core.balancing.live_view import LoadReported, LoadRequested, LocationListReplaced, discover_top
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import Candidate, Key, KeyedRanking, LeastLoaded, Ranking
 from quaestor_actors.core.location import Registration
@@ -63,7 +63,7 @@ def test__many_locations__order_follows_added_and_removed_ones() -> None:
     story, some = story_of(MANY)
     assert story.top() == [1]
     new = registration(99)
-    story.on(LocationsChanged(registrations=(*some[2:], new)))
+    story.on(LocationListReplaced(registrations=(*some[2:], new)))
     assert story.top() == [3]
     story.serve(new, report=replace(IDLE, known_load_rate=0.0))
     assert sorted(story.top(0)) == [*range(3, MANY + 1), 99]
@@ -114,7 +114,7 @@ def test__all_reports_too_old__are_still_handed_out_in_turn() -> None:
 def test__new_worker__gets_clients_until_it_is_as_loaded_as_the_others() -> None:
     story, some = story_of(3, replace(ROOMY, current_requests=4))
     new = registration(9)
-    story.on(LocationsChanged(registrations=(*some, new)))
+    story.on(LocationListReplaced(registrations=(*some, new)))
     assert story.top() == [1], "it has not said yet how busy it is"
     story.serve(new, report=ROOMY)
     assert [story.top() for _ in range(4)] == [[9]] * 4
@@ -124,7 +124,7 @@ def test__new_worker__gets_clients_until_it_is_as_loaded_as_the_others() -> None
 def test__load_counts_before_recency() -> None:
     story, _ = story_of(1, ROOMY)
     busy = registration(2)
-    story.on(LocationsChanged(registrations=(registration(1), busy)))
+    story.on(LocationListReplaced(registrations=(registration(1), busy)))
     story.serve(busy, report=replace(ROOMY, current_requests=5))
     assert [story.top() for _ in range(5)] == [[1]] * 5
 

@@ -266,7 +266,7 @@ def test__a_thousand_silent_watched_locations__are_asked_at_a_low_rate_without_d
     world.hear(*MANY)
     begin = world.now
     world.pass_time(60.0, answers=True)
-    assert 0 < sum(world.asks(since=begin).values()) <= 60.0 * load_schedule.IDLE_SILENT_WATCH_POLLS_PER_S + 1
+    assert 0 < sum(world.asks(since=begin).values()) <= 60.0 * load_schedule.MAX_SILENT_LOCATION_POLLS_IDLE_PER_S + 1
     assert max(world.asks(since=begin).values()) - min(world.asks(since=begin)[key] for key in MANY) <= 1
 
 
@@ -275,10 +275,11 @@ def test__demand_begins__silent_locations_are_asked_at_the_bounded_rate() -> Non
     world.hear(*MANY)
     world.pass_time(load_schedule.BUSY_SILENCE_TIMEOUT_S)
     begin = world.now
-    world.pass_time(len(MANY) / load_schedule.BUSY_SILENT_WATCH_POLLS_PER_S + SLACK_S, answers=True, demand=True)
+    world.pass_time(len(MANY) / load_schedule.MAX_SILENT_LOCATION_POLLS_BUSY_PER_S + SLACK_S, answers=True, demand=True)
     assert set(world.asks(since=begin)) == set(MANY)
     assert (
-        sum(world.asks(since=begin).values()) <= (world.now - begin) * load_schedule.BUSY_SILENT_WATCH_POLLS_PER_S + 1
+        sum(world.asks(since=begin).values())
+        <= (world.now - begin) * load_schedule.MAX_SILENT_LOCATION_POLLS_BUSY_PER_S + 1
     )
 
 
@@ -290,7 +291,7 @@ def test__silent_location_that_a_client_was_sent_to__does_not_wait_for_a_thousan
     begin = world.now
     world.pass_time(load_schedule.BUSY_SILENCE_TIMEOUT_S - EPSILON_S, answers=True, demand=True)
     assert not world.asks(since=begin)
-    world.pass_time(2 / load_schedule.BUSY_SILENT_WATCH_POLLS_PER_S, answers=True, demand=True)
+    world.pass_time(2 / load_schedule.MAX_SILENT_LOCATION_POLLS_BUSY_PER_S, answers=True, demand=True)
     assert world.asks(since=begin)[500] == 1
     world.schedule.on_hand_out(501, now=world.now)
     # The location reports that the client has arrived.
@@ -329,4 +330,4 @@ def test__late_wake_up__makes_up_for_a_limited_number_of_missed_calls() -> None:
     late = schedule.on_wake_up(now=4.5 * gap_s)
     assert [effect for effect in late if isinstance(effect, WatchLoad)] == [WatchLoad(key) for key in range(1, 5)]
     later = schedule.on_wake_up(now=100.0)
-    assert len(later) == 1 + 1 + load_schedule.MAX_POLL_CATCH_UP_S / gap_s
+    assert len(later) == 1 + 1 + load_schedule.MAX_COMPENSATED_TIMER_DELAY_S / gap_s

@@ -82,9 +82,9 @@ class AnyChanges(RuleBasedStateMachine):
     @rule(seconds=st.sampled_from([0.1, 1.0, 4.9, 5.0]))
     def grow_old(self, seconds: float) -> None:
         self.now += seconds
-        due = self.order.pop_due_locations(now=self.now)
+        due = self.order.pop_locations_due_for_reranking(now=self.now)
         self.change(*(RankingUpdate(each, self.candidates[each]) for each in due))
-        assert self.order.pop_due_locations(now=self.now) == []
+        assert self.order.pop_locations_due_for_reranking(now=self.now) == []
 
     @invariant()
     def is_the_order_of_sorting(self) -> None:
@@ -112,8 +112,8 @@ def test__valid_until__location_is_due_at_that_time_and_not_before() -> None:
     order.update(
         [RankingUpdate(LOCATIONS[0], idle(LOCATIONS[0]), 3.0), RankingUpdate(LOCATIONS[1], idle(LOCATIONS[1]))], now=0.0
     )
-    assert order.pop_due_locations(now=2.9) == []
-    assert order.pop_due_locations(now=3.0) == [LOCATIONS[0]]
+    assert order.pop_locations_due_for_reranking(now=2.9) == []
+    assert order.pop_locations_due_for_reranking(now=3.0) == [LOCATIONS[0]]
 
 
 class Nonsense(KeyedRanking):

@@ -179,9 +179,9 @@ def test__until_the_commit__actors_and_the_balancer_stay__unless_new_members_may
         ConfigurationChange(number=2, previous_spec=old),
         cluster(server("Web", essential=True), balancer=BalancerSpec(port=1)),
     )
-    assert interim.build_interim_spec(new, change) == replace(old, agents=(server("Web"),))
+    assert interim.build_spec_to_run_during_change(new, change) == replace(old, agents=(server("Web"),))
     with_xds = BalancerSpec(xds=XdsSpec(port=2))
-    assert interim.build_interim_spec(replace(new, balancer=with_xds), change).balancer == with_xds
+    assert interim.build_spec_to_run_during_change(replace(new, balancer=with_xds), change).balancer == with_xds
 
 
 def test__port_that_a_member_has_from_an_unfinished_change__means_a_gap():
@@ -192,7 +192,12 @@ def test__port_that_a_member_has_from_an_unfinished_change__means_a_gap():
 
 def test__agent_that_awaits_several_others__always_names_the_same_one():
     renamed = frozenset(("New", f"Old{number:02}") for number in range(100))
-    assert leaving.find_start_blockers(leaving.RemovedAgents(renamed_pairs=renamed), ClusterAgents())["New"] == "Old99"
+    assert (
+        leaving.find_blockers_of_renamed_agents(
+            leaving.RemovedAgents(possibly_renamed_agent_pairs=renamed), ClusterAgents()
+        )["New"]
+        == "Old99"
+    )
 
 
 def test__changed_balancer__announces_its_gap():

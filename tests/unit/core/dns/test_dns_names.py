@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.core.dns.names import (
-    NoRecordsReason,
+    NoDnsRecordsReason,
     ResolvedName,
     ResolvedServiceName,
     format_dns_name_for_ip,
@@ -40,12 +40,12 @@ def srv(service: tuple[str, str]) -> ResolvedServiceName:
         ("My/Odd näme.eu.west", host(ODD)),
         ("_grpc._tcp.Greeter", srv(GREETER)),
         ("_postgresql._tcp.greeter.prod", srv(PROD)),
-        ("Greeter.test", NoRecordsReason.NAME),
-        ("reeter", NoRecordsReason.NAME),
-        ("x.greeter", NoRecordsReason.NAME),
-        ("_udp.greeter", NoRecordsReason.NAME),
-        ("_grpc._tcp.nobody", NoRecordsReason.NAME),
-        ("_grpc._tcp.prod", NoRecordsReason.NAME),
+        ("Greeter.test", NoDnsRecordsReason.NAME),
+        ("reeter", NoDnsRecordsReason.NAME),
+        ("x.greeter", NoDnsRecordsReason.NAME),
+        ("_udp.greeter", NoDnsRecordsReason.NAME),
+        ("_grpc._tcp.nobody", NoDnsRecordsReason.NAME),
+        ("_grpc._tcp.prod", NoDnsRecordsReason.NAME),
     ],
 )
 def test__a_name__means_a_service(name: str, meaning: ResolvedName) -> None:
@@ -54,11 +54,11 @@ def test__a_name__means_a_service(name: str, meaning: ResolvedName) -> None:
 
 @pytest.mark.parametrize("name", ["prod", "v1.orders", "west", "_tcp.greeter", "_tcp.greeter.prod", "addr"])
 def test__a_name_between_the_domain_and_a_service__exists_without_data(name: str) -> None:
-    assert resolve_name(name, SERVICES) is NoRecordsReason.DATA
+    assert resolve_name(name, SERVICES) is NoDnsRecordsReason.DATA
 
 
 def test__grpc_asks_for_balancers_of_its_old_protocol__there_are_none() -> None:
-    assert resolve_name("_grpclb._tcp.Greeter", SERVICES) is NoRecordsReason.NAME
+    assert resolve_name("_grpclb._tcp.Greeter", SERVICES) is NoDnsRecordsReason.NAME
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test__the_names_of_an_address_and_of_a_server__mean_the_address(address: IPv
 
 @pytest.mark.parametrize("name", ["1.addr", "256-0-0-1.addr", "0-0-0-0-0-0-0-1.addr", "-1.addr", "x.10-0-0-7.addr"])
 def test__something_else_among_the_addresses__does_not_exist(name: str) -> None:
-    assert resolve_name(name, SERVICES) is NoRecordsReason.NAME
+    assert resolve_name(name, SERVICES) is NoDnsRecordsReason.NAME
 
 
 @given(st.text(min_size=1), st.lists(st.tuples(st.text(max_size=4), st.text(min_size=1, max_size=4))))

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 
 from quaestor_actors.core.etcd.founding import (
-    DataStatus,
+    EtcdDataStatus,
     EtcdDiskState,
-    HostReport,
+    EtcdHostReport,
     MissingReportReason,
     StartupAction,
-    build_founding_token,
+    build_initial_cluster_token,
     decide_startup,
 )
-from quaestor_actors.core.etcd.membership import AdmissionStep, ListedEtcdMember, plan_admission
+from quaestor_actors.core.etcd.membership import ListedEtcdMember, NextStepToAdmitHost, plan_admission
 
 
 @dataclass
@@ -43,7 +43,7 @@ class SimHost:
     runs: bool = False
     """Whether etcd runs."""
     is_cut: bool = False
-    reports: dict[str, HostReport | MissingReportReason] | None = None
+    reports: dict[str, EtcdHostReport | MissingReportReason] | None = None
     """What it has heard from the others, perhaps some time ago; None: it has not asked since it last did something."""
     invited: dict[str, str] = field(default_factory=dict)
     """The addresses of the hosts that it has made members, with their tickets."""
@@ -66,7 +66,7 @@ class FoundingWorld:
         """The members whose data are lost."""
 
     def _empty(self) -> EtcdDiskState:
-        return EtcdDiskState(status=DataStatus.EMPTY, bootstrap_ticket=f"t{next(self._numbers)}")
+        return EtcdDiskState(status=EtcdDataStatus.EMPTY, random_bootstrap_id=f"t{next(self._numbers)}")
 
     # What hosts see
 
@@ -81,14 +81,21 @@ class FoundingWorld:
         found = [each for each in self._reachable(host) if each.runs and each.disk.member_id in cluster.members]
         return found if 2 * len(found) > len(cluster.members) else []
 
-    def _report(self, host: SimHost, asker: SimHost) -> HostReport:
+    def _report(self, host: SimHost, asker: SimHost) -> EtcdHostReport:
         is_served = bool(self._voters(host)) and host.writes > 0
         members = frozenset(self.clusters[host.disk.cluster_id].members) if is_served else None
         disk = host.disk
-        if host.runs and not self._has_daemons and disk.founder_tickets != asker.disk.founder_tickets:
-            disk = replace(disk, founder_tickets={})
-        return HostReport(
-            disk=disk, hosts=host.hosts, members=members, admitted_tickets=frozenset(host.invited.values())
+        if (
+            host.runs
+            and not self._has_daemons
+            and disk.bootstrap_id_by_founding_host != asker.disk.bootstrap_id_by_founding_host
+        ):
+            disk = replace(disk, bootstrap_id_by_founding_host={})
+        return EtcdHostReport(
+            disk=disk,
+            hosts=host.hosts,
+            members=members,
+            bootstrap_ids_of_admitted_hosts=frozenset(host.invited.values()),
         )
 
     # What happens
@@ -116,7 +123,7 @@ class FoundingWorld:
         if host.runs:
             # The daemon only looks whether the data are of use.
             if (
-                host.disk.status is DataStatus.FOUNDING
+                host.disk.status is EtcdDataStatus.FOUNDING
                 and not self._voters(host)
                 and next_.action is StartupAction.MOVE_ASIDE
             ):
@@ -124,9 +131,9 @@ class FoundingWorld:
             return
         match next_.action:
             case StartupAction.RECORD_FOUNDERS:
-                host.disk = replace(host.disk, founder_tickets=dict(next_.founder_tickets))
+                host.disk = replace(host.disk, bootstrap_id_by_founding_host=dict(next_.bootstrap_id_by_founding_host))
             case StartupAction.FOUND:
-                self._found(host, dict(next_.founder_tickets))
+                self._found(host, dict(next_.bootstrap_id_by_founding_host))
             case StartupAction.CONTINUE:
                 host.runs = True
             case StartupAction.MOVE_ASIDE:
@@ -137,14 +144,14 @@ class FoundingWorld:
                     self._admit(asked[0], host, changes=changes, is_answered=is_answered)
 
     def _found(self, host: SimHost, founders: dict[str, str]) -> None:
-        token = build_founding_token(founders)
+        token = build_initial_cluster_token(founders)
         self.clusters.setdefault(token, SimCluster({f"{token}/{each}": each for each in founders}))
         self._start(host, token, f"{token}/{host.address}", founders)
 
     def _start(self, host: SimHost, cluster: str, member: str, founders: dict[str, str]) -> None:
         assert member not in self.forgetful, f"{host.address} takes part as {member}, whose data are lost"
         host.disk = EtcdDiskState(
-            status=DataStatus.FOUNDING, founder_tickets=founders, member_id=member, cluster_id=cluster
+            status=EtcdDataStatus.FOUNDING, bootstrap_id_by_founding_host=founders, member_id=member, cluster_id=cluster
         )
         host.writes, host.runs = 0, True
 
@@ -153,7 +160,7 @@ class FoundingWorld:
         if cluster is None or not asked.runs or newcomer.address not in asked.hosts:
             return
         for _ in range(changes):
-            is_expected = asked.invited.get(newcomer.address) == newcomer.disk.bootstrap_ticket
+            is_expected = asked.invited.get(newcomer.address) == newcomer.disk.random_bootstrap_id
             if not is_expected and not self._voters(asked):
                 return
             listed = [
@@ -166,17 +173,17 @@ class FoundingWorld:
                 for member, url in cluster.members.items()
             ]
             change = plan_admission(listed, newcomer.address, asked.hosts, is_expected=is_expected)
-            if change == AdmissionStep():
+            if change == NextStepToAdmitHost():
                 if is_answered:
                     (own,) = (member for member, url in cluster.members.items() if url == newcomer.address)
                     self._start(newcomer, asked.disk.cluster_id, own, {})
                 return
             if not self.write(asked, self._voters(asked)):
                 return
-            if change.member_to_remove:
-                del cluster.members[change.member_to_remove]
+            if change.member_id_to_remove_first:
+                del cluster.members[change.member_id_to_remove_first]
             else:
-                asked.invited[newcomer.address] = newcomer.disk.bootstrap_ticket
+                asked.invited[newcomer.address] = newcomer.disk.random_bootstrap_id
                 cluster.members[f"m{next(self._numbers)}"] = newcomer.address
 
     def write(self, host: SimHost, quorum: Iterable[SimHost]) -> bool:
@@ -193,7 +200,7 @@ class FoundingWorld:
         cluster.writes = known + 1
         for each in voters:
             each.writes = cluster.writes
-            each.disk = replace(each.disk, status=DataStatus.MEMBER)
+            each.disk = replace(each.disk, status=EtcdDataStatus.MEMBER)
         return True
 
     def publish(self, host: SimHost) -> None:
@@ -214,11 +221,11 @@ class FoundingWorld:
         """Return the members of a cluster that can never take part again once a host has lost its data."""
         others = [each.disk for each in self.hosts if each is not wiped]
         alive = {disk.member_id for disk in others}
-        tickets = {disk.bootstrap_ticket for disk in others if disk.bootstrap_ticket}
+        tickets = {disk.random_bootstrap_id for disk in others if disk.random_bootstrap_id}
         late = {
-            f"{build_founding_token(disk.founder_tickets)}/{address}"
+            f"{build_initial_cluster_token(disk.bootstrap_id_by_founding_host)}/{address}"
             for disk in others
-            for address, ticket in disk.founder_tickets.items()
+            for address, ticket in disk.bootstrap_id_by_founding_host.items()
             if ticket in tickets
         }
         invited = {

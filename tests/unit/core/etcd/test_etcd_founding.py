@@ -8,26 +8,26 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.core.etcd.founding import (
-    DataStatus,
+    EtcdDataStatus,
     EtcdDiskState,
-    HostReport,
+    EtcdHostReport,
     MissingReportReason,
     StartupAction,
-    build_founding_token,
+    build_initial_cluster_token,
     decide_startup,
     explain_no_majority,
     parse_host_report,
     serialize_host_report,
 )
 from quaestor_actors.core.etcd.membership import (
-    AdmissionStep,
     CannotJoinError,
     ListedEtcdMember,
+    NextStepToAdmitHost,
     find_better_etcd_leader,
     format_initial_cluster,
-    is_next_to_enable_tls,
-    needs_plaintext_peer_port,
+    is_next_to_enable_peer_tls,
     plan_admission,
+    should_keep_peer_port_without_tls,
     should_remove_member,
 )
 from quaestor_actors.core.peers.hosts import build_etcd_host
@@ -37,20 +37,24 @@ OTHERS = frozenset({"b:1", "d:1"})
 SILENT = "the first start needs all hosts at once, and b:1 and c:1 do not answer"
 OTHER_LIST = "b:1 names other hosts (b:1, d:1): name the same ones everywhere"
 FOUNDERS = {"a:1": "ta", "b:1": "tb", "c:1": "tc"}
-FOUNDED = EtcdDiskState(status=DataStatus.FOUNDING, founder_tickets=FOUNDERS, member_id="1", cluster_id="9")
-SERVED = EtcdDiskState(status=DataStatus.MEMBER, founder_tickets=FOUNDERS, member_id="1", cluster_id="9")
+FOUNDED = EtcdDiskState(
+    status=EtcdDataStatus.FOUNDING, bootstrap_id_by_founding_host=FOUNDERS, member_id="1", cluster_id="9"
+)
+SERVED = EtcdDiskState(
+    status=EtcdDataStatus.MEMBER, bootstrap_id_by_founding_host=FOUNDERS, member_id="1", cluster_id="9"
+)
 
 
 def empty(ticket: str) -> EtcdDiskState:
-    return EtcdDiskState(status=DataStatus.EMPTY, bootstrap_ticket=ticket)
+    return EtcdDiskState(status=EtcdDataStatus.EMPTY, random_bootstrap_id=ticket)
 
 
-def says(disk: EtcdDiskState, *, hosts: frozenset[str] = HOSTS, members: str | None = None) -> HostReport:
-    return HostReport(disk=disk, hosts=hosts, members=None if members is None else frozenset(members))
+def says(disk: EtcdDiskState, *, hosts: frozenset[str] = HOSTS, members: str | None = None) -> EtcdHostReport:
+    return EtcdHostReport(disk=disk, hosts=hosts, members=None if members is None else frozenset(members))
 
 
 def test__hosts_without_data__found_one_cluster_from_their_tickets() -> None:
-    b, c = (says(replace(empty(ticket), founder_tickets=FOUNDERS)) for ticket in ("tb", "tc"))
+    b, c = (says(replace(empty(ticket), bootstrap_id_by_founding_host=FOUNDERS)) for ticket in ("tb", "tc"))
     assert (
         decide_startup("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": says(empty("tc"))}).action
         is StartupAction.RECORD_FOUNDERS
@@ -58,9 +62,13 @@ def test__hosts_without_data__found_one_cluster_from_their_tickets() -> None:
     first = decide_startup("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": c})
     last = decide_startup("c:1", empty("tc"), HOSTS, {"b:1": says(empty("tb")), "a:1": says(FOUNDED)})
     assert (
-        (first.action, first.founder_tickets) == (last.action, last.founder_tickets) == (StartupAction.FOUND, FOUNDERS)
+        (first.action, first.bootstrap_id_by_founding_host)
+        == (last.action, last.bootstrap_id_by_founding_host)
+        == (StartupAction.FOUND, FOUNDERS)
     )
-    assert build_founding_token(first.founder_tickets) != build_founding_token({**FOUNDERS, "c:1": "another disk"})
+    assert build_initial_cluster_token(first.bootstrap_id_by_founding_host) != build_initial_cluster_token(
+        {**FOUNDERS, "c:1": "another disk"}
+    )
 
 
 @pytest.mark.parametrize(
@@ -79,7 +87,9 @@ def test__hosts_without_data__found_one_cluster_from_their_tickets() -> None:
         ({"b:1": says(FOUNDED), "c:1": says(empty("tc"))}, "b:1 has begun without this host"),
     ],
 )  # fmt: skip
-def test__host_without_data__waits_and_says_why(reports: dict[str, HostReport | MissingReportReason], why: str) -> None:
+def test__host_without_data__waits_and_says_why(
+    reports: dict[str, EtcdHostReport | MissingReportReason], why: str
+) -> None:
     found = decide_startup("a:1", empty("another disk"), HOSTS, reports)
     assert found.action is StartupAction.WAIT
     assert found.wait_reason.startswith(why)
@@ -92,7 +102,7 @@ def test__host_that_has_lost_its_data__asks_those_that_serve() -> None:
 
 
 def test__host_that_has_a_place__asks_also_those_with_another_list() -> None:
-    report = replace(says(SERVED, hosts=OTHERS, members="123"), is_requester_a_member=True)
+    report = replace(says(SERVED, hosts=OTHERS, members="123"), is_requesting_host_an_etcd_member=True)
     assert (
         decide_startup("a:1", empty("another disk"), HOSTS, {"b:1": report, "c:1": MissingReportReason.LOST}).action
         is StartupAction.ASK_TO_JOIN
@@ -125,7 +135,7 @@ def test__host_that_has_a_place__asks_also_those_with_another_list() -> None:
     ],
 )
 def test__host_without_a_majority__says_what_it_sees(
-    b: HostReport | MissingReportReason, c: HostReport | MissingReportReason, why: str
+    b: EtcdHostReport | MissingReportReason, c: EtcdHostReport | MissingReportReason, why: str
 ) -> None:
     assert explain_no_majority({"b:1": b, "c:1": c}, configured_hosts=HOSTS, alone_file="/alone") == why
 
@@ -152,7 +162,7 @@ def test__host_with_a_copy_of_another_one_s_data__moves_it_aside() -> None:
 
 
 def test__host_with_data_of_another_cluster__keeps_them_and_names_the_remedy() -> None:
-    other = EtcdDiskState(status=DataStatus.MEMBER, member_id="1", cluster_id="8", directory="/data")
+    other = EtcdDiskState(status=EtcdDataStatus.MEMBER, member_id="1", cluster_id="8", directory="/data")
     found = decide_startup(
         "a:7170", other, HOSTS, {"b:1": says(SERVED, members="123"), "c:1": MissingReportReason.LOST}
     )
@@ -188,18 +198,18 @@ def member(name: str, *, serves: bool = True) -> ListedEtcdMember:
 @pytest.mark.parametrize(
     ("members", "hosts", "is_expected", "change"),
     [
-        (["a", "b", "c"], "abc", False, AdmissionStep(member_to_remove="c0")),
-        (["a", "b"], "abc", False, AdmissionStep(should_add_member=True)),
+        (["a", "b", "c"], "abc", False, NextStepToAdmitHost(member_id_to_remove_first="c0")),
+        (["a", "b"], "abc", False, NextStepToAdmitHost(should_add_member=True)),
         # Its place may be that of a host that has lost its data before it served.
-        (["a", "b", "-c"], "abc", False, AdmissionStep(member_to_remove="c0")),
-        (["a", "b", "-c"], "abc", True, AdmissionStep()),
+        (["a", "b", "-c"], "abc", False, NextStepToAdmitHost(member_id_to_remove_first="c0")),
+        (["a", "b", "-c"], "abc", True, NextStepToAdmitHost()),
         # Another machine takes the place of b.
-        (["a", "b", "d"], "acd", False, AdmissionStep(member_to_remove="b0")),
-        (["a", "b"], "abcd", False, AdmissionStep(should_add_member=True)),
+        (["a", "b", "d"], "acd", False, NextStepToAdmitHost(member_id_to_remove_first="b0")),
+        (["a", "b"], "abcd", False, NextStepToAdmitHost(should_add_member=True)),
     ],
 )
 def test__host_without_data__gets_in_by_one_change_after_the_other(
-    members: list[str], hosts: str, is_expected: bool, change: AdmissionStep  # noqa: FBT001 - by name
+    members: list[str], hosts: str, is_expected: bool, change: NextStepToAdmitHost  # noqa: FBT001 - by name
 ) -> None:  # fmt: skip
     listed = [member(each[-1], serves=len(each) == 1) for each in members]
     urls = frozenset(URLS[each] for each in hosts)
@@ -208,8 +218,10 @@ def test__host_without_data__gets_in_by_one_change_after_the_other(
 
 def test__member_that_serves__is_not_replaced_for_a_host_with_an_old_list() -> None:
     listed, urls = [member(each) for each in "abd"], [URLS[each] for each in "abc"]
-    assert plan_admission(listed, URLS["c"], urls, is_expected=False) == AdmissionStep(member_to_remove="d0")
-    assert plan_admission(listed, URLS["c"], urls, is_expected=False, serving_ids=["d0"]) == AdmissionStep(
+    assert plan_admission(listed, URLS["c"], urls, is_expected=False) == NextStepToAdmitHost(
+        member_id_to_remove_first="d0"
+    )
+    assert plan_admission(listed, URLS["c"], urls, is_expected=False, serving_ids=["d0"]) == NextStepToAdmitHost(
         should_add_member=True
     )
 
@@ -219,14 +231,14 @@ def test__members_without_tls__change_to_it_in_turn_when_all_have_certificates()
         return replace(member(name), peer_urls=(URLS[name].replace("https", peers),), client_urls=(f"{clients}://u",))
 
     a, b, c = (known(name, "http") for name in "abc")
-    assert needs_plaintext_peer_port(a, [a, b, c], URLS["a"])
-    assert not needs_plaintext_peer_port(a, [a], URLS["a"])
-    assert not needs_plaintext_peer_port(known("a", "https"), [a, b, c], URLS["a"])
-    assert not is_next_to_enable_tls(a, [a, b, known("c", "http", "http")], serving_ids=[])
-    assert is_next_to_enable_tls(a, [a, b, c], serving_ids=[])
-    assert not is_next_to_enable_tls(b, [a, b, c], serving_ids=["a0"])
-    assert not is_next_to_enable_tls(b, [known("a", "https"), b, c], serving_ids=[])
-    assert is_next_to_enable_tls(b, [known("a", "https"), b, c], serving_ids=["a0"])
+    assert should_keep_peer_port_without_tls(a, [a, b, c], URLS["a"])
+    assert not should_keep_peer_port_without_tls(a, [a], URLS["a"])
+    assert not should_keep_peer_port_without_tls(known("a", "https"), [a, b, c], URLS["a"])
+    assert not is_next_to_enable_peer_tls(a, [a, b, known("c", "http", "http")], serving_ids=[])
+    assert is_next_to_enable_peer_tls(a, [a, b, c], serving_ids=[])
+    assert not is_next_to_enable_peer_tls(b, [a, b, c], serving_ids=["a0"])
+    assert not is_next_to_enable_peer_tls(b, [known("a", "https"), b, c], serving_ids=[])
+    assert is_next_to_enable_peer_tls(b, [known("a", "https"), b, c], serving_ids=["a0"])
 
 
 def test__host_that_nobody_names__does_not_get_in() -> None:

@@ -9,28 +9,28 @@ import pytest
 
 from quaestor_actors.core.etcd import upkeep
 from quaestor_actors.core.etcd.upkeep import (
+    EtcdMaintenanceActions,
+    EtcdMaintenanceSettings,
+    EtcdMaintenanceState,
     EtcdStatus,
-    UpkeepActions,
-    UpkeepRules,
-    UpkeepState,
     decide_upkeep,
     needs_defragmentation,
 )
 
 MB = 1_000_000
-RULES = UpkeepRules()
-ATTENDED = UpkeepRules(is_saved_by_daemon=True)
+RULES = EtcdMaintenanceSettings()
+ATTENDED = EtcdMaintenanceSettings(is_db_saved_by_peers_daemon=True)
 EMPTY = EtcdStatus(member_id="1", has_leader=True, is_leader=True, revision=1, log_index=1, size_bytes=0, used_bytes=0)
 
 
 class Leader:
     """A server whose keys are rewritten, and its keeper."""
 
-    def __init__(self, rules: UpkeepRules = RULES, *, values_bytes: int = 0) -> None:
+    def __init__(self, rules: EtcdMaintenanceSettings = RULES, *, values_bytes: int = 0) -> None:
         self.rules, self.values_bytes = rules, values_bytes
         self.status = replace(EMPTY, size_bytes=values_bytes, used_bytes=values_bytes)
-        self.state = UpkeepState(last_status=self.status, next_defragment_at=upkeep.DEFRAGMENT_INTERVAL_S)
-        self.done: list[UpkeepActions] = []
+        self.state = EtcdMaintenanceState(last_status=self.status, next_defragment_at=upkeep.DEFRAGMENT_INTERVAL_S)
+        self.done: list[EtcdMaintenanceActions] = []
 
     def write(self, changes: int, each_bytes: int) -> None:
         before = self.status
@@ -43,7 +43,7 @@ class Leader:
             size_bytes=max(used, before.size_bytes),
         )
 
-    def check(self, now: float = 0.0) -> UpkeepActions:
+    def check(self, now: float = 0.0) -> EtcdMaintenanceActions:
         self.state, chores = decide_upkeep(self.state, self.status, now, self.rules)
         if self.status.revision in chores.compaction_revisions:
             self.status = replace(self.status, used_bytes=self.values_bytes)
@@ -56,7 +56,7 @@ class Leader:
 @pytest.mark.parametrize("rules", [RULES, ATTENDED])
 @pytest.mark.parametrize("values_bytes", [0, 500 * MB])
 def test__large_key_that_is_rewritten__leaves_the_file_small_and_is_pushed_out_of_the_log(
-    rules: UpkeepRules, values_bytes: int
+    rules: EtcdMaintenanceSettings, values_bytes: int
 ) -> None:
     leader = Leader(rules, values_bytes=values_bytes)
     for _ in range(2000):
@@ -87,7 +87,7 @@ def test__large_values__leave_room_for_a_history() -> None:
 
 
 def test__retention_of_the_user__holds_until_half_of_the_quota() -> None:
-    leader = Leader(UpkeepRules(has_user_retention=True))
+    leader = Leader(EtcdMaintenanceSettings(has_user_set_history_retention=True))
     leader.write(1000, MB)
     assert not leader.check().compaction_revisions
     leader.write(100, MB)

@@ -19,7 +19,7 @@ def test__keys__are_as_documented() -> None:
     slot = Slot("Worker", 2)
     assert cluster_keys.build_host_key("demo", "a1") == "quaestor/clusters/demo/hosts/a1"
     assert cluster_keys.build_coordinator_key("demo") == "quaestor/clusters/demo/coordinator"
-    assert cluster_keys.build_placement_key("demo", slot) == "quaestor/clusters/demo/slots/Worker/2"
+    assert cluster_keys.build_member_placement_key("demo", slot) == "quaestor/clusters/demo/slots/Worker/2"
     assert cluster_keys.build_claim_key("demo", slot) == "quaestor/clusters/demo/claims/Worker/2"
 
 
@@ -34,7 +34,7 @@ def test__slash_in_a_name__breaks_no_key() -> None:
 def test__any_names__are_read_back_from_their_keys(cluster: str, host: str, slot: Slot) -> None:
     found = {
         cluster_keys.build_host_key(cluster, host): (host, None, None),
-        cluster_keys.build_placement_key(cluster, slot): (None, slot, None),
+        cluster_keys.build_member_placement_key(cluster, slot): (None, slot, None),
         cluster_keys.build_claim_key(cluster, slot): (None, None, slot),
         cluster_keys.build_coordinator_key(cluster): (None, None, None),
     }
@@ -50,7 +50,7 @@ def test__key_of_another_cluster__is_ignored(cluster: str, other: str, host: str
     if cluster != other:
         for key in (
             cluster_keys.build_host_key(other, host),
-            cluster_keys.build_placement_key(other, slot),
+            cluster_keys.build_member_placement_key(other, slot),
             cluster_keys.build_claim_key(other, slot),
         ):
             assert not key.startswith(cluster_keys.build_cluster_prefix(cluster))
@@ -97,6 +97,6 @@ def test__text_with_a_meaning__is_the_key_with_that_meaning(rest: str) -> None:
     if (host := cluster_keys.parse_host_key("demo", key)) is not None:
         assert key == cluster_keys.build_host_key("demo", host)
     if (slot := cluster_keys.parse_placement_key("demo", key)) is not None:
-        assert key == cluster_keys.build_placement_key("demo", slot)
+        assert key == cluster_keys.build_member_placement_key("demo", slot)
     if (slot := cluster_keys.parse_claim_key("demo", key)) is not None:
         assert key == cluster_keys.build_claim_key("demo", slot)

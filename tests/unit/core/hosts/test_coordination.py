@@ -7,8 +7,13 @@ from unit.core.coordination_world import agreed
 
 from quaestor_actors.core.follower import MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillFloatingMembers
-from quaestor_actors.core.hosts.grants import FloatingMemberGrant, LeaseTerm, RunningMembersChanged
+from quaestor_actors.core.hosts.coordination import (
+    CoordinationEffect,
+    Event,
+    HostCoordinationSettings,
+    KillFloatingMembers,
+)
+from quaestor_actors.core.hosts.grants import FloatingMemberGrant, HostLease, RunningMembersChanged
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import NO_LEASE, Deleted, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import (
@@ -28,7 +33,7 @@ from quaestor_actors.core.store_requests import (
     WatchKeys,
 )
 
-RULES = CoordinationRules(
+RULES = HostCoordinationSettings(
     cluster="demo", host="a1", hosts=("a1", "a2"), floating_agents=(Floating(agent="Worker", count=1),)
 )
 SLOT = Slot("Worker", 1)
@@ -36,7 +41,7 @@ LEASE, OTHER = 7, 8
 START = 1000.0
 HELD = LeaseConfirmed(lease=LEASE, ttl_s=RULES.ttl_s)
 FAILED = LeaseRequestFailed(reason="no answer")
-TERM = LeaseTerm(lease=LEASE, ends_at=START + 5)
+TERM = HostLease(lease=LEASE, expires_at=START + 5)
 
 
 def entry(key: str, value: str, revision: int, lease: int = NO_LEASE) -> KeyValue:
@@ -45,8 +50,8 @@ def entry(key: str, value: str, revision: int, lease: int = NO_LEASE) -> KeyValu
 
 HOST = entry(cluster_keys.build_host_key("demo", "a1"), "a1", 2, LEASE)
 COORDINATOR = entry(cluster_keys.build_coordinator_key("demo"), "a2", 3, OTHER)
-PLACE = entry(cluster_keys.build_placement_key("demo", SLOT), "a1", 4)
-ELSEWHERE = entry(cluster_keys.build_placement_key("demo", SLOT), "a2", 6)
+PLACE = entry(cluster_keys.build_member_placement_key("demo", SLOT), "a1", 4)
+ELSEWHERE = entry(cluster_keys.build_member_placement_key("demo", SLOT), "a2", 6)
 CLAIM = entry(cluster_keys.build_claim_key("demo", SLOT), "a1", 5, LEASE)
 ALL = (HOST, COORDINATOR, PLACE, CLAIM)
 
@@ -54,26 +59,26 @@ ALL = (HOST, COORDINATOR, PLACE, CLAIM)
 class Host:
     """The state machine with a clock."""
 
-    def __init__(self, *, term: LeaseTerm | None = None, granted: dict[Slot, int] | None = None) -> None:
+    def __init__(self, *, term: HostLease | None = None, granted: dict[Slot, int] | None = None) -> None:
         self.now = START
         self.state = coordination.create_coordination_state(now=START, term=term, granted_tokens=granted)
 
-    def on(self, event: Event, *, after_s: float = 0.0) -> list[Effect]:
+    def on(self, event: Event, *, after_s: float = 0.0) -> list[CoordinationEffect]:
         self.now += after_s
         self.state, effects = coordination.decide(self.state, event, self.now, RULES)
         return effects
 
-    def wait(self, duration_s: float) -> list[Effect]:
+    def wait(self, duration_s: float) -> list[CoordinationEffect]:
         return self.on(ClockAdvanced(), after_s=duration_s)
 
-    def read(self, *entries: KeyValue, revision: int = 9) -> list[Effect]:
+    def read(self, *entries: KeyValue, revision: int = 9) -> list[CoordinationEffect]:
         listing = Listing(revision=revision, entries=(agreed(RULES), *entries))
-        return self.on(KeysListed(number=self.state.follower.request_number, listing=listing))
+        return self.on(KeysListed(number=self.state.follower.list_or_watch_request_id, listing=listing))
 
-    def hear(self, *events: KeyValue | Deleted, revision: int = 10) -> list[Effect]:
+    def hear(self, *events: KeyValue | Deleted, revision: int = 10) -> list[CoordinationEffect]:
         return self.on(
             KeyChangesReceived(
-                number=self.state.follower.request_number, batch=WatchBatch(revision=revision, events=events)
+                number=self.state.follower.list_or_watch_request_id, batch=WatchBatch(revision=revision, events=events)
             )
         )
 
@@ -81,7 +86,7 @@ class Host:
         return coordination.find_next_deadline(self.state, self.now, RULES)
 
     def is_entitled(self) -> bool:
-        return coordination.may_run_claimed_members(self.state, self.now, RULES)
+        return coordination.has_lease_to_run_floating_members(self.state, self.now, RULES)
 
 
 @pytest.fixture
@@ -102,7 +107,7 @@ def running() -> Host:
 
 
 def test__restore__its_offset_gives_a_running_member_a_higher_token(running: Host) -> None:
-    (grant,) = running.hear(entry(cluster_keys.build_token_offset_key("demo"), "1000", 10))
+    (grant,) = running.hear(entry(cluster_keys.build_fencing_token_offset_key("demo"), "1000", 10))
     assert isinstance(grant, FloatingMemberGrant)
     assert grant.token_by_member == {SLOT: 1000 + CLAIM.create_revision}
 
@@ -137,7 +142,7 @@ def test__failure_to_keep_the_lease_alive__is_followed_by_another_try_soon(runni
 def test__lease__counts_from_before_the_request(host: Host) -> None:
     host.wait(0)
     host.on(HELD, after_s=1.5)
-    assert host.state.lease_term == LeaseTerm(lease=LEASE, ends_at=START + RULES.ttl_s)
+    assert host.state.lease_with_expiry == HostLease(lease=LEASE, expires_at=START + RULES.ttl_s)
 
 
 @pytest.mark.parametrize(("ttl_s", "counted_s"), [(30.0, 10.0), (4.0, 4.0)])
@@ -146,12 +151,14 @@ def test__lease_of_another_configuration__counts_for_the_shorter_time(
 ) -> None:
     host.wait(0)
     host.on(LeaseConfirmed(lease=LEASE, ttl_s=ttl_s))
-    assert host.state.lease_term == LeaseTerm(lease=LEASE, ends_at=START + counted_s)
+    assert host.state.lease_with_expiry == HostLease(lease=LEASE, expires_at=START + counted_s)
 
 
 @pytest.mark.parametrize(("ttl_s", "margin_s"), [(2.0, 0.5), (5.0, 0.5), (10.0, 1.0), (60.0, 6.0)])
 def test__margin__is_a_tenth_and_half_a_second_at_least(ttl_s: float, margin_s: float) -> None:
-    assert CoordinationRules(cluster="demo", host="a1", hosts=("a1",), ttl_s=ttl_s).margin_s == pytest.approx(margin_s)
+    assert HostCoordinationSettings(cluster="demo", host="a1", hosts=("a1",), ttl_s=ttl_s).margin_s == pytest.approx(
+        margin_s
+    )
 
 
 def test__host_without_answers__kills_its_floating_members_the_margin_before_its_lease_ends(running: Host) -> None:
@@ -199,7 +206,7 @@ def test__host_whose_lease_is_kept_alive_after_all__may_run_its_members_again_if
         KeepLeaseAlive(lease=LEASE),
     ]
     running.on(RunningMembersChanged(running_members=frozenset(), applied_grant=before))
-    assert running.on(HELD) == [ListAllKeys(number=running.state.follower.request_number)]
+    assert running.on(HELD) == [ListAllKeys(number=running.state.follower.list_or_watch_request_id)]
     assert running.read(*ALL)[0] == FloatingMemberGrant(
         number=before + 1, token_by_member={SLOT: CLAIM.create_revision}
     )
@@ -228,7 +235,7 @@ def test__ended_lease__members_are_killed_and_a_new_lease_and_all_keys_are_reque
     grant, kill, *rest = running.on(LeaseGone(lease=LEASE))
     assert isinstance(grant, FloatingMemberGrant)
     assert isinstance(kill, KillFloatingMembers)
-    assert rest == [GrantLease(ttl_s=10.0), ListAllKeys(number=running.state.follower.request_number)]
+    assert rest == [GrantLease(ttl_s=10.0), ListAllKeys(number=running.state.follower.list_or_watch_request_id)]
 
 
 # Successors of a dead actor
@@ -246,7 +253,7 @@ def test__successor__keeps_the_lease_and_its_members() -> None:
 
 
 def test__successor_after_the_end_of_the_lease__kills_what_was_granted() -> None:
-    host = Host(term=LeaseTerm(lease=LEASE, ends_at=START - 1), granted={SLOT: 5})
+    host = Host(term=HostLease(lease=LEASE, expires_at=START - 1), granted={SLOT: 5})
     effects = host.wait(0)
     assert [effect.slots for effect in effects if isinstance(effect, KillFloatingMembers)] == [{SLOT}]
     assert KeepLeaseAlive(lease=LEASE) in effects
@@ -309,7 +316,7 @@ def test__member_that_restarts_after_the_lease_was_lost__is_killed_before_anythi
 
 def test__member_that_is_stopping_when_the_watch_breaks__may_finish(running: Host) -> None:
     running.hear(ELSEWHERE)
-    assert running.on(ListOrWatchFailed(number=running.state.follower.request_number, reason="broken")) == []
+    assert running.on(ListOrWatchFailed(number=running.state.follower.list_or_watch_request_id, reason="broken")) == []
 
 
 # Following the store
@@ -326,7 +333,7 @@ def test__keys__are_listed_and_then_watched_from_the_next_revision(host: Host) -
 
 def test__answer_of_an_older_list_or_watch__is_dropped(running: Host) -> None:
     before = running.state
-    old = running.state.follower.request_number - 1
+    old = running.state.follower.list_or_watch_request_id - 1
     gone = Deleted(key=CLAIM.key, mod_revision=10)
     for event in (
         KeysListed(number=old, listing=Listing(revision=10, entries=())),
@@ -338,12 +345,12 @@ def test__answer_of_an_older_list_or_watch__is_dropped(running: Host) -> None:
 
 
 def test__broken_watch__all_keys_are_listed_again_soon_and_members_run_on(running: Host) -> None:
-    assert running.on(ListOrWatchFailed(number=running.state.follower.request_number, reason="broken")) == []
+    assert running.on(ListOrWatchFailed(number=running.state.follower.list_or_watch_request_id, reason="broken")) == []
     assert running.deadline() == running.now + MIN_ETCD_RETRY_DELAY_S
     (again,) = running.wait(MIN_ETCD_RETRY_DELAY_S)
     assert isinstance(again, ListAllKeys)
     assert isinstance(running.read(*ALL)[0], WatchKeys)
-    assert running.state.token_by_granted_member == {SLOT: CLAIM.create_revision}
+    assert running.state.fencing_token_by_granted_member == {SLOT: CLAIM.create_revision}
 
 
 def test__store_that_has_lost_data__is_listed_again(host: Host) -> None:
@@ -358,10 +365,10 @@ def test__during_a_change__nothing_is_listed(host: Host) -> None:
     host.on(HELD)
     changes = [effect for effect in [*host.read(), *host.hear(revision=9)] if isinstance(effect, ChangeStore)]
     assert len(changes) == 1
-    host.on(ListOrWatchFailed(number=host.state.follower.request_number, reason="broken"))
+    host.on(ListOrWatchFailed(number=host.state.follower.list_or_watch_request_id, reason="broken"))
     assert host.wait(MIN_ETCD_RETRY_DELAY_S) == []
     answer = TransactionFinished(number=changes[0].number, has_succeeded=True, revision=10)
-    assert host.on(answer) == [ListAllKeys(number=host.state.follower.request_number)]
+    assert host.on(answer) == [ListAllKeys(number=host.state.follower.list_or_watch_request_id)]
 
 
 def test__wiped_store__is_changed_again_in_spite_of_its_low_revisions(host: Host) -> None:
@@ -369,7 +376,7 @@ def test__wiped_store__is_changed_again_in_spite_of_its_low_revisions(host: Host
     host.on(HELD)
     host.read(revision=5000)
     host.on(TransactionFinished(number=1, has_succeeded=True, revision=5001))
-    assert host.on(ListOrWatchFailed(number=host.state.follower.request_number, reason="broken")) == []
+    assert host.on(ListOrWatchFailed(number=host.state.follower.list_or_watch_request_id, reason="broken")) == []
     host.wait(MIN_ETCD_RETRY_DELAY_S)
     assert any(isinstance(effect, ChangeStore) for effect in host.read(revision=1))
 

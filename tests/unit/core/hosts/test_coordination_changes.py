@@ -9,7 +9,12 @@ from unit.core.coordination_world import agreed
 
 from quaestor_actors.core.follower import MIN_ETCD_RETRY_DELAY_S
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillFloatingMembers
+from quaestor_actors.core.hosts.coordination import (
+    CoordinationEffect,
+    Event,
+    HostCoordinationSettings,
+    KillFloatingMembers,
+)
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, HostLeaving, RunningMembersChanged
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import (
@@ -42,7 +47,7 @@ CONDITIONS = 128
 """The most conditions of a transaction in etcd; it is also the most operations."""
 LEASE, OTHER = 7, 8
 SLOT = Slot("Worker", 1)
-RULES = CoordinationRules(
+RULES = HostCoordinationSettings(
     cluster="demo", host="a1", hosts=("a1", "a2"), floating_agents=(Floating(agent="Worker", count=1),)
 )
 
@@ -55,8 +60,8 @@ HERE = entry(cluster_keys.build_host_key("demo", "a1"), "a1", 2, LEASE)
 THERE = entry(cluster_keys.build_host_key("demo", "a2"), "a2", 2, OTHER)
 COORDINATES = entry(cluster_keys.build_coordinator_key("demo"), "a1", 3, LEASE)
 FOLLOWS = entry(cluster_keys.build_coordinator_key("demo"), "a2", 3, OTHER)
-PLACE = entry(cluster_keys.build_placement_key("demo", SLOT), "a1", 4)
-ELSEWHERE = entry(cluster_keys.build_placement_key("demo", SLOT), "a2", 6)
+PLACE = entry(cluster_keys.build_member_placement_key("demo", SLOT), "a1", 4)
+ELSEWHERE = entry(cluster_keys.build_member_placement_key("demo", SLOT), "a2", 6)
 CLAIM = entry(cluster_keys.build_claim_key("demo", SLOT), "a1", 5, LEASE)
 CLAIMED = entry(cluster_keys.build_claim_key("demo", SLOT), "a2", 5, OTHER)
 
@@ -64,36 +69,36 @@ CLAIMED = entry(cluster_keys.build_claim_key("demo", SLOT), "a2", 5, OTHER)
 class Host:
     """The state machine with a lease, which follows a store with these keys."""
 
-    def __init__(self, *entries: KeyValue, rules: CoordinationRules = RULES) -> None:
+    def __init__(self, *entries: KeyValue, rules: HostCoordinationSettings = RULES) -> None:
         self.now, self.rules = 1000.0, rules
         self.state = coordination.create_coordination_state(now=self.now)
         self.on(ClockAdvanced())
         self.on(LeaseConfirmed(lease=LEASE, ttl_s=rules.ttl_s))
         listing = Listing(revision=9, entries=(agreed(rules, replace(rules, host="a2")), *entries))
-        self.first = self.on(KeysListed(number=self.state.follower.request_number, listing=listing))
+        self.first = self.on(KeysListed(number=self.state.follower.list_or_watch_request_id, listing=listing))
 
-    def on(self, event: Event, *, after_s: float = 0.0) -> list[Effect]:
+    def on(self, event: Event, *, after_s: float = 0.0) -> list[CoordinationEffect]:
         self.now += after_s
         self.state, effects = coordination.decide(self.state, event, self.now, self.rules)
         return effects
 
-    def hear(self, *events: KeyValue | Deleted) -> list[Effect]:
+    def hear(self, *events: KeyValue | Deleted) -> list[CoordinationEffect]:
         revision = max(event.mod_revision for event in events)
         batch = WatchBatch(revision=revision, events=events)
-        return self.on(KeyChangesReceived(number=self.state.follower.request_number, batch=batch))
+        return self.on(KeyChangesReceived(number=self.state.follower.list_or_watch_request_id, batch=batch))
 
-    def runs(self, *slots: Slot, behind: int = 0) -> list[Effect]:
+    def runs(self, *slots: Slot, behind: int = 0) -> list[CoordinationEffect]:
         """Report the running members; `behind`: how many grants are not applied yet."""
         return self.on(
             RunningMembersChanged(running_members=frozenset(slots), applied_grant=self.state.grant_number - behind)
         )
 
 
-def changes(effects: list[Effect]) -> list[ChangeStore]:
+def changes(effects: list[CoordinationEffect]) -> list[ChangeStore]:
     return [effect for effect in effects if isinstance(effect, ChangeStore)]
 
 
-def grants(effects: list[Effect]) -> list[dict[Slot, int]]:
+def grants(effects: list[CoordinationEffect]) -> list[dict[Slot, int]]:
     return [dict(effect.token_by_member) for effect in effects if isinstance(effect, FloatingMemberGrant)]
 
 
@@ -174,7 +179,7 @@ def test__new_coordinator__keeps_right_places() -> None:
 
 
 def test__member_that_is_no_longer_configured__has_no_place() -> None:
-    surplus = entry(cluster_keys.build_placement_key("demo", Slot("Worker", 2)), "a2", 4)
+    surplus = entry(cluster_keys.build_member_placement_key("demo", Slot("Worker", 2)), "a2", 4)
     (change,) = changes(Host(HERE, THERE, COORDINATES, ELSEWHERE, surplus).first)
     assert change.operations == (Delete(key=surplus.key),)
     assert HasRevision(key=surplus.key, mod_revision=4) in change.conditions
@@ -316,7 +321,7 @@ def test__leaving_host__keeps_its_lease_until_all_agents_have_confirmed_that_not
 def test__host_that_leaves_during_an_outage_of_the_store__stops_its_members() -> None:
     host = Host(HERE, FOLLOWS, PLACE, CLAIM)
     host.runs(SLOT)
-    host.on(ListOrWatchFailed(number=host.state.follower.request_number, reason="broken"))
+    host.on(ListOrWatchFailed(number=host.state.follower.list_or_watch_request_id, reason="broken"))
     assert grants(host.on(HostLeaving())) == [{}]
     assert not any(isinstance(effect, RevokeLease) for effect in host.runs())
 

@@ -190,7 +190,7 @@ def add_released_host(world: World, name: str, *keys: str) -> None:
 
 def test__member_that_a_host_of_version_0_2_has_made__keeps_its_record_and_moves_to_such_a_host() -> None:
     world = start(KEEP, away=("a2", "a3"))
-    place = cluster_keys.build_placement_key(CLUSTER, JOB)
+    place = cluster_keys.build_member_placement_key(CLUSTER, JOB)
     add_released_host(world, "a2")
     write(world, Put(key=place, value="a3"), Put(key=RECORD, value="paused"))
     world.recover()
@@ -201,7 +201,7 @@ def test__removed_host_of_version_0_2__loses_the_coordination_and_its_places() -
     world = start(KEEP, away=("a2", "a3"))
     halt(world, "a1")
     add_released_host(world, "a3", COORDINATOR)
-    write(world, Put(key=cluster_keys.build_placement_key(CLUSTER, Slot("Keep", 1)), value="a3"))
+    write(world, Put(key=cluster_keys.build_member_placement_key(CLUSTER, Slot("Keep", 1)), value="a3"))
     world.configure("a1", KEEP, hosts=("a1", "a2"))
     boot(world, "a1")
     assert (world.store.entries[COORDINATOR].value, list_served(world)) == ("a1", {"Keep/1": "a1"})

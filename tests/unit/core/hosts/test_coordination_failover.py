@@ -76,7 +76,7 @@ def test__leaving_host__its_members_run_elsewhere_when_they_have_stopped(seed: i
     world.run(STOP_S + 1.0)
     assert copies_at_once(world, slot) == 1
     assert not leaving.executing()
-    assert leaving.state.lease_term is None
+    assert leaving.state.lease_with_expiry is None
     world.run(START_S)
     world.check_served()
     assert world.moves == 1

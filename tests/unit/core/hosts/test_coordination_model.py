@@ -209,7 +209,9 @@ class Deploys(Hosts):
         self.give(name, len(self.versions) - 1)
         self.settle()
         world.protected = {slot for agent in agents for slot in agent.slots}
-        assert all(cluster_keys.build_placement_key(CLUSTER, slot) in world.store.entries for slot in world.protected)
+        assert all(
+            cluster_keys.build_member_placement_key(CLUSTER, slot) in world.store.entries for slot in world.protected
+        )
         assert lists_a3 or not world.machines["a3"].executing(), "a host that is not listed runs a member"
         world.store.put(cluster_keys.build_job_record_key(CLUSTER, agents[1].slots[0]))
         world.spread()

@@ -9,14 +9,14 @@ from unit.core.coordination_host import STEP, STEP_S, Machine
 from unit.core.coordination_world import CLUSTER, World
 
 from quaestor_actors.core.hosts import cluster_keys, step_record
-from quaestor_actors.core.hosts.grants import StepRunOutcome, StepRunResult
+from quaestor_actors.core.hosts.grants import OneOffRunOutcome, OneOffRunResult
 from quaestor_actors.core.spec import Floating
 from quaestor_actors.core.store import Put
 from quaestor_actors.core.store_requests import ChangeStore
 
 TTL_S = 5.0
 ENOUGH_S = STEP_S + 1.5
-SUCCEEDED, FAILED = StepRunOutcome.SUCCEEDED, StepRunOutcome.FAILED
+SUCCEEDED, FAILED = OneOffRunOutcome.SUCCEEDED, OneOffRunOutcome.FAILED
 
 
 def start(*floating: Floating, seed: int = 0) -> tuple[World, list[Machine]]:
@@ -77,7 +77,7 @@ def test__failure__reaches_those_that_waited__and_the_next_change_runs_it_again(
     world, hosts = start()
     begin_on_first(world, hosts, "bad")
     world.run(ENOUGH_S)
-    assert {(host.answer.outcome, host.answer.host, host.answer.error) for host in hosts} == {
+    assert {(host.answer.outcome, host.answer.host, host.answer.run_error) for host in hosts} == {
         (FAILED, "a1", "bad has failed")
     }
     assert change(world, hosts[2], "", "bad") == (FAILED, "a3")
@@ -166,16 +166,16 @@ def test__record_that_cannot_be_read__fails_the_step_and_names_the_key(text: str
     world.store.transact(ChangeStore(number=0, operations=(Put(key=key, value=text),), conditions=()))
     world.spread()
     assert (change(world, a1, "", "v1")[0], world.step_runs) == (FAILED, [])
-    assert a1.answer.error.startswith(f"the key {key} in etcd cannot be read")
+    assert a1.answer.run_error.startswith(f"the key {key} in etcd cannot be read")
 
 
 def test__record__keeps_its_successes_through_many_failures_and_stays_small() -> None:
-    runs: step_record.StepRuns = ()
+    runs: step_record.RecordedOneOffRuns = ()
     for number in range(250):
-        result = StepRunResult(
+        result = OneOffRunResult(
             token=1, outcome=SUCCEEDED if number < 120 else FAILED, error="x" * 900 * (number >= 120)
         )
         runs = step_record.end_run(step_record.begin_run(runs, f"{number:032}", "a1"), result)
     assert [run.number for run in runs if run.outcome is SUCCEEDED] == list(range(21, 121))
-    text = step_record.format_runs(runs)
-    assert (step_record.parse_runs(text), len(text) < 20_000) == (runs, True)
+    text = step_record.format_one_off_run_record(runs)
+    assert (step_record.parse_one_off_run_record(text), len(text) < 20_000) == (runs, True)

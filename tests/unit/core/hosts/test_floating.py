@@ -6,11 +6,11 @@ from dataclasses import replace
 
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.hosts.floating import (
-    build_reconfigured_event,
-    find_last_applied_grant,
+    build_spec_changed_event,
+    find_grant_applied_by_all_agents,
+    limit_spec_to_granted_members,
     list_placeable_agents,
     parse_floating_member_names,
-    with_granted_members,
 )
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
 
@@ -25,35 +25,43 @@ SPEC = ClusterSpec(
 
 
 def test__nothing_granted__floating_agents_have_no_members() -> None:
-    cron, worker = with_granted_members(SPEC, {}).agents
+    cron, worker = limit_spec_to_granted_members(SPEC, {}).agents
     assert (cron.members, worker.members) == ({}, {"Worker/1": 1})
     assert list_placeable_agents(SPEC) == (CRON,)
 
 
 def test__granted_members__have_tokens_and_other_members_have_none() -> None:
-    cron, worker = with_granted_members(SPEC, {Slot("Cron", 2): 17, Slot("Worker", 1): 4, Slot("Gone", 1): 5}).agents
+    cron, worker = limit_spec_to_granted_members(
+        SPEC, {Slot("Cron", 2): 17, Slot("Worker", 1): 4, Slot("Gone", 1): 5}
+    ).agents
     assert cron.members == {"Cron/2": 2}
     assert (cron.token(1), cron.token(2), worker.token(1)) == (None, 17, None)
 
 
 def test__granted_member_that_is_no_longer_configured__is_left_out() -> None:
-    cron, _ = with_granted_members(SPEC, {Slot("Cron", 3): 1, Slot("Cron", 1): 2}).agents
+    cron, _ = limit_spec_to_granted_members(SPEC, {Slot("Cron", 3): 1, Slot("Cron", 1): 2}).agents
     assert cron.members == {"Cron/1": 1}
 
 
 def test__another_token__is_another_process() -> None:
-    first, second = (with_granted_members(SPEC, {Slot("Cron", 1): token}).agents[0] for token in (1, 2))
+    first, second = (limit_spec_to_granted_members(SPEC, {Slot("Cron", 1): token}).agents[0] for token in (1, 2))
     assert compute_launch_fingerprints(first).keys() == compute_launch_fingerprints(second).keys() == {"Cron/1"}
     assert compute_launch_fingerprints(first) != compute_launch_fingerprints(second)
 
 
 def test__floating_members_that_come_and_go__have_reasons_of_their_own() -> None:
     pinned, floating = (
-        build_reconfigured_event(replace(SPEC.agents[0], floating=None)),
-        build_reconfigured_event(SPEC.agents[0]),
+        build_spec_changed_event(replace(SPEC.agents[0], floating=None)),
+        build_spec_changed_event(SPEC.agents[0]),
     )
-    assert (pinned.added_reason, pinned.removed_reason) == ("added to the configuration", "no longer configured")
-    assert (floating.added_reason, floating.removed_reason) == ("placed on this host", "no longer placed on this host")
+    assert (pinned.reason_for_added_members, pinned.reason_for_removed_members) == (
+        "added to the configuration",
+        "no longer configured",
+    )
+    assert (floating.reason_for_added_members, floating.reason_for_removed_members) == (
+        "placed on this host",
+        "no longer placed on this host",
+    )
     assert floating.configured_fingerprints == {}
 
 
@@ -65,6 +73,6 @@ def test__slots__are_those_of_the_given_agents() -> None:
 
 
 def test__applied_grant__is_that_of_the_slowest_agent() -> None:
-    assert find_last_applied_grant(7, [], {}) == 7
-    assert find_last_applied_grant(7, ["A", "B"], {"A": 7, "B": 6}) == 6
-    assert find_last_applied_grant(7, ["A", "B"], {"A": 7}) == 0
+    assert find_grant_applied_by_all_agents(7, [], {}) == 7
+    assert find_grant_applied_by_all_agents(7, ["A", "B"], {"A": 7, "B": 6}) == 6
+    assert find_grant_applied_by_all_agents(7, ["A", "B"], {"A": 7}) == 0

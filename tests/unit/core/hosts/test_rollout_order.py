@@ -6,7 +6,11 @@ from itertools import product
 
 import pytest
 
-from quaestor_actors.core.hosts.rollout_order import HostRolloutPlan, find_next_host, plan_host_rollout
+from quaestor_actors.core.hosts.rollout_order import (
+    ConfigRolloutHostOrder,
+    find_next_host_to_get_config,
+    plan_host_rollout,
+)
 
 HOSTS = {"a1": True, "a2": True, "a3": False, "a10": True}
 
@@ -14,28 +18,30 @@ HOSTS = {"a1": True, "a2": True, "a3": False, "a10": True}
 @pytest.mark.parametrize(
     ("named", "found"),
     [
-        (["all"], HostRolloutPlan(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",))),
-        (["*"], HostRolloutPlan(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",))),
-        (["a10", "A1", "a10"], HostRolloutPlan(ordered_hosts=("a10", "a1"))),
-        (["a1", "a3"], HostRolloutPlan(ordered_hosts=("a1",), unreachable_hosts=("a3",))),
-        (["a1", "b7", ""], HostRolloutPlan(ordered_hosts=("a1",), unknown_hosts=("b7", ""))),
+        (["all"], ConfigRolloutHostOrder(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",))),
+        (["*"], ConfigRolloutHostOrder(ordered_hosts=("a2", "a1", "a10"), skipped_hosts=("a3",))),
+        (["a10", "A1", "a10"], ConfigRolloutHostOrder(ordered_hosts=("a10", "a1"))),
+        (["a1", "a3"], ConfigRolloutHostOrder(ordered_hosts=("a1",), unreachable_hosts=("a3",))),
+        (["a1", "b7", ""], ConfigRolloutHostOrder(ordered_hosts=("a1",), unknown_hosts=("b7", ""))),
     ],
 )
 def test__operator_names_hosts__these_get_it_in_that_order__or_all_after_the_own_one(
-    named: list[str], found: HostRolloutPlan
+    named: list[str], found: ConfigRolloutHostOrder
 ) -> None:
     assert plan_host_rollout(named, HOSTS, own="a2") == found
 
 
 def test__host_is_called_all__the_name_means_that_host() -> None:
-    assert plan_host_rollout(["all"], {"a1": True, "all": True}, own="a1") == HostRolloutPlan(ordered_hosts=("all",))
+    assert plan_host_rollout(["all"], {"a1": True, "all": True}, own="a1") == ConfigRolloutHostOrder(
+        ordered_hosts=("all",)
+    )
 
 
 @pytest.mark.parametrize("outcomes", list(product(["", "it exits"], repeat=3)))
 def test__hosts_have_their_turns__each_once__until_one_fails(outcomes: tuple[str, ...]) -> None:
     order = ("a1", "a2", "a3")
     faults: dict[str, str] = {}
-    while (host := find_next_host(order, faults)) is not None:
+    while (host := find_next_host_to_get_config(order, faults)) is not None:
         assert host not in faults
         faults[host] = outcomes[order.index(host)]
     had = outcomes.index("it exits") + 1 if any(outcomes) else 3

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from quaestor_actors.core.hosts.selector import (
-    HostMembers,
     MemberSelection,
-    MultiHostSelection,
+    MembersKnownOnHost,
+    MultiHostMemberSelection,
     select_members,
     select_members_on_hosts,
     split_selector,
@@ -61,11 +61,11 @@ def test__choose__agent_with_such_a_name__is_meant_alone() -> None:
 
 WORKERS = ("Worker/1", "Worker/2")
 ALL_THERE = {
-    "a1": HostMembers(members=WORKERS, is_reachable=True),
-    "A2": HostMembers(members=(*WORKERS, "Report/1"), is_reachable=True),
+    "a1": MembersKnownOnHost(members=WORKERS, is_reachable=True),
+    "A2": MembersKnownOnHost(members=(*WORKERS, "Report/1"), is_reachable=True),
 }
-ONE_LOST = {**ALL_THERE, "a3": HostMembers(members=("Worker/1", "Other/1"), is_reachable=False)}
-ONE_AWAITED = {**ALL_THERE, "a3": HostMembers(members=None, is_reachable=False)}
+ONE_LOST = {**ALL_THERE, "a3": MembersKnownOnHost(members=("Worker/1", "Other/1"), is_reachable=False)}
+ONE_AWAITED = {**ALL_THERE, "a3": MembersKnownOnHost(members=None, is_reachable=False)}
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test__split(text: str, expected: tuple[str, str | None]) -> None:
     ],
 )
 def test__named__are_chosen_by_host(selectors: list[str], expected: dict[str, tuple[str, ...]]) -> None:
-    assert select_members_on_hosts(selectors, ALL_THERE) == MultiHostSelection(
+    assert select_members_on_hosts(selectors, ALL_THERE) == MultiHostMemberSelection(
         members_by_host=expected, unknown_selectors=(), unreachable_selectors=(), skipped_hosts=()
     )
 

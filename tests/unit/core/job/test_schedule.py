@@ -63,6 +63,6 @@ def test__daily_job__runs_once_for_each_day_of_a_year(zone, hour, minute):
 def test__leaps_of_the_clock__keep_a_few_periods():
     periods = ()
     for year in range(20):
-        periods = coverage.extend_handled_periods(periods, year * 3e7, first_open=(year - 1) * 3e7)
+        periods = coverage.mark_schedule_handled_until_now(periods, year * 3e7, first_open=(year - 1) * 3e7)
     assert len(periods) == 8
-    assert coverage.find_end_of_handled_period(periods, 19 * 3e7 - 3600) == 19 * 3e7
+    assert coverage.find_time_schedule_is_handled_until(periods, 19 * 3e7 - 3600) == 19 * 3e7

@@ -8,7 +8,7 @@ from support.agent_story import DEGRADED, DRAINED, DRAINING, RULES, SERVING, STA
 
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.events import list_state_change_events
-from quaestor_actors.core.agent.state import MembersReconfigured
+from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.member.state import (
     DeregisterMember,
     DrainRequested,
@@ -23,7 +23,7 @@ from quaestor_actors.core.member.state import (
 from quaestor_actors.core.states import MemberState
 
 BUSY_S = 100.0
-KNOWING = replace(RULES, can_detect_busy=True, max_busy_s=BUSY_S, probe_interval_s=30.0)
+KNOWING = replace(RULES, can_distinguish_busy_from_hung=True, max_busy_s=BUSY_S, probe_interval_s=30.0)
 
 
 def busy(**changes: object) -> Story:
@@ -67,7 +67,7 @@ def test__busy__no_progress_for_long__is_drained_and_replaced() -> None:
 def test__busy__limit_is_raised_meanwhile__has_more_time() -> None:
     story = busy().time(BUSY_S - 1)
     story.rules = replace(KNOWING, max_busy_s=2 * BUSY_S)
-    story.feed(MembersReconfigured(configured_fingerprints=story.group.configured_fingerprints))
+    story.feed(AgentSpecChanged(configured_fingerprints=story.group.configured_fingerprints))
     assert story.time(BUSY_S).states == [SERVING]
     assert story.time(1).states == [STOPPING]
 
@@ -75,7 +75,7 @@ def test__busy__limit_is_raised_meanwhile__has_more_time() -> None:
 def test__busy__no_longer_checked__serves() -> None:
     story = busy()
     story.rules = replace(KNOWING, has_health_check=False)
-    story.feed(MembersReconfigured(configured_fingerprints=story.group.configured_fingerprints))
+    story.feed(AgentSpecChanged(configured_fingerprints=story.group.configured_fingerprints))
     assert story.time(BUSY_S).states == [SERVING]
 
 
@@ -93,9 +93,9 @@ def test__busy__drained_by_hand__stays_so() -> None:
 
 
 def test__busy__stopped_by_hand__finishes_its_requests() -> None:
-    assert Story(replace(DRAINED, can_detect_busy=True)).health(Health.BUSY).fact(1, StopRequested()).states == [
-        DRAINING
-    ]
+    assert Story(replace(DRAINED, can_distinguish_busy_from_hung=True)).health(Health.BUSY).fact(
+        1, StopRequested()
+    ).states == [DRAINING]
 
 
 def test__busy__then_hung__is_killed() -> None:

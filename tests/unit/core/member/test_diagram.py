@@ -15,26 +15,26 @@ import pytest
 
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.state import (
+    AgentRestartRequested,
+    AgentSpecChanged,
+    AgentStartRequested,
     AgentState,
-    DeadlinesDue,
+    AgentStopRequested,
+    DeadlineCheckDue,
     Event,
-    MemberFactReported,
-    MembersReconfigured,
+    MemberEventReported,
     MemberStartsAllowed,
-    ReplaceAll,
     RestartMember,
-    RestartRolling,
-    StartAll,
-    StopAll,
+    RollingRestartRequested,
 )
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
     DeadlinePassed,
     DrainRequested,
-    Fact,
     ForeignProcessFound,
     Health,
     HealthReported,
+    MemberEvent,
     MemberRules,
     MemoryMeasured,
     ProcessBecameIdle,
@@ -88,13 +88,13 @@ def normal(member: SupervisedMember) -> SupervisedMember:
         check="",
         since=0.0,
         incarnation=min(member.incarnation, 1),
-        retired_incarnation=0,
+        last_incarnation_before_removal=0,
         fingerprint="",
         port=1 if member.process else None,
         completed=False,
         consecutive_failures=min(member.consecutive_failures, 1),
         failed_starts=min(member.failed_starts, 1),
-        deadline=None if member.deadline is None else SOON,
+        state_deadline=None if member.state_deadline is None else SOON,
         recycle_at=None,
         due=None,
         idle_watched=False,
@@ -103,11 +103,11 @@ def normal(member: SupervisedMember) -> SupervisedMember:
 
 
 @cache
-def facts(incarnation: int) -> list[Fact]:
+def facts(incarnation: int) -> list[MemberEvent]:
     return [
         StartRequested(),
         *(StopRequested(force=force) for force in (False, True)),
-        StopRequested(final_state=MemberState.FAILED),
+        StopRequested(state_after_stop=MemberState.FAILED),
         ReplaceRequested(reason="r"),
         DrainRequested(reason="r"),
         UndrainRequested(reason="r"),
@@ -171,27 +171,30 @@ FRAGILE = MemberRules(
 
 def events(state: AgentState) -> list[Event]:
     told: list[Event] = [
-        *(StartAll(can_start_members=gate, is_fresh_launch=fresh) for gate, fresh in product((False, True), repeat=2)),
-        MemberStartsAllowed(),
-        StopAll(reason="r"),
-        ReplaceAll(reason="r"),
         *(
-            MembersReconfigured(configured_fingerprints=configured)
+            AgentStartRequested(can_start_members=gate, is_fresh_launch=fresh)
+            for gate, fresh in product((False, True), repeat=2)
+        ),
+        MemberStartsAllowed(),
+        AgentStopRequested(reason="r"),
+        AgentRestartRequested(reason="r"),
+        *(
+            AgentSpecChanged(configured_fingerprints=configured)
             for configured in ({W1: "f1"}, {W1: "f2"}, {W1: "f1", W2: "f1"}, {})
         ),
         RestartMember(member_id=W1, reason="r"),
-        RestartRolling(members=(W1, W2)),
-        DeadlinesDue(),
+        RollingRestartRequested(members=(W1, W2)),
+        DeadlineCheckDue(),
     ]
     for name, member in state.members.items():
         incarnation = member.incarnation
-        lived: list[Fact] = [
+        lived: list[MemberEvent] = [
             StartRequested(),
             StopRequested(),
             ProcessSpawned(incarnation=incarnation, process=PROCESS, port=1),
             *(ProcessExited(incarnation=incarnation, reason="r", is_normal=normal) for normal in (False, True)),
         ]
-        told += [MemberFactReported(member_id=name, fact=fact) for fact in lived]
+        told += [MemberEventReported(member_id=name, fact=fact) for fact in lived]
     return told
 
 

@@ -9,16 +9,16 @@ import pytest
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.lifecycle import KILL_RETRY_DELAY_S
 from quaestor_actors.core.member.state import (
-    AgentNotice,
     DeadlinePassed,
     DeregisterMember,
     Effect,
     EndOrphans,
-    Fact,
     ForeignProcessFound,
     Health,
     HealthReported,
     KillProcess,
+    MemberEvent,
+    MemberNoticeToAgent,
     MemberRules,
     ProcessExited,
     ProcessSpawned,
@@ -59,9 +59,9 @@ class Story:
         self.rules = rules
         self.member = SupervisedMember(member_id=NAME)
         self.now = 100.0
-        self.effects: tuple[Effect | AgentNotice, ...] = ()
+        self.effects: tuple[Effect | MemberNoticeToAgent, ...] = ()
 
-    def feed(self, fact: Fact, *, after_s: float = 0.0) -> Story:
+    def feed(self, fact: MemberEvent, *, after_s: float = 0.0) -> Story:
         self.now += after_s
         self.effects = ()
         self.decide(fact)
@@ -69,7 +69,7 @@ class Story:
             self.decide(StartAdmitted(fingerprint="f1"))
         return self
 
-    def decide(self, fact: Fact) -> None:
+    def decide(self, fact: MemberEvent) -> None:
         self.member, caused = lifecycle.decide_member(self.member, fact, self.now, self.rules, 0.5)
         self.effects += caused
 
@@ -108,7 +108,7 @@ class Story:
         return self.member.state
 
     @property
-    def kinds(self) -> list[type[Effect | AgentNotice]]:
+    def kinds(self) -> list[type[Effect | MemberNoticeToAgent]]:
         return [type(effect) for effect in self.effects]
 
 
@@ -124,7 +124,7 @@ def test__start__stopped__becomes_pending() -> None:
 def test__admitted__pending__spawns_with_a_deadline() -> None:
     story = Story().started()
     assert story.state is MemberState.STARTING
-    assert story.member.deadline == 108.0
+    assert story.member.state_deadline == 108.0
     assert story.member.fingerprint == "f1"
     assert story.effects == (SpawnProcess(member_id=NAME, incarnation=1),)
 
@@ -300,7 +300,7 @@ def test__start__while_stopping__the_new_process_has_the_newer_reason() -> None:
 
 def test__stop__backing_off_or_pending__rests_at_once() -> None:
     story = Story().serving().exited().spawned().exited().feed(StopRequested())
-    assert (story.state, story.member.deadline) == (MemberState.STOPPED, None)
+    assert (story.state, story.member.state_deadline) == (MemberState.STOPPED, None)
     assert story.effects == (EndOrphans(member_id="Worker/1"),)
 
 
@@ -331,7 +331,7 @@ def test__long_life__ends_in_order_and_leaves_jobs__they_go_on() -> None:
 
 def test__stop__because_the_agent_gave_up__ends_failed() -> None:
     story = Story().serving()
-    story.feed(StopRequested(reason="agent given up: why", final_state=MemberState.FAILED)).exited()
+    story.feed(StopRequested(reason="agent given up: why", state_after_stop=MemberState.FAILED)).exited()
     assert story.state is MemberState.FAILED
     assert story.member.reason.startswith("agent given up: why")
 
@@ -402,7 +402,7 @@ FOREIGN = ProcessId(pid=77, start_ticks=1)
         HealthReported(incarnation=1, health=Health.TIMEOUT, detail="hangs"),
     ],
 )
-def test__foreign__whatever_ends_it__is_never_signalled(process: ProcessId | None, fact: Fact) -> None:
+def test__foreign__whatever_ends_it__is_never_signalled(process: ProcessId | None, fact: MemberEvent) -> None:
     story = Story(replace(RULES, drain_s=10)).found(process).health(Health.SERVING).feed(fact)
     assert not {TerminateProcess, KillProcess} & set(story.kinds)
     assert story.kinds[:2] == [DeregisterMember, StopProbe]

@@ -10,13 +10,13 @@ from support.profiles import examples
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
     LIVE_STATES,
-    AgentNotice,
     DeadlinePassed,
     DeregisterMember,
     Effect,
-    Fact,
     Health,
     HealthReported,
+    MemberEvent,
+    MemberNoticeToAgent,
     MemberRules,
     ProcessBecameIdle,
     ProcessExited,
@@ -48,11 +48,11 @@ class MemberMachine(RuleBasedStateMachine):
         self.registered: set[int] = set()
         self.unanswered: list[int] = []
 
-    def feed(self, fact: Fact) -> None:
+    def feed(self, fact: MemberEvent) -> None:
         self.member, effects = lifecycle.decide_member(self.member, fact, self.now, RULES, 0.5)
         self.perform(effects)
 
-    def perform(self, effects: tuple[Effect | AgentNotice, ...]) -> None:
+    def perform(self, effects: tuple[Effect | MemberNoticeToAgent, ...]) -> None:
         for effect in effects:
             match effect:
                 case SpawnProcess():
@@ -138,7 +138,7 @@ class MemberMachine(RuleBasedStateMachine):
     @invariant()
     def every_waiting_state_has_a_deadline(self) -> None:
         waiting = {*LIVE_STATES, MemberState.BACKING_OFF} - {MemberState.SERVING}
-        assert (self.member.state not in waiting) or self.member.deadline is not None
+        assert (self.member.state not in waiting) or self.member.state_deadline is not None
 
     @invariant()
     def only_a_serving_member_is_registered(self) -> None:

@@ -6,7 +6,7 @@ import math
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from quaestor_actors.core.metrics.counter_files import HistogramBuckets
+from quaestor_actors.core.metrics.counter_files import LatencyHistogramLayout
 from quaestor_actors.core.metrics.exposition import (
     MetricFamily,
     MetricSample,
@@ -15,12 +15,12 @@ from quaestor_actors.core.metrics.exposition import (
     render_metrics,
 )
 
-BUCKETS = HistogramBuckets((0.1, 1.0))
+BUCKETS = LatencyHistogramLayout((0.1, 1.0))
 
 
 def kept(*durations_s: float) -> list[float]:
     """Return the stored numbers of a histogram of these durations."""
-    values = [0.0] * BUCKETS.slot_count
+    values = [0.0] * BUCKETS.counter_count
     for duration_s in durations_s:
         values[BUCKETS.find_bucket_index(duration_s)] += 1
         values[BUCKETS.sum_index] += duration_s

@@ -19,10 +19,10 @@ from quaestor_actors.core.store_requests import (
     KeepLeaseAlive,
     KeyChangesReceived,
     KeysListed,
-    KeysListedForCheck,
+    KeysListedForConsistencyCheck,
     LeaseConfirmed,
     ListAllKeys,
-    ListKeysForCheck,
+    ListKeysForConsistencyCheck,
     TransactionFinished,
     WatchKeys,
 )
@@ -70,9 +70,11 @@ class ManyPeers:
             case KeepLeaseAlive(lease=lease):
                 return [LeaseConfirmed(lease=lease, ttl_s=self.rules.ttl_s)]
             case ListAllKeys(number=number):
-                return [KeysListed(number=number, listing=self.store.listing(keys.PREFIX))]
-            case ListKeysForCheck(number=number):
-                return [KeysListedForCheck(number=number, listing=self.store.listing(keys.PREFIX))]
+                return [KeysListed(number=number, listing=self.store.listing(keys.GROUP_KEYS_PREFIX))]
+            case ListKeysForConsistencyCheck(number=number):
+                return [
+                    KeysListedForConsistencyCheck(number=number, listing=self.store.listing(keys.GROUP_KEYS_PREFIX))
+                ]
             case WatchKeys(number=number):
                 self.watch = number
                 return [KeyChangesReceived(number=number, batch=WatchBatch(revision=self.store.revision))]

@@ -13,11 +13,11 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers import keys, session
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.peers.session_state import (
+    AnswerHandOverEffect,
     Effect,
     Event,
-    ForgetMember,
+    ForgetMemberEffect,
     GroupChanged,
-    HandOverAnswered,
     HandOverRequested,
     HeartbeatReceived,
     JoinAccepted,
@@ -32,7 +32,7 @@ from quaestor_actors.core.peers.session_state import (
     SessionSettings,
     StopLeading,
     StoppedLeading,
-    WatchProcess,
+    WatchProcessEffect,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import WatchBatch
@@ -43,12 +43,12 @@ from quaestor_actors.core.store_requests import (
     KeepLeaseAlive,
     KeyChangesReceived,
     KeysListed,
-    KeysListedForCheck,
+    KeysListedForConsistencyCheck,
     LeaseConfirmed,
     LeaseGone,
     LeaseRequestFailed,
     ListAllKeys,
-    ListKeysForCheck,
+    ListKeysForConsistencyCheck,
     ListOrWatchFailed,
     TransactionFailed,
     TransactionFinished,
@@ -191,7 +191,7 @@ class Process:
             case JoinRefused(reason=reason):
                 self.refusals.append(reason)
                 self.lose_connection(connection, after_s=1.0)
-            case ForgetMember():
+            case ForgetMemberEffect():
                 self.lose_connection(connection)
 
     def lose_connection(self, number: int, *, after_s: float = 0.0) -> None:
@@ -357,20 +357,20 @@ class Host:
                 )
             case KeepLeaseAlive(lease=lease):
                 self._ask(partial(self._keep_alive, lease), LeaseRequestFailed(reason="no answer"))
-            case ListAllKeys(number=number) | ListKeysForCheck(number=number):
+            case ListAllKeys(number=number) | ListKeysForConsistencyCheck(number=number):
                 self.tail = None if isinstance(effect, ListAllKeys) else self.tail
-                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysListedForCheck
+                answer = KeysListed if isinstance(effect, ListAllKeys) else KeysListedForConsistencyCheck
                 self._ask(partial(self._list, answer, number), ListOrWatchFailed(number=number, reason="no answer"))
             case WatchKeys(number=number):
                 self.tail = None
                 self._ask(partial(self._watch, effect), ListOrWatchFailed(number=number, reason="no answer"))
             case ChangeStore(number=number):
                 self._ask(partial(self._transact, effect), TransactionFailed(number=number, reason="no answer"))
-            case WatchProcess(number=number, process=process):
+            case WatchProcessEffect(number=number, process=process):
                 self.watched.setdefault(process, []).append(number)
                 if not any(each.id == process and each.is_alive for each in self.world.processes):
                     self.daemon.soon(partial(self.on, PeerProcessEnded(number=number)))
-            case HandOverAnswered():
+            case AnswerHandOverEffect():
                 self.answers.append((effect.kind or effect.to, effect.reason))
             case _ if not isinstance(effect, GroupChanged) and effect.number in self.connections:
                 member = self.connections[effect.number]
@@ -390,7 +390,10 @@ class Host:
                 is_lost = self.is_cut or world.store.is_away or era != world.era
                 if isinstance(event, KeyChangesReceived) and (is_lost or self.state.revision + 1 < world.store.oldest):
                     event = failed
-                elif isinstance(event, KeyChangesReceived) and event.number == self.state.follower.request_number:
+                elif (
+                    isinstance(event, KeyChangesReceived)
+                    and event.number == self.state.follower.list_or_watch_request_id
+                ):
                     self.tail = Tail(event.number, self.state.revision + 1)
                 self.on(event)
                 world.spread()
@@ -415,8 +418,8 @@ class Host:
             is_held = True
         return LeaseConfirmed(lease=lease, ttl_s=self.rules.ttl_s) if is_held else LeaseGone(lease=lease)
 
-    def _list(self, answer: type[KeysListed | KeysListedForCheck], number: int) -> Event:
-        return answer(number=number, listing=self.world.store.listing(keys.PREFIX))
+    def _list(self, answer: type[KeysListed | KeysListedForConsistencyCheck], number: int) -> Event:
+        return answer(number=number, listing=self.world.store.listing(keys.GROUP_KEYS_PREFIX))
 
     def _watch(self, watch: WatchKeys) -> Event:
         if watch.from_revision < self.world.store.oldest:
@@ -433,7 +436,7 @@ class Host:
         """Let the watch deliver a batch, after its earlier ones."""
         tail, world = self.tail, self.world
         assert tail is not None
-        events = tuple(each for each in batch.events if each.key.startswith(keys.PREFIX))
+        events = tuple(each for each in batch.events if each.key.startswith(keys.GROUP_KEYS_PREFIX))
         if events:
             lag_s = world.random.uniform(0.001, 1.0 if self.is_noisy else 0.01)
             tail.told_at = max(tail.told_at, world.now + lag_s)

@@ -128,7 +128,7 @@ class World:
     def campaign(self, duration_s: float) -> None:
         """Let another program take part through etcd's own election."""
         lease = self.store.grant()
-        self.store.put(f"{keys.PREFIX}{GROUP}/{keys.GroupKeyKind.LEADER}/{lease:x}", lease=lease)
+        self.store.put(f"{keys.GROUP_KEYS_PREFIX}{GROUP}/{keys.GroupKeyKind.LEADER}/{lease:x}", lease=lease)
         self.spread()
 
         def end() -> None:
@@ -164,7 +164,7 @@ class World:
 
     def leader(self) -> KeyValue | None:
         """Return the leader's key."""
-        prefix = f"{keys.PREFIX}{GROUP}/{keys.GroupKeyKind.LEADER}/"
+        prefix = f"{keys.GROUP_KEYS_PREFIX}{GROUP}/{keys.GroupKeyKind.LEADER}/"
         found = [each for key, each in self.store.entries.items() if key.startswith(prefix)]
         return min(found, key=lambda each: each.create_revision, default=None)
 

@@ -16,7 +16,7 @@ def test__a_single_missing_answer_changes_nothing() -> None:
     seen = []
     for now, answer in enumerate([SERVES, LOST, SERVES, LOST, LOST, LOST, WAITS, SERVES]):
         known = record_host_check(known, answer, now)
-        seen.append((known.state, known.since))
+        seen.append((known.etcd_host_state, known.since))
     assert seen == [
         (SERVES, None),
         (SERVES, None),

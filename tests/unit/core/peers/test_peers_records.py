@@ -131,7 +131,7 @@ def test__keys__are_parsed_as_they_were_made(group: str, identifier: str) -> Non
         "quaestor/peers//members/a",
         "services/shop/members/a",
         keys.build_daemon_key(7),
-        keys.build_value_key("shop", "members/a"),
+        keys.build_group_data_key("shop", "members/a"),
     ],
 )
 def test__keys__of_other_things_have_no_group(key: str) -> None:

@@ -11,7 +11,7 @@ from quaestor_actors.core.store import KeyValue
 
 
 def member(name: str) -> StoredMember:
-    return StoredMember(peer=PeerRecord(identifier=name), value="", revision=1, lease=1)
+    return StoredMember(peer=PeerRecord(identifier=name), encoded_peer="", revision=1, lease=1)
 
 
 def leader(name: str) -> KeyValue:

@@ -14,12 +14,12 @@ from quaestor_actors.core.registry import registrar
 from quaestor_actors.core.registry.location_key import build_location_key
 from quaestor_actors.core.registry.registrar import MIN_KEY_REWRITE_INTERVAL_S, notify_subscribers
 from quaestor_actors.core.registry.registrar_state import (
+    AllLocalRegistrationsReceived,
     Effect,
     Event,
     LogWarning,
     NotifySubscribers,
     OwnRegistrationsChanged,
-    OwnRegistrationsComplete,
     RegistrarSettings,
 )
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, WatchBatch
@@ -29,14 +29,14 @@ from quaestor_actors.core.store_requests import (
     KeepLeaseAlive,
     KeyChangesReceived,
     KeysListed,
-    KeysListedForCheck,
+    KeysListedForConsistencyCheck,
     KeyWriteFailed,
     KeyWriteSucceeded,
     LeaseConfirmed,
     LeaseGone,
     LeaseRequestFailed,
     ListAllKeys,
-    ListKeysForCheck,
+    ListKeysForConsistencyCheck,
     ListOrWatchFailed,
     RevokeLease,
     WatchKeys,
@@ -49,7 +49,7 @@ KINDS = {
     KeepLeaseAlive: LEASE,
     ListAllKeys: FOLLOW,
     WatchKeys: FOLLOW,
-    ListKeysForCheck: CHECK,
+    ListKeysForConsistencyCheck: CHECK,
     WriteKeys: WRITE,
 }
 
@@ -69,7 +69,7 @@ def key_at(port: int) -> str:
 class Pending:
     """A request under way: first it takes effect, then it is answered."""
 
-    effect: GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | ListKeysForCheck | WriteKeys
+    effect: GrantLease | KeepLeaseAlive | ListAllKeys | WatchKeys | ListKeysForConsistencyCheck | WriteKeys
     answer: Event | None = None
     position: int | None = None
     """The revision that an established watch delivers next."""
@@ -141,7 +141,14 @@ class Host:
 
     def _take(self, effect: Effect) -> None:
         match effect:
-            case GrantLease() | KeepLeaseAlive() | ListAllKeys() | WatchKeys() | ListKeysForCheck() | WriteKeys():
+            case (
+                GrantLease()
+                | KeepLeaseAlive()
+                | ListAllKeys()
+                | WatchKeys()
+                | ListKeysForConsistencyCheck()
+                | WriteKeys()
+            ):
                 self._begin(Pending(effect))
             case RevokeLease():
                 assert effect.lease in self.leases - {self.state.lease}
@@ -163,8 +170,10 @@ class Host:
         if isinstance(pending.effect, WriteKeys):
             self._check_write(pending.effect)
         if before is not None:
-            assert isinstance(before.effect, ListAllKeys | WatchKeys | ListKeysForCheck), "two operations at a time"
-            assert isinstance(pending.effect, ListAllKeys | WatchKeys | ListKeysForCheck)
+            assert isinstance(before.effect, ListAllKeys | WatchKeys | ListKeysForConsistencyCheck), (
+                "two operations at a time"
+            )
+            assert isinstance(pending.effect, ListAllKeys | WatchKeys | ListKeysForConsistencyCheck)
             assert pending.effect.number > before.effect.number
             self.stale.append(before)
         self.pending[kind] = pending
@@ -174,7 +183,7 @@ class Host:
         puts, removals = {key for key, _ in write.puts}, {key for key, _ in write.removals}
         assert write.lease == self.state.lease
         assert (puts | removals) & own == puts
-        assert self.state.has_all_own_registrations or not removals
+        assert self.state.have_all_local_agents_registered or not removals
         assert {lease for _, lease in write.removals} <= self.leases
         assert MAX_OPERATIONS >= max(len(puts), len(removals)) > 0
         for key in puts:
@@ -245,7 +254,7 @@ class Host:
                 self.not_before[kind] = now + (
                     RETRY_DELAY_AFTER_REFUSAL_S if event.is_refused else MIN_ETCD_RETRY_DELAY_S
                 )
-            case ListOrWatchFailed() if event.number == self.state.follower.request_number:
+            case ListOrWatchFailed() if event.number == self.state.follower.list_or_watch_request_id:
                 self.not_before[FOLLOW] = now + (
                     RETRY_DELAY_AFTER_REFUSAL_S if event.is_refused else MIN_ETCD_RETRY_DELAY_S
                 )
@@ -258,12 +267,12 @@ class Host:
         assert self.known == state.view
         assert {build_location_key(location): each for location, each in self.own.items()} == state.own_registrations
         assert not state.vanished_locations.keys() & self.own.keys()
-        if state.has_all_own_registrations and (
+        if state.have_all_local_agents_registered and (
             state.has_listed_store_keys or now >= state.created_at + self.rules.first_listing_timeout_s
         ):
             assert state.view is not None
         if state.view is not None:
-            assert state.has_all_own_registrations
+            assert state.have_all_local_agents_registered
             assert state.view.items() >= self.own.items()
             assert notify_subscribers(replace(state, view=None), None, self.rules)[0].view == state.view
         assert self.wake_at is None or self.wake_at > now
@@ -284,7 +293,7 @@ class World:
         host = Host(self.store, lease=lease, after=after)
         self.hosts.append(host)
         host.add(*own)
-        host.on(OwnRegistrationsComplete())
+        host.on(AllLocalRegistrationsReceived())
         self.settle()
         host.effects.clear()
         return host
@@ -321,7 +330,7 @@ def _failure(pending: Pending, *, refused: bool) -> Event:
     match pending.effect:
         case GrantLease() | KeepLeaseAlive():
             return LeaseRequestFailed(reason="no answer", is_refused=refused)
-        case ListAllKeys(number=number) | WatchKeys(number=number) | ListKeysForCheck(number=number):
+        case ListAllKeys(number=number) | WatchKeys(number=number) | ListKeysForConsistencyCheck(number=number):
             return ListOrWatchFailed(number=number, reason="no answer", is_refused=refused)
         case WriteKeys(puts=puts, removals=removals):
             keys = tuple(key for key, _ in puts + removals)
@@ -339,8 +348,8 @@ def performed(pending: Pending, store: SimStore, *, parts: int = 2) -> Event:
             return LeaseConfirmed(lease=lease, ttl_s=NEVER_S) if store.keep_alive(lease) else LeaseGone(lease=lease)
         case ListAllKeys(number=number):
             return KeysListed(number=number, listing=store.listing())
-        case ListKeysForCheck(number=number):
-            return KeysListedForCheck(number=number, listing=store.listing())
+        case ListKeysForConsistencyCheck(number=number):
+            return KeysListedForConsistencyCheck(number=number, listing=store.listing())
         case WatchKeys(number=number, from_revision=revision):
             if revision < store.oldest:
                 return ListOrWatchFailed(number=number, reason="compacted", is_compacted=True)

@@ -30,13 +30,13 @@ def test__announce__replaces_all_registrations_of_the_owner() -> None:
 def test__offer__leaves_out_locations_of_other_owners_until_they_are_free() -> None:
     state = local_registry.replace_registrations(LocalRegistry(), "agent", [at(1, 2)])
     offered = [at(1, 7), at(2, 7)]
-    state = local_registry.replace_unclaimed_registrations(state, "groups", offered)
+    state = local_registry.replace_registrations_unless_taken(state, "groups", offered)
     assert incarnations(state) == {1: 2, 2: 7}
-    state = local_registry.replace_unclaimed_registrations(
+    state = local_registry.replace_registrations_unless_taken(
         local_registry.replace_registrations(state, "agent", []), "groups", offered
     )
     assert incarnations(state) == {1: 7, 2: 7}
-    assert incarnations(local_registry.replace_unclaimed_registrations(state, "groups", [at(2, 8)])) == {2: 8}
+    assert incarnations(local_registry.replace_registrations_unless_taken(state, "groups", [at(2, 8)])) == {2: 8}
 
 
 def test__register__only_a_later_incarnation_replaces() -> None:
@@ -59,9 +59,9 @@ def test__deregister__by_another_owner__changes_nothing() -> None:
 def test__registry__is_complete_when_every_awaited_owner_announced() -> None:
     state = LocalRegistry(awaited_owners=frozenset({"a", "b"}))
     state = local_registry.replace_registrations(state, "a", [])
-    assert not state.is_complete
-    assert local_registry.replace_registrations(state, "b", []).is_complete
-    assert local_registry.stop_waiting_for_owners(state).is_complete
+    assert not state.has_all_registrations
+    assert local_registry.replace_registrations(state, "b", []).has_all_registrations
+    assert local_registry.stop_awaiting_agent_registrations(state).has_all_registrations
 
 
 CHANGES = st.tuples(

@@ -10,7 +10,7 @@ from unit.core.simulated_store import NEVER_S
 
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.registry.registrar import MIN_KEY_REWRITE_INTERVAL_S, classify_store_state
-from quaestor_actors.core.registry.registrar_state import OwnRegistrationsComplete, RegistrarSettings
+from quaestor_actors.core.registry.registrar_state import AllLocalRegistrationsReceived, RegistrarSettings
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import (
@@ -72,7 +72,7 @@ def test__former_lease__is_revoked_after_its_keys_have_moved(world: World) -> No
     assert world.store.under(host.state.lease) == {key_at(1)}
     assert world.store.under(former) == {key_at(2)}
     assert not host.all(RevokeLease)
-    host.on(OwnRegistrationsComplete())
+    host.on(AllLocalRegistrationsReceived())
     assert not host.all(RevokeLease)
     world.settle()
     assert host.all(RevokeLease) == [RevokeLease(lease=former)]
@@ -177,7 +177,7 @@ def test__before_all_owners_have_announced__nothing_is_deleted(world: World) -> 
     host.add(at(1), at(3))
     world.pass_time(5.0, answering=True)
     assert world.store.under(lease) == {key_at(1), key_at(2), key_at(3)}
-    host.on(OwnRegistrationsComplete())
+    host.on(AllLocalRegistrationsReceived())
     world.settle()
     assert world.store.under(lease) == {key_at(1), key_at(3)}
 

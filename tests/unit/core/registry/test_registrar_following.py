@@ -8,7 +8,12 @@ import pytest
 from unit.core.registry.registrar_world import FOLLOW, LEASE, Host, World, at, key_at
 
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S, RETRY_DELAY_AFTER_REFUSAL_S
-from quaestor_actors.core.registry.registrar_state import Event, LogWarning, OwnRegistrationsComplete, RegistrarSettings
+from quaestor_actors.core.registry.registrar_state import (
+    AllLocalRegistrationsReceived,
+    Event,
+    LogWarning,
+    RegistrarSettings,
+)
 from quaestor_actors.core.store import Listing, WatchBatch
 from quaestor_actors.core.store_requests import (
     KeyChangesReceived,
@@ -76,7 +81,7 @@ def test__store_that_has_lost_its_data__is_listed_and_written_again(world: World
 def test__without_a_lease__the_store_is_listed_after_an_outage(world: World) -> None:
     host = Host(world.store)
     world.hosts.append(host)
-    host.on(OwnRegistrationsComplete())
+    host.on(AllLocalRegistrationsReceived())
     world.store.put(key_at(1))
     host.answer(FOLLOW)
     host.fail(LEASE)
@@ -90,7 +95,7 @@ def test__without_a_lease__the_store_is_listed_after_an_outage(world: World) -> 
 
 def test__late_answer_to_an_abandoned_watch_or_list__is_dropped(world: World) -> None:
     host = world.start()
-    number = host.state.follower.request_number
+    number = host.state.follower.list_or_watch_request_id
     host.on(ListOrWatchFailed(number=number, reason="no answer"))
     before = host.state
     batch = WatchBatch(revision=99)
@@ -104,7 +109,7 @@ def test__garbage__is_skipped_with_one_warning(world: World) -> None:
     world.store.put("services/x", "services//Worker/h/0/http", key_at(1))
     host = Host(world.store)
     world.hosts.append(host)
-    host.on(OwnRegistrationsComplete())
+    host.on(AllLocalRegistrationsReceived())
     world.settle()
     world.store.put("services/y")
     world.store.delete("services/x")

@@ -8,8 +8,12 @@ from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MIN_ETCD_RETRY_DELAY_S
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.registry.location_key import build_location_key
-from quaestor_actors.core.registry.registrar import MIN_OUTAGE_S, classify_store_state
-from quaestor_actors.core.registry.registrar_state import NotifySubscribers, OwnRegistrationsComplete, RegistrarSettings
+from quaestor_actors.core.registry.registrar import ETCD_OUTAGE_THRESHOLD_S, classify_store_state
+from quaestor_actors.core.registry.registrar_state import (
+    AllLocalRegistrationsReceived,
+    NotifySubscribers,
+    RegistrarSettings,
+)
 from quaestor_actors.core.states import StoreConnectionState
 
 RULES = RegistrarSettings()
@@ -94,7 +98,7 @@ def test__tls_settings_for_other_clusters__depend_on_the_service(world: World) -
     world.hosts.append(host)
     secure, plain, other = at(1, service="Secure", use_tls=True), at(2, service="Secure"), at(3, use_tls=True)
     world.store.put(*(build_location_key(each.location) for each in (secure, plain, other)))
-    host.on(OwnRegistrationsComplete())
+    host.on(AllLocalRegistrationsReceived())
     world.settle()
     assert host.known is not None
     found = {location.port: each.tls for location, each in host.known.items()}
@@ -179,7 +183,7 @@ def test__location_that_vanishes_at_any_other_time__leaves_the_view_at_once(worl
     host = world.start()
     world.store.put(key_at(1))
     world.settle()
-    outage(world, host, duration_s=MIN_OUTAGE_S / 2)
+    outage(world, host, duration_s=ETCD_OUTAGE_THRESHOLD_S / 2)
     world.pass_time(MAX_ETCD_RETRY_DELAY_S, answering=True)
     world.store.delete(key_at(1))
     world.settle()
@@ -246,7 +250,7 @@ def test__first_view__waits_for_all_owners(world: World) -> None:
     host.add(at(1))
     world.pass_time(2 * RULES.first_listing_timeout_s, answering=True)
     assert host.ports() is None
-    host.on(OwnRegistrationsComplete())
+    host.on(AllLocalRegistrationsReceived())
     assert host.ports() == [1]
 
 
@@ -255,7 +259,7 @@ def test__first_view__waits_for_the_store_and_is_the_fallback_until_it_answers(w
     host = Host(world.store, fallback=(at(8), at(9)))
     world.hosts.append(host)
     host.add(at(1))
-    host.on(OwnRegistrationsComplete())
+    host.on(AllLocalRegistrationsReceived())
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.CONNECTING
     world.pass_time(RULES.first_listing_timeout_s - MIN_ETCD_RETRY_DELAY_S)
     assert host.ports() is None
@@ -273,7 +277,7 @@ def test__first_view__waits_for_the_store_and_is_the_fallback_until_it_answers(w
 def test__fallback__never_comes_back(world: World) -> None:
     host = Host(world.store, fallback=(at(9),))
     world.hosts.append(host)
-    host.on(OwnRegistrationsComplete())
+    host.on(AllLocalRegistrationsReceived())
     world.settle()
     assert host.ports() == []
     outage(world, host)
@@ -288,9 +292,9 @@ def test__outage__is_shown_to_people_only_if_it_lasts(world: World) -> None:
     world.pass_time(RULES.refresh_interval_s)
     host.fail(FOLLOW)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
-    world.pass_time(MIN_OUTAGE_S - MIN_ETCD_RETRY_DELAY_S)
+    world.pass_time(ETCD_OUTAGE_THRESHOLD_S - MIN_ETCD_RETRY_DELAY_S)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.FOLLOWING
-    assert host.wake_at == RULES.refresh_interval_s + MIN_OUTAGE_S
+    assert host.wake_at == RULES.refresh_interval_s + ETCD_OUTAGE_THRESHOLD_S
     world.pass_time(MIN_ETCD_RETRY_DELAY_S)
     assert classify_store_state(host.state, world.store.now) is StoreConnectionState.DEGRADED
     world.settle()

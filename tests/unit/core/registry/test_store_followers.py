@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from unit.core.registry.registrar_world import WRITE, Host, World, at
 
-from quaestor_actors.core.offer_question import SuccessorOfferQuery
-from quaestor_actors.core.registry.store_followers import BALANCER_PROPAGATION_DELAY_S, explain_unpropagated_location
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
+from quaestor_actors.core.registry.store_followers import (
+    BALANCER_PROPAGATION_DELAY_S,
+    explain_why_successor_may_be_unknown,
+)
 
-QUESTION = SuccessorOfferQuery(service="Worker", address="10.0.0.7:2", replaced=("10.0.0.7:1",))
+QUESTION = IsSuccessorOfferedQuery(service="Worker", address="10.0.0.7:2", replaced=("10.0.0.7:1",))
 
 
 def ask(host: Host) -> str:
-    return explain_unpropagated_location(host.state, QUESTION, host.store.now)
+    return explain_why_successor_may_be_unknown(host.state, QUESTION, host.store.now)
 
 
 def test__new_location__has_to_be_in_the_store_for_a_moment() -> None:

@@ -78,14 +78,14 @@ def test__crash_of_a_carried_actor__restarts_it_alone_and_does_not_count_for_the
     story = Story(limit=0).running()
     story.tell(ChildCrashed(name="two", incarnation=1, reason="a bug")).ended("two")
     assert story.created == ["two"]
-    assert story.state.children["two"].reason == "a bug; restarted"
+    assert story.state.children["two"].state_reason == "a bug; restarted"
     assert not story.state.has_given_up
 
 
 def test__end_of_the_carrier__creates_all_again_and_counts_once() -> None:
     story = Story(limit=1).running().ended("agents")
     assert story.created == ["agents", *NAMES]
-    assert {story.state.children[name].reason for name in NAMES} == {CARRIER_ENDED_REASON}
+    assert {story.state.children[name].state_reason for name in NAMES} == {CARRIER_ENDED_REASON}
     assert all(story.state.children[name].was_ended_by_carrier_exit for name in NAMES)
     assert not any(isinstance(each, GiveUpSupervision) for each in story.effects)
 

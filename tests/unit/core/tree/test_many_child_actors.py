@@ -249,4 +249,4 @@ def test__killed_actor_that_does_not_end__is_abandoned_unless_it_waits_for_a_pro
     assert child_actors.list_overdue_children(story.state, story.now + 1.0) == ["a"]
     activity = ProcessActivity(cpu_s=1.0, is_waiting_for_cpu_or_disk=True, is_waiting_for_disk=not is_runnable)
     story.tell(ActorDeadlinePassed(activities={"a": activity}), after_s=1.0)
-    assert (child_actors.AbandonChild(name="a", incarnation=1) in story.effects) != is_runnable
+    assert (child_actors.TreatKilledChildAsEnded(name="a", incarnation=1) in story.effects) != is_runnable

@@ -20,7 +20,7 @@ from quaestor_actors.core.tree import readiness
 from quaestor_actors.core.tree.readiness import (
     MIN_STATUS_INTERVAL_S,
     TREE_START_ALLOWANCE_S,
-    AgentWaitStatesChanged,
+    AgentDependencyWaitsChanged,
     AnnounceReady,
     BalancerStarted,
     Effect,
@@ -31,7 +31,7 @@ from quaestor_actors.core.tree.readiness import (
     PingRoot,
     ReadinessState,
     ReloadCompleted,
-    RootAnswered,
+    RootMessageReceived,
     TimePassed,
     TreeLost,
 )
@@ -66,7 +66,7 @@ def members(first: MemberState, second: MemberState) -> MemberStatesChanged:
 def started(spec: ClusterSpec = SPEC) -> Launcher:
     """Return a launcher that announced the start of its members some time ago."""
     launcher = Launcher(spec)
-    launcher.sees(RootAnswered())
+    launcher.sees(RootMessageReceived())
     launcher.sees(BalancerStarted())
     assert AnnounceReady(status="2/2 members serving") in launcher.sees(members(SERVING, SERVING))
     launcher.now = 100.0
@@ -75,7 +75,7 @@ def started(spec: ClusterSpec = SPEC) -> Launcher:
 
 def test__all_members_serve__is_announced_once() -> None:
     launcher = Launcher()
-    assert launcher.sees(RootAnswered()) == [NotifyStatus(status="0/2 members serving")]
+    assert launcher.sees(RootMessageReceived()) == [NotifyStatus(status="0/2 members serving")]
     assert launcher.sees(members(SERVING, STARTING), at=2.0) == [NotifyStatus(status="1/2 members serving")]
     assert launcher.sees(members(SERVING, SERVING), at=2.1) == [AnnounceReady(status="2/2 members serving")]
     assert launcher.sees(members(SERVING, SERVING), at=9.0) == []
@@ -83,20 +83,20 @@ def test__all_members_serve__is_announced_once() -> None:
 
 def test__balancer__delays_the_start() -> None:
     launcher = Launcher(BALANCED)
-    launcher.sees(RootAnswered())
+    launcher.sees(RootMessageReceived())
     assert launcher.sees(members(SERVING, SERVING), at=0.1) == []
     assert launcher.sees(BalancerStarted()) == [AnnounceReady(status="2/2 members serving")]
 
 
 def test__balancer_alone__is_ready_when_it_listens() -> None:
     launcher = Launcher(ClusterSpec(name="alone", balancer=BalancerSpec()))
-    assert launcher.sees(RootAnswered()) == [NotifyStatus(status="balancer starting")]
+    assert launcher.sees(RootMessageReceived()) == [NotifyStatus(status="balancer starting")]
     assert launcher.sees(BalancerStarted()) == [AnnounceReady(status="running, without members")]
 
 
 def test__member_that_never_serves__delays_the_start_until_the_deadline_only() -> None:
     launcher = Launcher()
-    launcher.sees(RootAnswered())
+    launcher.sees(RootMessageReceived())
     launcher.sees(members(SERVING, STARTING), at=2.0)
     assert readiness.find_next_deadline(launcher.state) == DEADLINE
     assert launcher.sees(TimePassed(), at=DEADLINE - 0.1) == []
@@ -110,7 +110,7 @@ def test__member_that_never_serves__delays_the_start_until_the_deadline_only() -
 )
 def test__member_at_rest__does_not_delay_the_start(rest: MemberState, status: str) -> None:
     launcher = Launcher()
-    launcher.sees(RootAnswered())
+    launcher.sees(RootMessageReceived())
     assert launcher.sees(members(SERVING, rest)) == [AnnounceReady(status=status)]
 
 
@@ -118,7 +118,7 @@ def test__no_tree__never_counts_as_started() -> None:
     launcher = Launcher()
     assert launcher.sees(TimePassed(), at=DEADLINE * 10) == [NotifyStatus(status="starting the tree")]
     assert readiness.find_next_deadline(launcher.state) is None
-    assert launcher.sees(RootAnswered()) == [AnnounceReady(status="0/2 members serving")]
+    assert launcher.sees(RootMessageReceived()) == [AnnounceReady(status="0/2 members serving")]
 
 
 def test__lost_tree__changes_the_status_without_a_second_start() -> None:
@@ -126,7 +126,7 @@ def test__lost_tree__changes_the_status_without_a_second_start() -> None:
     assert launcher.sees(TreeLost(component_name="root actor")) == [
         NotifyStatus(status="the root actor ended unexpectedly: starting the tree again")
     ]
-    assert launcher.sees(RootAnswered(), at=102.0) == [NotifyStatus(status="2/2 members serving")]
+    assert launcher.sees(RootMessageReceived(), at=102.0) == [NotifyStatus(status="2/2 members serving")]
 
 
 def test__status__is_sent_at_most_once_a_period_and_the_last_one_always() -> None:
@@ -160,21 +160,21 @@ def test__reload__is_announced_with_the_new_members() -> None:
 
 def test__reload_during_the_start__does_not_end_it() -> None:
     launcher = Launcher()
-    launcher.sees(RootAnswered())
+    launcher.sees(RootMessageReceived())
     assert launcher.sees(ReloadCompleted(spec=SPEC)) == []
 
 
 def test__watchdog__is_fed_by_the_next_message_of_the_root() -> None:
     launcher = Launcher(watchdog_interval_s=15.0)
     assert PingRoot() in launcher.sees(TimePassed())
-    assert FeedWatchdog() in launcher.sees(RootAnswered(), at=0.01)
-    assert FeedWatchdog() not in launcher.sees(RootAnswered(), at=0.02)
+    assert FeedWatchdog() in launcher.sees(RootMessageReceived(), at=0.01)
+    assert FeedWatchdog() not in launcher.sees(RootMessageReceived(), at=0.02)
     launcher.sees(members(SERVING, SERVING))
     assert readiness.find_next_deadline(launcher.state) == 15.0
     assert launcher.sees(TimePassed(), at=14.9) == []
     assert launcher.sees(TimePassed(), at=15.0) == [PingRoot()]
     assert launcher.sees(TimePassed(), at=30.0) == [PingRoot()]  # a silent root: nothing feeds the watchdog
-    assert launcher.sees(RootAnswered(), at=31.0) == [FeedWatchdog()]
+    assert launcher.sees(RootMessageReceived(), at=31.0) == [FeedWatchdog()]
 
 
 def test__no_watchdog__does_not_ask_the_root() -> None:
@@ -185,7 +185,7 @@ def test__no_watchdog__does_not_ask_the_root() -> None:
 STATES = st.dictionaries(st.sampled_from(["Worker/1", "Worker/2", "Other/1"]), st.sampled_from(MemberState))
 EVENTS = st.one_of(
     st.builds(MemberStatesChanged, states=STATES),
-    st.sampled_from([BalancerStarted(), RootAnswered(), TimePassed(), TreeLost(component_name="root actor")]),
+    st.sampled_from([BalancerStarted(), RootMessageReceived(), TimePassed(), TreeLost(component_name="root actor")]),
 )
 
 
@@ -255,8 +255,8 @@ def waiting_for_db(condition: Condition) -> Launcher:
         AgentSpec(agent_type="Db", executable="/bin/db"),
     )
     launcher = Launcher(ClusterSpec(name="test", agents=agents))
-    launcher.sees(RootAnswered())
-    launcher.sees(AgentWaitStatesChanged(is_waiting={"Proxy": True, "Web": True, "Db": False}))
+    launcher.sees(RootMessageReceived())
+    launcher.sees(AgentDependencyWaitsChanged(is_waiting_by_agent={"Proxy": True, "Web": True, "Db": False}))
     return launcher
 
 
@@ -270,5 +270,5 @@ def test__members_whose_dependency_was_met__delay_the_start() -> None:
     done = MemberStatesChanged(states={"Db/1": MemberState.STOPPED}, completed_members=frozenset({"Db/1"}))
     assert waiting_for_db(Condition.COMPLETED).sees(done) == []
     launcher = waiting_for_db(Condition.SERVING)
-    launcher.sees(AgentWaitStatesChanged(is_waiting={"Web": False}))
+    launcher.sees(AgentDependencyWaitsChanged(is_waiting_by_agent={"Web": False}))
     assert launcher.sees(MemberStatesChanged(states={"Db/1": FAILED})) == []

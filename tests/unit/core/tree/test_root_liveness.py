@@ -14,7 +14,7 @@ SILENCE_S = root_liveness.ROOT_TIMEOUT_S
 def checked(state: RootLiveness, *, until: float, is_busy: bool = False) -> RootLiveness:
     """Run all checks that are due, until the root counts as hanging or the time is over."""
     now = state.checked_at
-    while now < until and not state.has_timed_out:
+    while now < until and not state.has_ping_timed_out:
         now = root_liveness.compute_next_check_time(state)
         state = root_liveness.check_liveness(state, now, is_busy=is_busy)
     return state
@@ -22,37 +22,39 @@ def checked(state: RootLiveness, *, until: float, is_busy: bool = False) -> Root
 
 def test__root_that_sleeps__hangs_after_the_same_time_however_many_agents_there_are() -> None:
     for agents in (0, 3000):
-        state = checked(root_liveness.create_root_liveness(agents, 0.0), until=1000.0)
-        assert state.has_timed_out
+        state = checked(root_liveness.create_root_liveness_state(agents, 0.0), until=1000.0)
+        assert state.has_ping_timed_out
         assert SILENCE_S <= state.checked_at < SILENCE_S + LIVENESS_CHECK_INTERVAL_S
 
 
 def test__root_that_answers__never_hangs() -> None:
-    state = root_liveness.create_root_liveness(AGENTS, 0.0)
+    state = root_liveness.create_root_liveness_state(AGENTS, 0.0)
     for _ in range(1000):
         state = root_liveness.record_answer(state)
         state = root_liveness.check_liveness(state, root_liveness.compute_next_check_time(state), is_busy=False)
         assert state.is_answer_pending
         state = root_liveness.check_liveness(state, root_liveness.compute_next_check_time(state), is_busy=False)
-        assert not state.has_timed_out
+        assert not state.has_ping_timed_out
 
 
 def test__busy_root__gets_more_time_the_more_agents_it_has() -> None:
     few, many = (
-        checked(root_liveness.create_root_liveness(count, 0.0), until=1e6, is_busy=True) for count in (0, AGENTS)
+        checked(root_liveness.create_root_liveness_state(count, 0.0), until=1e6, is_busy=True) for count in (0, AGENTS)
     )
-    assert few.checked_at == pytest.approx(SILENCE_S / root_liveness.BUSY_TIME_WEIGHT, abs=LIVENESS_CHECK_INTERVAL_S)
+    assert few.checked_at == pytest.approx(
+        SILENCE_S / root_liveness.BUSY_TIME_FRACTION_COUNTED, abs=LIVENESS_CHECK_INTERVAL_S
+    )
     assert many.checked_at == pytest.approx(2 * few.checked_at, abs=LIVENESS_CHECK_INTERVAL_S)
 
 
 def test__suspended_launcher__does_not_blame_the_root() -> None:
-    state = root_liveness.check_liveness(root_liveness.create_root_liveness(0, 0.0), 3600.0, is_busy=False)
-    assert not state.has_timed_out
-    assert checked(state, until=7200.0).has_timed_out
+    state = root_liveness.check_liveness(root_liveness.create_root_liveness_state(0, 0.0), 3600.0, is_busy=False)
+    assert not state.has_ping_timed_out
+    assert checked(state, until=7200.0).has_ping_timed_out
 
 
 def test__administrator__is_asked_now_and_then__and_hangs_if_it_stays_silent() -> None:
-    state, asked = root_liveness.create_admin_liveness(0.0), 0
+    state, asked = root_liveness.create_admin_liveness_state(0.0), 0
     while state.checked_at < 100.0:
         state = root_liveness.check_liveness(state, root_liveness.compute_next_check_time(state), is_busy=False)
         if state.is_answer_pending:

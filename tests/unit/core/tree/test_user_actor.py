@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from quaestor_actors.core.changes import plan
 from quaestor_actors.core.changes.plan import PlanAction
 from quaestor_actors.core.hosts import finding, membership
-from quaestor_actors.core.hosts.finding import ActorAvailability, ActorProblem
+from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason
 from quaestor_actors.core.hosts.membership import HostMembership
 from quaestor_actors.core.restart import Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, HostSpec
@@ -68,24 +68,26 @@ def test__lacking__names_each_capability_once_in_order() -> None:
 
 
 def child(state: ActorState) -> ChildActor:
-    return ChildActor(spec=ChildSpec(name="actor/T", stop_rank=0, stop_deadline_s=1), state=state, reason="why")
+    return ChildActor(spec=ChildSpec(name="actor/T", stop_rank=0, stop_deadline_s=1), state=state, state_reason="why")
 
 
 @pytest.mark.parametrize(
     ("state", "trouble"),
     [
         (ActorState.RUNNING, None),
-        (ActorState.PENDING, ActorProblem.AWAY),
-        (ActorState.STARTING, ActorProblem.AWAY),
-        (ActorState.CRASHED, ActorProblem.AWAY),
-        (ActorState.BACKING_OFF, ActorProblem.AWAY),
-        (ActorState.STOPPING, ActorProblem.ENDED),
-        (ActorState.STOPPED, ActorProblem.ENDED),
-        (ActorState.DONE, ActorProblem.ENDED),
-        (ActorState.FAILED, ActorProblem.ENDED),
+        (ActorState.PENDING, ActorUnavailableReason.AWAY),
+        (ActorState.STARTING, ActorUnavailableReason.AWAY),
+        (ActorState.CRASHED, ActorUnavailableReason.AWAY),
+        (ActorState.BACKING_OFF, ActorUnavailableReason.AWAY),
+        (ActorState.STOPPING, ActorUnavailableReason.ENDED),
+        (ActorState.STOPPED, ActorUnavailableReason.ENDED),
+        (ActorState.DONE, ActorUnavailableReason.ENDED),
+        (ActorState.FAILED, ActorUnavailableReason.ENDED),
     ],
 )
-def test__standing__distinguishes_temporary_from_final_trouble(state: ActorState, trouble: ActorProblem | None) -> None:
+def test__standing__distinguishes_temporary_from_final_trouble(
+    state: ActorState, trouble: ActorUnavailableReason | None
+) -> None:
     found = finding.check_actor_availability("T", child(state), ["T"])
     assert found.trouble is trouble
     assert found.reason.endswith(": why") == (trouble is not None)
@@ -93,12 +95,12 @@ def test__standing__distinguishes_temporary_from_final_trouble(state: ActorState
 
 def test__standing__actor_that_is_being_replaced__is_only_away() -> None:
     going = replace(child(ActorState.STOPPING), is_being_replaced=True)
-    assert finding.check_actor_availability("T", going, ["T"]).trouble is ActorProblem.AWAY
+    assert finding.check_actor_availability("T", going, ["T"]).trouble is ActorUnavailableReason.AWAY
 
 
 def test__standing__unknown_actor__lists_the_known_ones() -> None:
     assert finding.check_actor_availability("X", None, ["T", "S"]) == ActorAvailability(
-        trouble=ActorProblem.UNKNOWN, reason="there is no actor X; there are: S, T"
+        trouble=ActorUnavailableReason.UNKNOWN, reason="there is no actor X; there are: S, T"
     )
     assert finding.check_actor_availability("X", None, []).reason == "there is no actor X; there are: none"
     many = finding.check_actor_availability("X", None, [f"T{number}" for number in range(20)])
@@ -106,9 +108,9 @@ def test__standing__unknown_actor__lists_the_known_ones() -> None:
 
 
 WORKS = ActorAvailability()
-UNKNOWN = ActorAvailability(trouble=ActorProblem.UNKNOWN, reason="there is none")
-AWAY = ActorAvailability(trouble=ActorProblem.AWAY, reason="it is starting")
-ENDED = ActorAvailability(trouble=ActorProblem.ENDED, reason="it was given up")
+UNKNOWN = ActorAvailability(trouble=ActorUnavailableReason.UNKNOWN, reason="there is none")
+AWAY = ActorAvailability(trouble=ActorUnavailableReason.AWAY, reason="it is starting")
+ENDED = ActorAvailability(trouble=ActorUnavailableReason.ENDED, reason="it was given up")
 
 
 def hosts(**states: HostConnectionState) -> HostMembership:
@@ -122,9 +124,9 @@ def hosts(**states: HostConnectionState) -> HostMembership:
     return HostMembership(hosts=found)
 
 
-def anywhere(known: HostMembership, **answers: ActorAvailability) -> tuple[str, ActorProblem | None, str]:
+def anywhere(known: HostMembership, **answers: ActorAvailability) -> tuple[str, ActorUnavailableReason | None, str]:
     others = [host for name, host in known.hosts.items() if name != "a1"]
-    name, standing = finding.find_actor_on_any_host("T", others, answers)
+    name, standing = finding.find_host_with_available_actor("T", others, answers)
     return name, standing.trouble, standing.reason
 
 
@@ -132,22 +134,22 @@ def test__anywhere__is_the_first_host_on_which_the_actor_runs() -> None:
     known = hosts(a2=HostConnectionState.JOINED, a3=HostConnectionState.JOINED, a4=HostConnectionState.LOST)
     assert anywhere(known, a2=WORKS, a3=WORKS) == ("a2", None, "")
     assert anywhere(known, a2=AWAY, a3=WORKS) == ("a3", None, "")
-    assert anywhere(known, a2=ENDED, a3=AWAY) == ("", ActorProblem.AWAY, "it is starting")
-    assert anywhere(known, a2=UNKNOWN, a3=ENDED) == ("", ActorProblem.ENDED, "it was given up")
+    assert anywhere(known, a2=ENDED, a3=AWAY) == ("", ActorUnavailableReason.AWAY, "it is starting")
+    assert anywhere(known, a2=UNKNOWN, a3=ENDED) == ("", ActorUnavailableReason.ENDED, "it was given up")
 
 
 def test__anywhere__unknown_actor__names_the_hosts_that_did_not_answer() -> None:
     known = hosts(a2=HostConnectionState.JOINED, a3=HostConnectionState.LOST)
     assert anywhere(known, a2=UNKNOWN) == (
         "",
-        ActorProblem.LOST,
+        ActorUnavailableReason.LOST,
         "no host that answers has an actor T; a3 is lost: its reason",
     )
     _, trouble, reason = anywhere(known)
-    assert trouble is ActorProblem.AWAY
+    assert trouble is ActorUnavailableReason.AWAY
     assert reason.endswith("T; a2 is there, and does not answer (its reason); a3 is lost: its reason")
     assert anywhere(hosts(a2=HostConnectionState.JOINED), a2=UNKNOWN)[1:] == (
-        ActorProblem.UNKNOWN,
+        ActorUnavailableReason.UNKNOWN,
         "there is no actor T on any host",
     )
 
@@ -156,16 +158,16 @@ def test__anywhere__unknown_actor__names_the_hosts_that_did_not_answer() -> None
     ("state", "answer", "trouble"),
     [
         (HostConnectionState.JOINED, WORKS, None),
-        (HostConnectionState.JOINED, UNKNOWN, ActorProblem.UNKNOWN),
-        (HostConnectionState.JOINED, None, ActorProblem.AWAY),
-        (HostConnectionState.AWAITED, None, ActorProblem.AWAY),
-        (HostConnectionState.LOST, None, ActorProblem.LOST),
+        (HostConnectionState.JOINED, UNKNOWN, ActorUnavailableReason.UNKNOWN),
+        (HostConnectionState.JOINED, None, ActorUnavailableReason.AWAY),
+        (HostConnectionState.AWAITED, None, ActorUnavailableReason.AWAY),
+        (HostConnectionState.LOST, None, ActorUnavailableReason.LOST),
     ],
 )
 def test__on_one_host__is_its_answer_or_why_there_is_none(
-    state: HostConnectionState, answer: ActorAvailability | None, trouble: ActorProblem | None
+    state: HostConnectionState, answer: ActorAvailability | None, trouble: ActorUnavailableReason | None
 ) -> None:
-    assert finding.check_actor_on_host(hosts(a2=state).hosts["a2"], answer).trouble is trouble
+    assert finding.check_actor_availability_on_other_host(hosts(a2=state).hosts["a2"], answer).trouble is trouble
 
 
 # Among the agents
@@ -205,7 +207,7 @@ def test__actors_of_other_hosts__are_not_among_the_agents() -> None:
 def test__agent_replaced_by_an_actor_of_its_name__is_called_an_actor() -> None:
     before = cluster_agents.create_cluster_agents(replace(TWO, agents=(AgentSpec(agent_type="T"),), actors=()))
     after, _ = cluster_agents.decide(before, cluster_agents.ClusterReconfigured(spec=TWO), 1.0)
-    assert after.agents["T"].kind_label == "actor"
+    assert after.agents["T"].agent_or_actor_label == "actor"
 
 
 # A changed configuration

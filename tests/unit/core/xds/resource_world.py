@@ -89,7 +89,7 @@ class Client:
                 error=error,
             )
             if self.is_delta
-            else StateOfWorldRequest(kind=kind, names=self.follows[kind], nonce=nonce, error=error)
+            else StateOfWorldRequest(kind=kind, resource_names=self.follows[kind], nonce=nonce, error=error)
         )
         self.stream, self.rejected = apply_request(self.stream, request)
 

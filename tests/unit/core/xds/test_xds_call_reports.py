@@ -12,7 +12,7 @@ WORKER = service(STOCK, EJECTED, OF_SDK)
 
 
 def test__calls__are_summed_for_members_that_do_not_count_them() -> None:
-    names = [each.exclusive_locality_name for each in (STOCK, STOCK, EJECTED, OF_SDK)]
+    names = [each.single_member_locality_name for each in (STOCK, STOCK, EJECTED, OF_SDK)]
     ended, running = attribute_calls_to_members(WORKER, [LocalityCalls(name, 3, 1, 2) for name in (*names, "unknown")])
     assert ended == {STOCK.location: CallCounts(8, 2), EJECTED.location: CallCounts(4, 1)}
     assert running == {STOCK.location: 4, EJECTED.location: 2}
@@ -20,7 +20,7 @@ def test__calls__are_summed_for_members_that_do_not_count_them() -> None:
 
 def test__impossible_numbers__are_ignored() -> None:
     assert attribute_calls_to_members(
-        WORKER, [LocalityCalls(STOCK.exclusive_locality_name, 1, 2**64 - 1, 2**64 - 1)]
+        WORKER, [LocalityCalls(STOCK.single_member_locality_name, 1, 2**64 - 1, 2**64 - 1)]
     ) == ({}, {})
 
 
@@ -29,7 +29,9 @@ def test__calls_that_are_issued_and_neither_run_nor_end__are_failures_after_two_
 
     def report(*counts: int) -> int:
         localities = {"Worker": [LocalityCalls("a", *counts)]} if counts else {}
-        return sum(each.failed_calls for each in abandoned.add_abandoned_calls(localities).get("Worker", ()))
+        return sum(
+            each.failed_calls for each in abandoned.count_abandoned_calls_as_failed(localities).get("Worker", ())
+        )
 
     # One call began before the stream, and one ends between Envoy's looks at two counters.
     assert [report(1, 0, 0, 0), report(4, 0, 0, 5), report(1, 0, 0, 0), report()] == [0, 0, 0, 0]

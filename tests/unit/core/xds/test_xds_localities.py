@@ -16,7 +16,10 @@ from quaestor_actors.core.xds.names import build_resource_name
 
 
 def weights(*members: XdsEndpoint, affinity_key: str | None = None) -> dict[str, int]:
-    return {each.name: each.weight for each in build_localities(service(*members, affinity_key=affinity_key), GRPC)}
+    return {
+        each.name: each.load_balancing_weight
+        for each in build_localities(service(*members, affinity_key=affinity_key), GRPC)
+    }
 
 
 def test__equal_members__take_turns() -> None:
@@ -31,7 +34,10 @@ def test__unequal_members__get_calls_by_their_weights() -> None:
 def test__members_with_orca__are_weighed_by_clients_that_can() -> None:
     members = [member(1, 1.0, reports_orca=True), member(2, 3.0, reports_orca=True), member(3, 1.0)]
     assert weights(*members) == {ORCA_LOCALITY_NAME: 400, "weight-100": 100}
-    assert {each.weight: len(each.members) for each in build_localities(service(*members), NODE)} == {200: 2, 300: 1}
+    assert {each.load_balancing_weight: len(each.members) for each in build_localities(service(*members), NODE)} == {
+        200: 2,
+        300: 1,
+    }
 
 
 def test__address_that_comes_twice__counts_once() -> None:

@@ -21,7 +21,7 @@ REJECTED = XdsRejected(client=client(), rejection=BAD_POLICY)
 
 def test__repeated_rejection__is_news_once_also_over_another_connection() -> None:
     known, news = select_new_rejections(KnownRejections(), [REJECTED, REJECTED], 0.0)
-    assert [(each.client, each.other_client_count, each.rejection) for each in news] == [
+    assert [(each.client, each.other_rejecting_client_count, each.rejection) for each in news] == [
         (REJECTED.client, 0, BAD_POLICY)
     ]
     again = replace(REJECTED, client=client(43211))
@@ -49,7 +49,7 @@ def test__other_client_or_reason__is_news() -> None:
 def test__many_clients_at_once__are_one_piece_of_news() -> None:
     rejected = [replace(REJECTED, client=client(node_id=str(number))) for number in range(2 * MAX_KNOWN_REJECTIONS)]
     known, (news,) = select_new_rejections(KnownRejections(), rejected, 0.0)
-    assert (news.client.node_id, news.other_client_count, len(known.last_seen_at)) == (
+    assert (news.client.node_id, news.other_rejecting_client_count, len(known.last_seen_at)) == (
         "0",
         2 * MAX_KNOWN_REJECTIONS - 1,
         MAX_KNOWN_REJECTIONS,

@@ -130,7 +130,9 @@ def test__client_with_everything__gets_only_changes_on_its_next_stream(world: Wo
 def test__too_many_names__are_refused() -> None:
     names = [str(number) for number in range(MAX_SUBSCRIBED_NAMES + 1)]
     with pytest.raises(TooManyNamesError):
-        apply_request(XdsStreamState(is_delta=False), StateOfWorldRequest(kind=ResourceKind.ENDPOINTS, names=names))
+        apply_request(
+            XdsStreamState(is_delta=False), StateOfWorldRequest(kind=ResourceKind.ENDPOINTS, resource_names=names)
+        )
     stream, _ = apply_request(
         XdsStreamState(is_delta=True), DeltaRequest(kind=ResourceKind.ENDPOINTS, subscribed_names=names[:-1])
     )

@@ -43,7 +43,7 @@ def run(record: ActorSystemAdminPidRecord, meanwhile: Callable[[], object] = lam
 def test__expected_administrator__is_known_to_its_launcher() -> None:
     record = ActorSystemAdminPidRecord(DIRECTORY)
     assert record.registered_admin is None
-    record.expect_next_admin()
+    record.reset_before_admin_start()
     expected, process = run(record)
     assert expected
     assert record.registered_admin == process
@@ -51,19 +51,19 @@ def test__expected_administrator__is_known_to_its_launcher() -> None:
 
 def test__administrator_that_comes_too_late__is_not_expected() -> None:
     record = ActorSystemAdminPidRecord(DIRECTORY)
-    record.expect_next_admin()
-    expected, process = run(record, record.stop_expecting_admin)
+    record.reset_before_admin_start()
+    expected, process = run(record, record.abandon_admin_start)
     assert not expected
     assert record.registered_admin == process
 
 
 def test__administrator_that_was_given_up__is_not_mistaken_for_the_next_one() -> None:
     record = ActorSystemAdminPidRecord(DIRECTORY)
-    record.expect_next_admin()
+    record.reset_before_admin_start()
 
     def give_up_and_try_again() -> None:
-        record.stop_expecting_admin()
-        record.expect_next_admin()
+        record.abandon_admin_start()
+        record.reset_before_admin_start()
 
     expected, _ = run(record, give_up_and_try_again)
     assert not expected
@@ -74,8 +74,8 @@ def test__administrator_that_was_given_up__is_not_mistaken_for_the_next_one() ->
 
 def test__launcher_that_gives_up__gets_the_process_to_end() -> None:
     record = ActorSystemAdminPidRecord(DIRECTORY)
-    record.expect_next_admin()
+    record.reset_before_admin_start()
     _, process = run(record)
-    assert record.stop_expecting_admin() == process
-    record.expect_next_admin()
+    assert record.abandon_admin_start() == process
+    record.reset_before_admin_start()
     assert record.registered_admin is None

@@ -9,7 +9,7 @@ from support.agent_story import RULES, Story, by_name
 from unit.daemon.launcher.test_changes import begun, spec
 
 from quaestor_actors.adapters.records.state_file import AgentStateFile
-from quaestor_actors.core.agent.state import MembersReconfigured
+from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.changes.verdict import Canary, describe_steps
 
@@ -45,10 +45,10 @@ def test__state_file_without_a_stage__keeps_its_canary(tmp_path):
     story.group = AgentStateFile(path).load()
     old, new = by_name("f1", 2), by_name("new", 2)
     story.feed(
-        MembersReconfigured(
+        AgentSpecChanged(
             configured_fingerprints=new,
             change_number=2,
-            previous_fingerprints=old,
+            last_good_fingerprints=old,
             max_members=1,
             stage=TrialStage.WAIT,
         )

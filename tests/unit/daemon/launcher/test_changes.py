@@ -113,10 +113,13 @@ def test__abort__brings_back_the_last_good_one__and_does_nothing_without_a_trial
     assert shown(changes) == (1, "good", "")
     take(changes, spec("2"), spec("1"), ChangeRequest(requested_by="ann", origin_description="apply"))
     assert changes.abort("ann") == spec("1")
-    assert changes.unapplied_files_reason == "configuration 2 was aborted by ann, and 1 is in force again"
+    assert changes.why_config_files_are_not_applied == "configuration 2 was aborted by ann, and 1 is in force again"
     assert changes.abort("ann") is None
     again, running = begun(tmp_path, spec("2"))
-    assert (running.agents, again.unapplied_files_reason) == (spec("1").agents, changes.unapplied_files_reason)
+    assert (running.agents, again.why_config_files_are_not_applied) == (
+        spec("1").agents,
+        changes.why_config_files_are_not_applied,
+    )
 
 
 def test__pause__waits_until_it_is_aborted(tmp_path: Path) -> None:
@@ -124,7 +127,7 @@ def test__pause__waits_until_it_is_aborted(tmp_path: Path) -> None:
     paused = replace(spec("2"), failed_change=FailedChange.PAUSE)
     take(changes, paused, spec("1"), ChangeRequest(requested_by="ann", origin_description="apply"))
     assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), paused) is None
-    assert changes.unapplied_files_reason == f"configuration 2 failed, and waits for you: {FAULT}"
+    assert changes.why_config_files_are_not_applied == f"configuration 2 failed, and waits for you: {FAULT}"
     assert changes.abort("ann") == spec("1")
 
 
@@ -132,6 +135,8 @@ def test__manual__files_that_change_after_a_failure__name_the_configuration_in_f
     changes = with_good(tmp_path)
     take(changes, spec("2"), spec("1"), ChangeRequest(requested_by="ann", origin_description="apply"))
     assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), spec("2")) == spec("1")
-    assert changes.unapplied_files_reason == f"configuration 2 failed, and 1 is in force again: {FAULT}"
-    assert changes.must_wait_for_operator(replace(spec("3"), apply_changes=ApplyChanges.MANUAL), is_requested=False)
-    assert changes.unapplied_files_reason == "the files have changed since configuration 1, which stays in force"
+    assert changes.why_config_files_are_not_applied == f"configuration 2 failed, and 1 is in force again: {FAULT}"
+    assert changes.needs_manual_apply(replace(spec("3"), apply_changes=ApplyChanges.MANUAL), is_requested=False)
+    assert (
+        changes.why_config_files_are_not_applied == "the files have changed since configuration 1, which stays in force"
+    )

@@ -23,11 +23,12 @@ LAUNCHER = """
 import select, sys
 from functools import partial
 from pathlib import Path
-from quaestor_actors.cli.command_server import LoadedCode, serve
+from quaestor_actors.cli.command_server import LoadedCodeSnapshot, serve_delegated_commands
 from quaestor_actors.cli.dispatch import DISPATCHER
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 
-commands = CommandSocket(Path(sys.argv[1]), partial(serve, code=LoadedCode(), runner=DISPATCHER, cluster="demo"))
+serve = partial(serve_delegated_commands, code=LoadedCodeSnapshot(), runner=DISPATCHER, cluster="demo")
+commands = CommandSocket(Path(sys.argv[1]), serve)
 commands.ensure_listening()
 print("listens", flush=True)
 while 0 not in (ready := select.select([0, *commands.fds], [], [])[0]):

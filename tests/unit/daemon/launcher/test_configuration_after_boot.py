@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, HistoryStore
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.core.changes.planning import plan_steps
+from quaestor_actors.core.changes.planning import plan_change_from_last_good_spec
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
@@ -56,7 +56,7 @@ class Machine:
 
     def apply(self) -> None:
         spec = self.read()
-        planned = plan_steps(self.running, spec, {})
+        planned = plan_change_from_last_good_spec(self.running, spec, {})
         self.changes.put_on_trial(
             spec,
             self.running,
@@ -89,7 +89,8 @@ class Machine:
     @property
     def results(self) -> list[str]:
         return [
-            entry.result.value for entry in HistoryStore(self.directory / "log" / HISTORY_DIRECTORY_NAME).read().entries
+            entry.result.value
+            for entry in ConfigurationHistoryStore(self.directory / "log" / HISTORY_DIRECTORY_NAME).read().entries
         ]
 
     def find_on_disk(self, secret: str) -> set[str]:
@@ -116,7 +117,10 @@ def test__failed_change_of_a_secret__boot_starts_with_the_good_secret(machine: M
     for _ in range(2):
         machine.boot()
         assert (machine.password, machine.results) == ("good-tulip", ["good", "rolled_back"])
-        assert machine.changes.unapplied_files_reason == f"configuration 2 failed, and 1 is in force again: {FAULT}"
+        assert (
+            machine.changes.why_config_files_are_not_applied
+            == f"configuration 2 failed, and 1 is in force again: {FAULT}"
+        )
     assert kept_secrets.read_secret_values(machine.directory / "run") == {"good-tulip", "bad-rose"}
     assert machine.find_on_disk("good-tulip") == {"lasting"}
     assert {stat.S_IMODE(each.stat().st_mode) for each in (machine.lasting, *machine.lasting.iterdir())} == {
@@ -158,7 +162,7 @@ def test__secret_in_memory__is_gone_after_a_boot__and_the_history_says_so(in_mem
         in_memory.boot()
         assert (in_memory.password, in_memory.running.agents[0].arguments) == ("bad-rose", "1")
         assert in_memory.results == ["good", "rolled_back", "on_trial"]
-        assert "in force again" not in in_memory.changes.unapplied_files_reason
+        assert "in force again" not in in_memory.changes.why_config_files_are_not_applied
 
 
 def test__way_back_whose_secrets_are_gone__is_another_configuration(in_memory: Machine) -> None:
@@ -167,7 +171,7 @@ def test__way_back_whose_secrets_are_gone__is_another_configuration(in_memory: M
     in_memory.judge(FAULT)
     assert (in_memory.password, in_memory.running.agents[0].arguments) == ("bad-rose", "1")
     assert in_memory.results == ["good", "rolled_back", "on_trial"]
-    assert in_memory.changes.unapplied_files_reason == "the files still have configuration 2, which failed"
+    assert in_memory.changes.why_config_files_are_not_applied == "the files still have configuration 2, which failed"
 
 
 def test__manual__env_file_that_comes_after_the_boot__does_not_wait_for_an_operator(in_memory: Machine) -> None:
@@ -177,10 +181,10 @@ def test__manual__env_file_that_comes_after_the_boot__does_not_wait_for_an_opera
     in_memory.env_file.unlink()
     in_memory.boot()
     in_memory.save("good-tulip", mode="manual")
-    assert not in_memory.changes.must_wait_for_operator(in_memory.read(), is_requested=False)
+    assert not in_memory.changes.needs_manual_apply(in_memory.read(), is_requested=False)
     in_memory.apply()
     in_memory.save("another", mode="manual")
-    assert in_memory.changes.must_wait_for_operator(in_memory.read(), is_requested=False)
+    assert in_memory.changes.needs_manual_apply(in_memory.read(), is_requested=False)
 
 
 @pytest.mark.parametrize("arguments", ["1", "2"])
@@ -190,7 +194,7 @@ def test__launch_that_fails__leaves_the_history_as_it_was(machine: Machine, argu
     machine.judge()
     machine.save("good-tulip", arguments)
     machine.boot()
-    machine.changes.discard_launch_history_entry()
+    machine.changes.remove_history_entry_of_failed_launch()
     assert machine.results == ["good"]
 
 

@@ -91,13 +91,13 @@ def test__taken_port__refuses_the_change(files: Files) -> None:
 
 def test__new_specification__is_returned_once(files: Files) -> None:
     assert files.watch.begin_read("SIGHUP")
-    assert files.watch.fds == (files.readings[0].fileno(),)
+    assert files.watch.fds_to_watch == (files.readings[0].fileno(),)
     assert not files.watch.is_read_finished()
     files.readings[0].answer(RUNNING)
     assert files.watch.is_read_finished()
     assert files.watch.finish_read(RUNNING) == RUNNING
     assert files.messages == ["SIGHUP"]
-    assert files.watch.fds == ()
+    assert files.watch.fds_to_watch == ()
     assert not files.watch.is_read_finished()
     assert files.watch.finish_read(RUNNING) is None
 
@@ -128,7 +128,7 @@ def test__files_change_while_they_are_read__are_read_again(files: Files) -> None
     files.watch.begin_read("the configuration changed")
     assert not files.readings[0].is_open
     assert not files.watch.is_read_finished()
-    assert files.watch.fds == (files.readings[1].fileno(),)
+    assert files.watch.fds_to_watch == (files.readings[1].fileno(),)
 
 
 def test__files_change_and_are_read_on_request__are_not_read_a_second_time(
@@ -175,4 +175,9 @@ def test__reading_cannot_begin__is_reported(files: Files) -> None:
 def test__no_source__nothing_ever_changes() -> None:
     watch = ConfigurationWatcher(None, lambda _: None)
     assert not watch.begin_read("SIGHUP")
-    assert (watch.wake_at, watch.fds, watch.is_read_finished(), watch.have_files_changed()) == (None, (), False, False)
+    assert (watch.wake_at, watch.fds_to_watch, watch.is_read_finished(), watch.have_files_changed()) == (
+        None,
+        (),
+        False,
+        False,
+    )

@@ -36,7 +36,7 @@ for tag in sys.stdin:
     request = JoinRequest(group="shop", environment_tag=tag.strip())
     try:
         stores.update_cluster_files_copy(request)
-        store = stores.choose_store(request)
+        store = stores.choose_etcd_for_group(request)
         files = store.spec.password_file, store.spec.tls.client_private_key_file, store.cookie_file
         print(json.dumps([open(each).read() for each in files]), flush=True)
     except UnusableMessageError as error:

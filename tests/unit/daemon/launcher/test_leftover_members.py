@@ -64,7 +64,7 @@ def test__members_of_agents_that_are_not_configured__are_found_by_name(tmp_path:
 
 
 def test__member_that_ignores_the_stop_signal__is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leftover_members, "LEFTOVER_STOP_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(leftover_members, "LEFTOVER_MEMBER_SIGKILL_DELAY_S", 0.2)
     stubborn = replace(ENDED, executable="/bin/sh", arguments="-c 'trap \"\" TERM; echo; while :; do sleep 1; done'")
     member = started(tmp_path, stubborn)
     wait_until((tmp_path / "log").read_text, what="its trap")

@@ -14,14 +14,14 @@ from quaestor_actors.actors.messages.configuration import (
     ConfigurationRequest,
     ForwardConfigurationRequest,
 )
-from quaestor_actors.actors.messages.launcher import ConfigurationAction, ReloadRequested, TrialVerdictReached
+from quaestor_actors.actors.messages.launcher import ConfigurationAction, ConfigurationTrialEnded, ReloadRequested
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
-from quaestor_actors.daemon.launcher.deploys import DeployCallbacks, DeployManager
+from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.errors import ConfigError, ConfigFault
 
 FILE, BALANCER_FILE = "quaestor.cluster.config.yml", "quaestor.loadbalancer.config.yml"
@@ -42,10 +42,10 @@ class Launcher:
         self.said: list[str] = []
         files = (self.file, folder / FILE, self.balancer_file)
         self.sent: list[object] = []
-        outputs = DeployCallbacks(
+        outputs = DeployManagerCallbacks(
             send_to_root=self.sent.append,
             print_line=self.said.append,
-            prepare_host_for_spec=list,
+            prepare_host_for_new_config=list,
             record_refusal=str,
             on_reload_begun=list,
             on_reload_without_change=list,
@@ -150,7 +150,9 @@ def test__included_files_come__are_written__unless_this_host_has_further_ones(la
 )
 def test__decision__counts_only_for_the_configuration_that_it_names(launcher, step, result):
     launcher.loads = True
-    launcher.deploys.handle(TrialVerdictReached(verdict=ChangeVerdict(number=launcher.ask(INCLUDING, INCLUDED).number)))
+    launcher.deploys.handle(
+        ConfigurationTrialEnded(verdict=ChangeVerdict(number=launcher.ask(INCLUDING, INCLUDED).number))
+    )
     number = launcher.ask(INCLUDING, (INCLUDED[0], INCLUDED[1].replace(b"a:", b"b:")), canary="1").number
     before = launcher.deploys.changes.view
     launcher.deploys.handle(ReloadRequested(step=step, requested_by="bob", history_entry_number=number - 1))

@@ -139,9 +139,9 @@ class Site:
         launch = LaunchCommand(
             read_configuration=read_cluster_config,
             directory=directory,
-            is_balancer=False,
+            runs_only_a_balancer=False,
             writers=self.writers,
-            warn=warn,
+            print_warning=warn,
         )
         return launch.choose_start_configuration(
             ConfigurationReader(partial(read_cluster_config, is_tolerant=True), directory)
@@ -194,7 +194,7 @@ def test__commands__warn_of_an_open_file(site: Site) -> None:
         remarks = (
             ConfigurationReader(partial(read_with_launcher_environment, read_cluster_config), site.directory)
             .wait_for_result()
-            .remarks
+            .warnings
         )
     assert remarks[-1].startswith(f"{site.directory / INCLUDED}: is being written")
 

@@ -296,7 +296,7 @@ class SimpleCluster(SimpleSystem):
             files = sorted((each.name, each.inode(), each.stat().st_mtime_ns) for each in entries)
         if files != self._history_files:
             self._history_files = files
-            past = history.HistoryStore(directory).read()
+            past = history.ConfigurationHistoryStore(directory).read()
             self.note(f"history: {', '.join(f'{each.number} {each.result}' for each in past.entries[-3:])}")
             self.observer.see_history(past)
 

@@ -19,24 +19,24 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher import configuration_source, scale_file, start_configuration
-from quaestor_actors.daemon.launcher.callbacks import LauncherCallbacks
+from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.loop import LauncherLoop
 from quaestor_actors.errors import ConfigError
-from quaestor_actors.operations.queries.configuration import ConfigurationReading, read_cluster_config
+from quaestor_actors.operations.queries.configuration import ConfigurationReadResult, read_cluster_config
 from quaestor_actors.testing.processes import FakeProcesses
 
 
 class Reader:
     """Has read a configuration by the time that it exists."""
 
-    def __init__(self, read: Callable[[Path], ConfigurationReading], directory: Path) -> None:
+    def __init__(self, read: Callable[[Path], ConfigurationReadResult], directory: Path) -> None:
         try:
-            self._outcome: ConfigurationReading | ConfigError = read(directory)
+            self._outcome: ConfigurationReadResult | ConfigError = read(directory)
         except ConfigError as error:
             self._outcome = error
 
-    def wait_for_result(self) -> ConfigurationReading:
+    def wait_for_result(self) -> ConfigurationReadResult:
         if isinstance(self._outcome, ConfigError):
             raise self._outcome
         return self._outcome
@@ -58,13 +58,13 @@ class SimpleLauncher:
         self._files = directory / "conf"
         self._ports = ports
         self._run: Any = SimpleNamespace(tree=SimpleNamespace(send=send))
-        self._report = LauncherCallbacks(
-            on_change=lambda _: None,
+        self._report = LauncherProgressCallbacks(
+            on_tree_changed=lambda _: None,
             print_line=say,
             on_reload=lambda _spec, _plan: None,
             on_shutdown_wait=lambda _: None,
         )
-        self._readings: dict[frozenset[tuple[str, bytes]], ConfigurationReading] = {}
+        self._readings: dict[frozenset[tuple[str, bytes]], ConfigurationReadResult] = {}
         self._writers = FileWriteDetector()
         self._readable = os.open(os.devnull, os.O_RDONLY)
         names = {"QUAESTOR_RUNTIME_DIR": "run", "QUAESTOR_LOG_DIR": "log", "QUAESTOR_SECRETS_DIR": "secrets"}
@@ -87,9 +87,9 @@ class SimpleLauncher:
         launch = start_configuration.LaunchCommand(
             read_configuration=self._read,
             directory=self._files,
-            is_balancer=False,
+            runs_only_a_balancer=False,
             writers=self._writers,
-            warn=self._report.print_line,
+            print_warning=self._report.print_line,
         )
         start = launch.choose_start_configuration(Reader(self._read, self._files))  # type: ignore[arg-type]  # it has `result`
         source = ConfigurationSource(
@@ -105,14 +105,16 @@ class SimpleLauncher:
         )
         loop._host_setup.directories.create()
         loop._tree_runner._current_run, self._deploys = self._run, loop._deploys
-        self._deploys._ports = self._ports
+        self._deploys._port_operations = self._ports
         self._deploys.choose_start_spec(running_agents)
-        self._deploys.transform_specs(scale_file.load_scaling(loop._host_setup.directories.runtime))
+        self._deploys.edit_current_and_rollback_specs(
+            scale_file.load_saved_manual_scaling(loop._host_setup.directories.runtime)
+        )
         self.is_running = True
 
     def start_root(self) -> StartRoot:
         """Return the first message to the next root."""
-        self._loop._tree_runner._incarnation += 1
+        self._loop._tree_runner._root_incarnation += 1
         self._deploys.reset_for_new_root()
         return self._loop._tree_runner.build_start_message(self._deploys)
 
@@ -137,7 +139,7 @@ class SimpleLauncher:
 
     def _read(
         self, directory: Path, *, previous: Configuration | None = None, is_tolerant: bool = False
-    ) -> ConfigurationReading:
+    ) -> ConfigurationReadResult:
         """Read files of the same content only once: that would take a third of the test's time."""
         files = previous.files if previous else {str(path): path.read_bytes() for path in directory.iterdir()}
         if (key := frozenset(files.items())) not in self._readings:
@@ -147,5 +149,5 @@ class SimpleLauncher:
         return self._readings[key]
 
 
-def _spec_of(reading: ConfigurationReading) -> ClusterSpec:
+def _spec_of(reading: ConfigurationReadResult) -> ClusterSpec:
     return replace(reading.spec, origin=reading.configuration)

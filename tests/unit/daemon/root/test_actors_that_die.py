@@ -12,7 +12,7 @@ from support.simple_tree import SimpleTree, agent
 from thespian.actors import PoisonMessage
 
 from quaestor_actors.actors.messages.agent import AgentChanged, MemberCommand
-from quaestor_actors.actors.messages.launcher import ReloadSpec, TreeChanged
+from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, TreeChanged
 from quaestor_actors.core.member.state import Health
 
 Start = Callable[..., SimpleTree]
@@ -190,7 +190,7 @@ def test__command_while_a_supervisor_is_replaced__its_successor_carries_it_out(s
 
 def test__supervisor_ends_before_it_reports_removed_members__they_disappear_from_the_status(start: Start) -> None:
     tree = start(agent(count=2))
-    tree.send(tree.root, ReloadSpec(spec=replace(tree.spec, agents=(agent(count=1),))))
+    tree.send(tree.root, ApplyClusterSpec(spec=replace(tree.spec, agents=(agent(count=1),))))
     while True:
         tree.fates[AgentChanged] = "lost"
         tree.world.look()

@@ -14,7 +14,7 @@ from support.simple_traffic import SimpleTraffic
 from support.simple_tree import SimpleTree, agent, cluster, simple_tree
 
 from quaestor_actors.actors.messages.agent import MemberCommand
-from quaestor_actors.actors.messages.launcher import ReloadSpec, TrialVerdictReached
+from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, ConfigurationTrialEnded
 from quaestor_actors.core.changes.planning import RunningMember, plan_change
 from quaestor_actors.core.changes.verdict import Canary, ChangeVerdict, ConfigurationChange
 from quaestor_actors.core.member.state import Health
@@ -65,7 +65,7 @@ class Site:
 
     @property
     def verdicts(self) -> list[ChangeVerdict]:
-        return [each.verdict for each in self.tree.heard if isinstance(each, TrialVerdictReached)]
+        return [each.verdict for each in self.tree.heard if isinstance(each, ConfigurationTrialEnded)]
 
     @property
     def fault(self) -> str:
@@ -83,7 +83,7 @@ class Site:
         steps = plan_change(tree.spec, None, spec, dict.fromkeys(tree.members, RunningMember())).steps
         tree.send(
             tree.root,
-            ReloadSpec(
+            ApplyClusterSpec(
                 spec=spec, change=ConfigurationChange(number=2, previous_spec=tree.spec, steps=steps, canary=canary)
             ),
         )

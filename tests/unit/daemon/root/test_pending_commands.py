@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.agent import CommandMembers, MemberCommand
+from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMessage
 
 Start = Callable[..., SimpleTree]
 
@@ -19,7 +19,7 @@ def test__supervisor_ends_before_a_command__its_successor_carries_it_out(
     start: Start, command: MemberCommand, states: str, starts: int
 ) -> None:
     tree = start(agent())
-    tree.fates[CommandMembers] = "lost"
+    tree.fates[MemberCommandMessage] = "lost"
     tree.command(command, "Worker/1")
     assert tree.states["Worker/1"] == "serving"
     tree.kill("agent/Worker")

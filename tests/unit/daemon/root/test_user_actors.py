@@ -21,7 +21,7 @@ from quaestor_actors.actors.messages.user_actor import (
     pack_message,
 )
 from quaestor_actors.actors.messages.view import ActorView
-from quaestor_actors.core.hosts.finding import ActorProblem
+from quaestor_actors.core.hosts.finding import ActorUnavailableReason
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
 
@@ -113,7 +113,7 @@ def test__failing_start__backs_off_and_the_tree_keeps_running(start: Start) -> N
     assert shown(tree).restarts > 12
     assert "OSError: the device is not there" in shown(tree).reason
     found = find(tree)
-    assert (found.address, found.standing.trouble) == (None, ActorProblem.AWAY)
+    assert (found.address, found.standing.trouble) == (None, ActorUnavailableReason.AWAY)
     assert ask(tree, "hi", "Other")[1] == "hello"
 
 
@@ -124,7 +124,7 @@ def test__limit_passed__only_this_actor_is_given_up(start: Start) -> None:
         tree.pass_time(1.0)
     assert shown(tree).state == "failed"
     found = find(tree)
-    assert found.standing.trouble is ActorProblem.ENDED
+    assert found.standing.trouble is ActorUnavailableReason.ENDED
     assert found.standing.reason.startswith("it was given up: ValueError: too hot")
     assert not any(isinstance(message, ClusterEnding) for message in tree.heard)
     assert tree.incarnation == 1
@@ -272,7 +272,7 @@ def test__reload__starts_stops_and_replaces(start: Start) -> None:
     assert ask(tree, "hi", "Third")[1] == "hello"
     tree.reload(replace(tree.spec, actors=(changed,)))
     assert [each.name for each in tree.status().actors if each.name.startswith("actor/")] == ["actor/Echo"]
-    assert find(tree, "Other").standing.trouble is ActorProblem.UNKNOWN
+    assert find(tree, "Other").standing.trouble is ActorUnavailableReason.UNKNOWN
 
 
 def test__reload__given_up_actor_starts_with_new_settings(start: Start) -> None:

@@ -18,13 +18,13 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import (
-    ANSWER_TIMEOUT_S,
-    THIS_HOST,
-    ask_hosts,
+    LOCAL_HOST_PLACEHOLDER,
+    ROOT_REPLY_TIMEOUT_S,
     ask_root,
-    fetch_status_by_name,
+    fetch_status_by_cluster_name,
     find_running_cluster,
     index_hosts_by_name,
+    send_requests_to_hosts,
 )
 
 ANSWERED_BY_VERSION_1 = {"CommandRequest", "LoadsRequest", "ScaleRequest", "StatusRequest"}
@@ -41,24 +41,24 @@ def commanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Comma
 
 
 def test__one_machine__is_one_host_without_a_name(commanded: CommandedTree) -> None:
-    hosts, answers = ask_hosts(find_running_cluster(None), StatusRequest(request_id=""))
+    hosts, answers = send_requests_to_hosts(find_running_cluster(None), StatusRequest(request_id=""))
     (host,) = hosts.values()
-    assert (host.name, host.is_current, answers) == (THIS_HOST, True, {})
+    assert (host.name, host.is_current, answers) == (LOCAL_HOST_PLACEHOLDER, True, {})
     assert host.tree is not None
     assert {member.member: member.state for member in host.tree.members} == commanded.tree.states
-    shown = fetch_status_by_name(None)
+    shown = fetch_status_by_cluster_name(None)
     assert (shown.own_host, shown.hosts) == ("", ())
-    assert index_hosts_by_name(shown).keys() == {THIS_HOST}
+    assert index_hosts_by_name(shown).keys() == {LOCAL_HOST_PLACEHOLDER}
 
 
 def test__answers__are_those_of_the_one_host(commanded: CommandedTree) -> None:
     directory = find_running_cluster(None)
-    _, answers = ask_hosts(directory, LoadsRequest(request_id=""))
-    assert answers.keys() == {THIS_HOST}
-    assert isinstance(answers[THIS_HOST], LoadsReply)
+    _, answers = send_requests_to_hosts(directory, LoadsRequest(request_id=""))
+    assert answers.keys() == {LOCAL_HOST_PLACEHOLDER}
+    assert isinstance(answers[LOCAL_HOST_PLACEHOLDER], LoadsReply)
     commanded.asked.clear()
-    hosts, answers = ask_hosts(directory, {})
-    assert (hosts.keys(), answers, commanded.asked) == ({THIS_HOST}, {}, [])
+    hosts, answers = send_requests_to_hosts(directory, {})
+    assert (hosts.keys(), answers, commanded.asked) == ({LOCAL_HOST_PLACEHOLDER}, {}, [])
 
 
 def test__verbs__ask_only_what_an_earlier_version_answers(commanded: CommandedTree) -> None:
@@ -78,7 +78,7 @@ def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(
     began = tree.clock.now()
     with pytest.raises(NotRunningError, match="has just stopped"):
         ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply, timeout_s=30.0)
-    assert tree.clock.now() - began <= 2 * ANSWER_TIMEOUT_S
+    assert tree.clock.now() - began <= 2 * ROOT_REPLY_TIMEOUT_S
 
 
 def test__logs_and_events__load_neither_the_actor_system_nor_messages() -> None:

@@ -21,7 +21,12 @@ from quaestor_actors.operations.views.listing import (
     render_listing,
     resolve_listing_document,
 )
-from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, list_problems, with_loads
+from quaestor_actors.operations.views.status import (
+    ClusterStatus,
+    build_status_listing,
+    list_problems,
+    with_member_loads,
+)
 from quaestor_actors.operations.views.top import build_top_listing
 
 SCHEMAS = Path(__file__).parents[4] / "docs" / "schemas"
@@ -32,7 +37,7 @@ HEALTHY = replace(TROUBLED, tree=replace(TROUBLED.tree, members=(member(1), memb
 
 
 def shown(*loads: LoadView) -> ClusterStatus:
-    return with_loads(HEALTHY, {"": loads})
+    return with_member_loads(HEALTHY, {"": loads})
 
 
 def checked(listing: OutputListing[Any], schema: str) -> Any:
@@ -75,7 +80,7 @@ def test__status__for_programs__keeps_the_state_and_the_places_of_the_columns() 
 
 def test__status__of_several_hosts__has_the_errors_of_each_member_on_its_host() -> None:
     hosts = tuple(replace(ON_HOSTS.hosts[0], name=name, tree=HEALTHY.tree) for name in ("a1", "a2"))
-    found = build_status_listing(with_loads(replace(ON_HOSTS, hosts=hosts), {"a2": [EJECTED]}))
+    found = build_status_listing(with_member_loads(replace(ON_HOSTS, hosts=hosts), {"a2": [EJECTED]}))
     assert [line.split()[:3] for line in render_listing(found, OutputFormat.TABLE).splitlines() if REASON in line] == [
         ["Worker/2", "a2", "ejected"]
     ]

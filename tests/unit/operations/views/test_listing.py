@@ -91,7 +91,7 @@ def test__without_rows__only_tsv_has_a_header() -> None:
 
 
 def test__column_without_information__is_omitted_only_from_the_table() -> None:
-    silent: Column[Row] = Column(title="SCOPE", text=lambda row: row[2], has_content_to_show=lambda row: bool(row[2]))
+    silent: Column[Row] = Column(title="SCOPE", text=lambda row: row[2], row_has_content=lambda row: bool(row[2]))
     columns = (COLUMNS[0], silent)
     assert render_table(columns, (("a", "", ""),), width=None, has_colours=False) == ["NAME", "a"]
     assert render_table(columns, (("a", "", ""), ("b", "", "x")), width=None, has_colours=False)[0] == "NAME  SCOPE"

@@ -18,7 +18,7 @@ from quaestor_actors.operations.views.registry import (
     RegistryEntryChange,
     RemainingLease,
     build_registry_listing,
-    describe_foreign_keys,
+    describe_unparsable_etcd_keys,
     diff_entries,
     format_registry_change,
     format_registry_change_as_json,
@@ -130,7 +130,7 @@ def test__json__has_a_version_and_stable_fields() -> None:
     ],
 )
 def test__strangers__are_counted(keys: tuple[str, ...], text: str) -> None:
-    assert describe_foreign_keys(keys) == text
+    assert describe_unparsable_etcd_keys(keys) == text
 
 
 def test__hostile_keys__are_escaped() -> None:
@@ -138,7 +138,7 @@ def test__hostile_keys__are_escaped() -> None:
     for text in (
         contents_text(contents(hostile)),
         format_registry_change(RegistryEntryChange(kind=RegistryChangeKind.ADDED, entry=hostile), AT),
-        describe_foreign_keys(("services/\x1b]0;x\x07",)),
+        describe_unparsable_etcd_keys(("services/\x1b]0;x\x07",)),
     ):
         assert all(line.isprintable() for line in text.splitlines())
     assert len(contents_text(contents(hostile)).splitlines()) == 2

@@ -11,7 +11,7 @@ from quaestor_actors.adapters.members.session_usage import SessionUsage
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus
-from quaestor_actors.operations.views.top import MachineLoad, SortBy, TopMeasurements, build_top_listing
+from quaestor_actors.operations.views.top import MachineLoadAndMemory, TopMeasurements, TopSortOrder, build_top_listing
 
 MEGABYTE = 1 << 20
 
@@ -20,7 +20,7 @@ def shown(*members: object) -> ClusterStatus:
     return replace(TROUBLED, tree=replace(TROUBLED.tree, members=members))
 
 
-def in_order(order: SortBy) -> list[str]:
+def in_order(order: TopSortOrder) -> list[str]:
     """Return four serving members; the last one uses most processor time, and so on."""
     four = shown(*(member(number) for number in (1, 2, 3, 4)))
     usages = {
@@ -36,11 +36,11 @@ def in_order(order: SortBy) -> list[str]:
 
 def test__orders() -> None:
     # The other three are idle, and keep their places.
-    assert in_order(SortBy.WRONG) == ["Worker/4", "Worker/1", "Worker/2", "Worker/3"]
-    assert in_order(SortBy.CPU) == ["Worker/4", "Worker/2", "Worker/1", "Worker/3"]
-    assert in_order(SortBy.MEMORY) == ["Worker/2", "Worker/1", "Worker/4", "Worker/3"]
-    assert in_order(SortBy.LOAD) == ["Worker/3", "Worker/2", "Worker/1", "Worker/4"]
-    assert in_order(SortBy.NAME) == ["Worker/1", "Worker/2", "Worker/3", "Worker/4"]
+    assert in_order(TopSortOrder.WRONG) == ["Worker/4", "Worker/1", "Worker/2", "Worker/3"]
+    assert in_order(TopSortOrder.CPU) == ["Worker/4", "Worker/2", "Worker/1", "Worker/3"]
+    assert in_order(TopSortOrder.MEMORY) == ["Worker/2", "Worker/1", "Worker/4", "Worker/3"]
+    assert in_order(TopSortOrder.LOAD) == ["Worker/3", "Worker/2", "Worker/1", "Worker/4"]
+    assert in_order(TopSortOrder.NAME) == ["Worker/1", "Worker/2", "Worker/3", "Worker/4"]
 
 
 def test__members_with_a_problem__come_before_busy_ones() -> None:
@@ -62,7 +62,7 @@ def test__usage__only_for_members_of_this_host() -> None:
     # Every host has a member with this pid and this address.
     measured = TopMeasurements(
         usage_by_pid={4130: SessionUsage(cpu_percent=5.0, memory_bytes=MEGABYTE)},
-        machine=MachineLoad(load_average=0.0, cpu_count=1, memory_percent=None),
+        machine_usage=MachineLoadAndMemory(load_average=0.0, cpu_count=1, memory_percent=None),
     )
     here = replace(ON_HOSTS.hosts[0], name="a2", state="here")
     there = replace(ON_HOSTS.hosts[0], name="a1")

@@ -11,8 +11,8 @@ from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.operations.waiting.goals import (
+    GoalCheckResult,
     GoalProgress,
-    GoalState,
     MemberGoal,
     WantedState,
     build_goals,
@@ -103,7 +103,7 @@ def test__replaced__not_while_the_agent_still_lists_it_for_replacement() -> None
 
 
 def test__rolling_restart_of_a_member_that_has_moved_away__fails_instead_of_waiting_for_ever() -> None:
-    def outcome(now: TreeView, before: TreeView) -> GoalState:
+    def outcome(now: TreeView, before: TreeView) -> GoalCheckResult:
         return check_goals(here(now), build_goals(before, ["Worker/1"], WantedState.RESTARTED, is_rolling=True))[0]
 
     found = outcome(tree(), tree(UP))
@@ -126,7 +126,7 @@ def test__rolling_restart_that_is_aborted__fails_for_members_that_were_not_repla
     assert [each.progress for each in check_goals(here(aborted), goals(2, is_rolling=False))] == [REACHED, OPEN]
 
 
-def found(*members: MemberView) -> tuple[TreeView, list[GoalState]]:
+def found(*members: MemberView) -> tuple[TreeView, list[GoalCheckResult]]:
     goals = build_goals(
         tree(member(1), member(2), member(3)), ["Worker/1", "Worker/2", "Worker/3"], WantedState.RESTARTED
     )
@@ -271,4 +271,4 @@ def test__plan__members_of_an_earlier_plan__have_goals_too() -> None:
 def test__plan__goals_have_the_state_before() -> None:
     plan = ChangePlan(actions=(PlanAction(verb="replace", subject="Worker/1", detail=""),))
     (goal,) = build_plan_goals(plan, NEW, PLANNED_TREE)
-    assert (goal.state_before, goal.incarnation) == ("serving", 1)
+    assert (goal.state_before_command, goal.incarnation) == ("serving", 1)
