@@ -47,6 +47,7 @@ def test__second_signal__ends_members_at_once(tmp_path: Path) -> None:
         launcher.expect("SIGTERM: stopping")
         launcher.send(signal.SIGTERM)
         assert launcher.process.wait(DEADLINE_S) == 0
+        assert "did not stop in time" not in launcher.printed
 
 
 def test__lost_tree__starts_again_from_the_latest_configuration(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.agent import AgentChanged, MemberCommand
+from quaestor_actors.actors.messages.agent import AgentChanged, ConfigureAgent, MemberCommand
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.prober import HealthUpdate
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
@@ -59,7 +59,8 @@ def test__late_registration_of_a_dead_supervisor__is_ignored(start: Start, kind:
     tree.processes.exit(victim)
     tree.settle()
     assert kind not in tree.fates
-    tree.kill("agent/Worker")
+    # An exception ends the supervisor alone. A signal would also end the registry, which runs in the same process.
+    tree.send(tree.address_of("agent/Worker"), ConfigureAgent(plan=None))
     tree.pass_time(3.0)
     if kind is RegisterLocations:
         tree.command(MemberCommand.STOP, "Worker/1")
