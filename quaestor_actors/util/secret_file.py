@@ -73,7 +73,7 @@ COOKIE_FILE_RULES: Final = SecretFileRules(
     refused_flaws=~SecretFileFlaw.NO_OWNER_READ, allowed_flaws=SecretFileFlaw.NO_OWNER_READ
 )
 """The permission rules for a cookie file, which apply whenever the cookie is used."""
-SECRET_FILE_RULES_ON_RELOAD: Final = SecretFileRules(
+RELOADED_SECRET_FILE_RULES: Final = SecretFileRules(
     refused_flaws=SecretFileFlaw.FOREIGN_LINK | SecretFileFlaw.FOREIGN_OWNER | SecretFileFlaw.PUBLIC_WRITE
 )
 """The permission rules for `tokensFile` and `secretsFile` when a running cluster reads them again.

@@ -228,17 +228,17 @@ PLAN = ChangePlan(
 
 FINDINGS = [
     Finding(
-        check_name="orphans",
+        check="orphans",
         severity=Severity.WARNING,
-        problem_description="members of demo are running without a supervisor: pid 4121, 4122",
-        problem_place="/run/quaestor/demo",
+        what="members of demo are running without a supervisor: pid 4121, 4122",
+        where="/run/quaestor/demo",
         remedy="quaestor cluster adopts them; or stop them: quaestor down --members --cluster demo",
     ),
     Finding(
-        check_name="ports",
+        check="ports",
         severity=Severity.ERROR,
-        problem_description="port 5161 of Worker/1 is taken by pid 77 (an\x1b[2Jother)",
-        problem_place="localhost:5161",
+        what="port 5161 of Worker/1 is taken by pid 77 (an\x1b[2Jother)",
+        where="localhost:5161",
         remedy="end that process, or give another port in the configuration",
     ),
 ]

@@ -256,7 +256,7 @@ class NotifierActor(ProcessActor):
                     subject=chain,
                     kind=IncidentKind.CERTIFICATE,
                     since=at,
-                    reason=f"{finding.problem_description}; {finding.remedy}",
+                    reason=f"{finding.what}; {finding.remedy}",
                     stage=finding.severity.value,
                 )
 

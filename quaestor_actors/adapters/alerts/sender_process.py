@@ -26,7 +26,7 @@ from quaestor_actors.core.secrets.masking import SecretMasker
 from quaestor_actors.core.secrets.secret_values import select_credentials
 from quaestor_actors.core.spec import ReceiverSpec
 from quaestor_actors.util import bounded, system_calls
-from quaestor_actors.util.secret_file import SECRET_FILE_RULES_ON_RELOAD, describe_read_error, read_secret_file
+from quaestor_actors.util.secret_file import RELOADED_SECRET_FILE_RULES, describe_read_error, read_secret_file
 
 DELIVERY_ATTEMPT_TIMEOUT_S = 30.0
 """The seconds that one attempt to deliver an alert may take.
@@ -103,7 +103,7 @@ def _deliver(receiver: ReceiverSpec, message: AlertMessage) -> DeliveryOutcome:
     path, secrets, warnings = receiver.secrets_file, dict[str, str](), list[str]()
     if path is not None:
         try:
-            file = read_secret_file(path, SECRET_FILE_RULES_ON_RELOAD)
+            file = read_secret_file(path, RELOADED_SECRET_FILE_RULES)
             secrets, warnings = parse_secrets(file.content), list(file.warnings)
         except OSError as error:
             return DeliveryOutcome(problem=describe_read_error(path, error))

@@ -381,7 +381,7 @@ class EtcdStore:
             version not in self._known_versions
             and (found := check_etcd_version(version, where=connection.address)) is not None
         ):
-            self._log.warning("%s: %s. Remedy: %s", found.problem_place, found.problem_description, found.remedy)
+            self._log.warning("%s: %s. Remedy: %s", found.where, found.what, found.remedy)
         self._known_versions.add(version)
 
     async def _renew_lease(self, lease: int) -> Any:

@@ -36,9 +36,9 @@ _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
 
 _COLUMNS: tuple[Column[Finding], ...] = (
     Column(title="SEVERITY", text=lambda one: one.severity.value, colour=lambda one: _COLOURS[one.severity]),
-    Column(title="CHECK", text=lambda one: one.check_name),
-    Column(title="WHAT", text=lambda one: one.problem_description, has_flexible_width=True),
-    Column(title="WHERE", text=lambda one: one.problem_place),
+    Column(title="CHECK", text=lambda one: one.check),
+    Column(title="WHAT", text=lambda one: one.what, has_flexible_width=True),
+    Column(title="WHERE", text=lambda one: one.where),
     Column(title="REMEDY", text=lambda one: one.remedy),
 )
 
@@ -64,10 +64,10 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
     # These two come first, because they fork: nothing here may have started a thread before.
     if (refusal := kernel.find_refused_system_call()) is not None:
         found = Finding(
-            check_name="kernel",
+            check="kernel",
             severity=Severity.ERROR,
-            problem_description=refusal,
-            problem_place="this machine",
+            what=refusal,
+            where="this machine",
             remedy=kernel.KERNEL_REQUIREMENT_MESSAGE,
         )
         return build_doctor_listing([found], remarks=("nothing else was checked",))
@@ -120,10 +120,10 @@ def _try_read_configuration(
             remedy = f"{shlex.join(('quaestor', 'check', *options))} lists all its errors"
             where = "the configuration" if directory is None else str(directory)
             found = Finding(
-                check_name="configuration",
+                check="configuration",
                 severity=Severity.ERROR,
-                problem_description=first,
-                problem_place=where,
+                what=first,
+                where=where,
                 remedy=remedy,
             )
             return None, found
@@ -139,10 +139,10 @@ def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = 
         "schemaVersion": SCHEMA_VERSION,
         "findings": [
             {
-                "check": one.check_name,
+                "check": one.check,
                 "severity": one.severity.value,
-                "what": one.problem_description,
-                "where": one.problem_place,
+                "what": one.what,
+                "where": one.where,
                 "remedy": one.remedy,
             }
             for one in rows
@@ -158,6 +158,6 @@ def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = 
 
 
 def _render_finding(one: Finding) -> Iterator[tuple[TextSpan, ...]]:
-    yield (one.severity.value, _COLOURS[one.severity]), (f": {one.problem_description}", None)
-    yield ((f"  where   {one.problem_place}", None),)
+    yield (one.severity.value, _COLOURS[one.severity]), (f": {one.what}", None)
+    yield ((f"  where   {one.where}", None),)
     yield ((f"  remedy  {one.remedy}", None),)

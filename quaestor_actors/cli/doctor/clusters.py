@@ -53,10 +53,10 @@ def check_clusters(base: Path) -> Iterator[Finding]:
         found = sorted(each for each in (base.iterdir() if base.is_dir() else ()) if each.is_dir())
     except PermissionError as error:
         yield Finding(
-            check_name="folder",
+            check="folder",
             severity=Severity.ERROR,
-            problem_description=f"cannot read the runtime directory: {error.strerror}",
-            problem_place=str(base),
+            what=f"cannot read the runtime directory: {error.strerror}",
+            where=str(base),
             remedy=f"ask as {get_owner_name(base)}, who runs them, or name another directory in QUAESTOR_RUNTIME_DIR",
         )
         return
@@ -65,10 +65,10 @@ def check_clusters(base: Path) -> Iterator[Finding]:
     unreachable = {each.directory: each for each in find_unreachable_clusters(base)}
     for each in unreachable.values():
         yield Finding(
-            check_name="folder",
+            check="folder",
             severity=Severity.ERROR,
-            problem_description=each.problem,
-            problem_place=str(each.directory),
+            what=each.problem,
+            where=str(each.directory),
             remedy=each.remedy,
         )
     for directory in directories:
@@ -82,12 +82,10 @@ def check_clusters(base: Path) -> Iterator[Finding]:
     for cluster, members in find_orphans_under(base).items():
         if (base / cluster).absolute() not in unreachable:
             yield Finding(
-                check_name="orphans",
+                check="orphans",
                 severity=Severity.WARNING,
-                problem_description=(
-                    f"members of {cluster} are running without a supervisor: pid {', '.join(map(str, members))}"
-                ),
-                problem_place=str(base / cluster),
+                what=(f"members of {cluster} are running without a supervisor: pid {', '.join(map(str, members))}"),
+                where=str(base / cluster),
                 remedy=f"{format_launch_command(base / cluster)} adopts them; or stop them: "
                 f"{_format_down_command(base / cluster, '--members')}",
             )
@@ -99,10 +97,10 @@ def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
     errors = find_disk_errors(directory)
     for disk_error in errors:
         yield Finding(
-            check_name="disk",
+            check="disk",
             severity=Severity.ERROR,
-            problem_description=f"{disk_error}; members may fail, and their output is lost",
-            problem_place=directory.name,
+            what=f"{disk_error}; members may fail, and their output is lost",
+            where=directory.name,
             remedy="free some space, or mount the disk again; the cluster recovers by itself",
         )
     if str(UnresponsiveError(logs)) in errors:
@@ -112,12 +110,10 @@ def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
             output = build_log_path(logs, member.member_id)
             if member.process is not None and writes_to_removed_file(output, member.process):
                 yield Finding(
-                    check_name="logs",
+                    check="logs",
                     severity=Severity.WARNING,
-                    problem_description=(
-                        f"the log of {member.member_id} was removed, or could not be created; quaestor copies to it"
-                    ),
-                    problem_place=str(output),
+                    what=(f"the log of {member.member_id} was removed, or could not be created; quaestor copies to it"),
+                    where=str(output),
                     remedy=f"quaestor restart {member.member_id}; later, empty logs (logrotate: copytruncate) instead",
                 )
 
@@ -136,10 +132,10 @@ def _check_stale_files(directory: Path) -> Iterator[Finding]:
     stale += [file for file in sorted((directory / "agents").glob("*.json")) if not _has_running_process(file)]
     for file in stale:
         yield Finding(
-            check_name="stale",
+            check="stale",
             severity=Severity.WARNING,
-            problem_description=f"a file of {directory.name} is left, but all its processes have ended",
-            problem_place=str(file),
+            what=f"a file of {directory.name} is left, but all its processes have ended",
+            where=str(file),
             remedy=f"the next start of {directory.name} replaces it; or remove it: rm {shlex.quote(str(file))}",
         )
 
@@ -153,10 +149,10 @@ def _has_running_process(file: Path) -> bool:
 def _check_running_cluster(directory: Path) -> Iterator[Finding]:
     if runtime_directory.find_launcher_pid(directory) is None:
         yield Finding(
-            check_name="launcher",
+            check="launcher",
             severity=Severity.WARNING,
-            problem_description=f"the launcher of {directory.name} was killed; its actors and members keep running",
-            problem_place=str(directory),
+            what=f"the launcher of {directory.name} was killed; its actors and members keep running",
+            where=str(directory),
             remedy=f"start it again: {format_launch_command(directory)}; or stop it: {_format_down_command(directory)}",
         )
     record = runtime_directory.read_system_record(directory)
@@ -164,29 +160,29 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
     digits = os.environ.get(COOKIE_VARIABLE)
     if digits is not None and cookie.exists() and _has_different_cookie(cookie, digits):
         yield Finding(
-            check_name="cookie",
+            check="cookie",
             severity=Severity.ERROR,
-            problem_description=f"{COOKIE_VARIABLE} in the environment differs from the cookie of {directory.name}",
-            problem_place=str(cookie),
+            what=f"{COOKIE_VARIABLE} in the environment differs from the cookie of {directory.name}",
+            where=str(cookie),
             remedy=f"unset {COOKIE_VARIABLE}; or set it to the value with which the cluster was launched",
         )
     try:
         reply = ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply)
     except NotRunningError as error:
         yield Finding(
-            check_name="answer",
+            check="answer",
             severity=Severity.ERROR,
-            problem_description=f"{directory.name} does not answer: its root hangs, or the cookie has changed: {error}",
-            problem_place=str(cookie),
+            what=f"{directory.name} does not answer: its root hangs, or the cookie has changed: {error}",
+            where=str(cookie),
             remedy="restore the cookie with which it was launched; or stop the cluster, and start it again: "
             f"{_format_down_command(directory)}",
         )
     except OperationError as error:
         yield Finding(
-            check_name="cookie",
+            check="cookie",
             severity=Severity.ERROR,
-            problem_description=str(error),
-            problem_place=str(cookie),
+            what=str(error),
+            where=str(cookie),
             remedy="restore the cookie with which it was launched, mode 600; or stop the cluster, and start it again: "
             f"{_format_down_command(directory)}",
         )
@@ -208,10 +204,10 @@ def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
     known = {each.agent for each in tree.agents} | {each.agent for each in tree.members}
     for name, pid in find_unconfigured_members(known, directory / "agents").items():
         yield Finding(
-            check_name="orphans",
+            check="orphans",
             severity=Severity.WARNING,
-            problem_description=f"{name} is running without a supervisor: its agent is no longer configured",
-            problem_place=f"pid {pid}",
+            what=f"{name} is running without a supervisor: its agent is no longer configured",
+            where=f"pid {pid}",
             remedy=f"stop it: {build_kill_command([pid])}; or configure its agent again",
         )
 
@@ -219,36 +215,34 @@ def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
 def _check_failing_members(directory: Path, tree: TreeView) -> Iterator[Finding]:
     if unknown := [member.member for member in tree.members if member.state == UNKNOWN_MEMBER_STATE]:
         yield Finding(
-            check_name="members",
+            check="members",
             severity=Severity.ERROR,
-            problem_description=(
+            what=(
                 f"the state of {format_member_list(unknown)} of {directory.name} is unknown: an actor does not answer"
             ),
-            problem_place=directory.name,
+            where=directory.name,
             remedy=f"{shlex.join(('quaestor', 'events', '--cluster', directory.name))} shows whether it is replaced",
         )
     if waiting := [
         each for each in tree.members if each.state == MemberState.PENDING and "does not answer;" in each.reason
     ]:
         yield Finding(
-            check_name="members",
+            check="members",
             severity=Severity.ERROR,
-            problem_description=(
+            what=(
                 f"{format_member_list([each.member for each in waiting])} of {directory.name} cannot start: "
                 f"{waiting[0].reason}"
             ),
-            problem_place=directory.name,
+            where=directory.name,
             remedy=f"see {shlex.join(('quaestor', 'explain', waiting[0].member, '--cluster', directory.name))}",
         )
     failing = [member.member for member in tree.members if member.state in _FAILING_STATES]
     if failing:
         yield Finding(
-            check_name="members",
+            check="members",
             severity=Severity.ERROR,
-            problem_description=(
-                f"{format_member_list(failing)} of {directory.name} {'fail' if len(failing) > 1 else 'fails'}"
-            ),
-            problem_place=directory.name,
+            what=(f"{format_member_list(failing)} of {directory.name} {'fail' if len(failing) > 1 else 'fails'}"),
+            where=directory.name,
             remedy=f"{shlex.join(('quaestor', 'status', '--cluster', directory.name))} says why, and what to do",
         )
 
@@ -261,10 +255,10 @@ def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
     for member in tree.members:
         if member.pid is not None and is_stopped(member.pid):
             yield Finding(
-                check_name="suspended",
+                check="suspended",
                 severity=Severity.ERROR,
-                problem_description=f"{member.member} is suspended (SIGSTOP), and answers no request",
-                problem_place=f"pid {member.pid}",
+                what=f"{member.member} is suspended (SIGSTOP), and answers no request",
+                where=f"pid {member.pid}",
                 remedy=f"kill -CONT {member.pid}",
             )
 
@@ -274,12 +268,12 @@ def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
     copy = directory / runtime_directory.COOKIE_COPY_FILE_NAME
     if file.parent != directory and copy.exists() and _has_different_cookie(file, copy.read_bytes().hex()):
         yield Finding(
-            check_name="cookie",
+            check="cookie",
             severity=Severity.WARNING,
-            problem_description=(
+            what=(
                 f"the cookie file does not have the cookie with which {directory.name} was started, or cannot be read"
             ),
-            problem_place=str(file),
+            where=str(file),
             remedy=f"restore it from {copy}; or copy the new one to all hosts, and restart the cluster on each",
         )
 
@@ -300,12 +294,10 @@ def _check_descriptor_use(tree: TreeView) -> Iterator[Finding]:
         if used < _OPEN_FILES_ALARM_FRACTION * most:
             continue
         yield Finding(
-            check_name="descriptors",
+            check="descriptors",
             severity=Severity.ERROR,
-            problem_description=(
-                f"{name} has {used} of at most {most} files and connections open; it can hardly open another one"
-            ),
-            problem_place=f"pid {pid}",
+            what=(f"{name} has {used} of at most {most} files and connections open; it can hardly open another one"),
+            where=f"pid {pid}",
             remedy=f"set rlimits: {{nofile: {4 * most}}} of {agent}, unless it forgets to close them"
             if agent
             else "start the cluster with a higher limit: ulimit -n, or LimitNOFILE= in its unit",

@@ -88,10 +88,10 @@ def _check_agents_unsafe_to_run_twice(spec: ClusterSpec) -> Iterator[Finding]:
             what, remedy = risk
             where = f"agent {agent.agent_type}"
             yield Finding(
-                check_name="configuration",
+                check="configuration",
                 severity=Severity.WARNING,
-                problem_description=what,
-                problem_place=where,
+                what=what,
+                where=where,
                 remedy=remedy,
             )
 
@@ -105,10 +105,10 @@ def _check_resource_limits(spec: ClusterSpec, directory: Path) -> Iterator[Findi
     hindered = limit_rights.find_unenforceable_limits(spec, rights, is_running=launcher is not None)
     for each in (*hindered, *limit_rights.find_unapplied_limits(spec, rights, agents)):
         yield Finding(
-            check_name="limits",
+            check="limits",
             severity=Severity.WARNING,
-            problem_description=each.problem,
-            problem_place=each.where,
+            what=each.problem,
+            where=each.where,
             remedy=each.remedy,
         )
 
@@ -135,10 +135,10 @@ def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
             end = f"quaestor down --cluster {alone.name}"
             remedy = f"that is `quaestor load-balancer`; stop it (`{end}`), or remove the agent LoadBalancer"
         yield Finding(
-            check_name="ports",
+            check="ports",
             severity=Severity.ERROR,
-            problem_description=f"port {port} of {who} is taken by {holder}",
-            problem_place=join_address(host, port),
+            what=f"port {port} of {who} is taken by {holder}",
+            where=join_address(host, port),
             remedy=remedy,
         )
 
@@ -178,10 +178,10 @@ def _check_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         where = endpoint.cookie_file or f"{COOKIE_VARIABLE} in the environment"
         remedy = f"give all hosts the same {COOKIE_BYTES} random bytes"
         yield Finding(
-            check_name="secrets",
+            check="secrets",
             severity=Severity.ERROR,
-            problem_description=str(error),
-            problem_place=where,
+            what=str(error),
+            where=where,
             remedy=remedy,
         )
     finally:
@@ -217,10 +217,10 @@ def _check_secret_files(spec: ClusterSpec) -> Iterator[Finding]:
         for warning in file.warnings:
             flaw, _, remedy = warning.rpartition("; ")
             yield Finding(
-                check_name="secrets",
+                check="secrets",
                 severity=Severity.WARNING,
-                problem_description=f"{what}: {flaw}",
-                problem_place=name,
+                what=f"{what}: {flaw}",
+                where=name,
                 remedy=remedy,
             )
 
@@ -251,9 +251,7 @@ def _get_private_key_file(tls: ClientTls) -> str | None:
 
 def _build_secret_file_mode_finding(what: str, file: str) -> Finding:
     remedy = f"chmod 600 {shlex.quote(file)}; its owner must be the user that runs the cluster"
-    return Finding(
-        check_name="secrets", severity=Severity.ERROR, problem_description=what, problem_place=file, remedy=remedy
-    )
+    return Finding(check="secrets", severity=Severity.ERROR, what=what, where=file, remedy=remedy)
 
 
 def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
@@ -265,10 +263,10 @@ def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         ).pending_notifications
     except OperationError as error:
         yield Finding(
-            check_name="alerts",
+            check="alerts",
             severity=Severity.ERROR,
-            problem_description=str(error),
-            problem_place="notify",
+            what=str(error),
+            where="notify",
             remedy=remedy,
         )
         return
@@ -277,10 +275,10 @@ def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
             what = f"{receiver.name} does not get its messages ({len(unsent)} wait): {unsent[-1].last_error}"
             where = f"clusterConfig.notify.{receiver.name}"
             yield Finding(
-                check_name="alerts",
+                check="alerts",
                 severity=Severity.ERROR,
-                problem_description=what,
-                problem_place=where,
+                what=what,
+                where=where,
                 remedy=remedy,
             )
 

@@ -49,10 +49,10 @@ def check_etcd_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | 
                 connection.close()
         except (OSError, OperationError, http.client.HTTPException) as error:
             yield Finding(
-                check_name="etcd",
+                check="etcd",
                 severity=Severity.ERROR,
-                problem_description=f"etcd cannot be reached: {error}",
-                problem_place=where,
+                what=f"etcd cannot be reached: {error}",
+                where=where,
                 remedy="start etcd there, or correct the endpoint, its TLS or the firewall in between",
             )
             continue
@@ -83,10 +83,10 @@ def _open_connection(host: str, port: int, tls: ClientTls | None) -> http.client
 
 def _build_unstarted_member_finding(member: _EtcdVotingMember, *, where: str) -> Finding:
     return Finding(
-        check_name="etcd",
+        check="etcd",
         severity=Severity.WARNING,
-        problem_description=f"etcd's member at {member.peer_urls} has never started, and counts as a lost one",
-        problem_place=where,
+        what=f"etcd's member at {member.peer_urls} has never started, and counts as a lost one",
+        where=where,
         remedy=f"start it, or remove it: etcdctl member remove {member.member_id:x}",
     )
 
@@ -94,12 +94,12 @@ def _build_unstarted_member_finding(member: _EtcdVotingMember, *, where: str) ->
 def _build_even_voter_count_finding(voters: int, *, where: str) -> Finding:
     survived = voters // 2 - 1
     return Finding(
-        check_name="etcd",
+        check="etcd",
         severity=Severity.WARNING,
-        problem_description=(
+        what=(
             f"etcd has {voters} members: it survives the loss of {survived or 'none'}, as one with {voters - 1} does"
         ),
-        problem_place=where,
+        where=where,
         remedy="add a member, or remove one: etcdctl member add, etcdctl member remove",
     )
 

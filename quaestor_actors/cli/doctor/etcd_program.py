@@ -53,10 +53,10 @@ def _check_data_directory(
     except NoSuitableEtcdError as error:
         what = f"the etcd of {owner} cannot start, or start again: {error.reason}"
         yield Finding(
-            check_name="etcd",
+            check="etcd",
             severity=Severity.ERROR,
-            problem_description=what,
-            problem_place=str(directory),
+            what=what,
+            where=str(directory),
             remedy=error.remedy,
         )
         return

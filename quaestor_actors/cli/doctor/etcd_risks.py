@@ -39,10 +39,10 @@ def check_etcd_exposure_and_space(
         reason = output.decode(errors="replace").strip().rpartition("\n")[2] or error
         what = f"the space and the ports of etcd were not checked: {reason}"
         yield Finding(
-            check_name="etcd",
+            check="etcd",
             severity=Severity.WARNING,
-            problem_description=what,
-            problem_place=where,
+            what=what,
+            where=where,
             remedy="correct that, and check again",
         )
         yield from check_exposed_addresses(configured_addresses)
@@ -57,10 +57,10 @@ def check_exposed_addresses(addresses: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding if there are addresses at which an etcd is exposed to a network."""
     if addresses:
         yield Finding(
-            check_name="etcd",
+            check="etcd",
             severity=Severity.WARNING,
-            problem_description=OPEN_ETCD_WARNING,
-            problem_place=", ".join(addresses),
+            what=OPEN_ETCD_WARNING,
+            where=", ".join(addresses),
             remedy=OPEN_ETCD_REMEDY,
         )
 
@@ -72,9 +72,9 @@ def check_database_space(
     if space is not None and shortage is not None:
         severity = Severity.ERROR if space.has_alarm else Severity.WARNING
         yield Finding(
-            check_name="etcd",
+            check="etcd",
             severity=severity,
-            problem_description=shortage[0],
-            problem_place=where,
+            what=shortage[0],
+            where=where,
             remedy=shortage[1],
         )

@@ -52,9 +52,9 @@ def check_running_code(base: Path) -> Iterator[Finding]:
     for directory in list_running_clusters(base) if os.access(base, os.R_OK | os.X_OK) else ():
         if needs_restart_after_upgrade(directory):
             yield Finding(
-                check_name="restart",
+                check="restart",
                 severity=Severity.WARNING,
-                problem_description=f"a restart of {directory.name} is due: {CODE_REPLACED_MESSAGE}",
-                problem_place=str(directory),
+                what=f"a restart of {directory.name} is due: {CODE_REPLACED_MESSAGE}",
+                where=str(directory),
                 remedy=describe_how_to_restart(directory),
             )

@@ -36,10 +36,10 @@ def check_peers() -> Iterator[Finding]:
         reply = fetch_daemon_status()
     except QuaestorError as error:
         yield Finding(
-            check_name="peers",
+            check="peers",
             severity=Severity.ERROR,
-            problem_description=str(error),
-            problem_place=get_daemon_directory(),
+            what=str(error),
+            where=get_daemon_directory(),
             remedy="if it hangs, end it: services start the next one, and no leader changes",
         )
         return
@@ -63,10 +63,10 @@ def check_peers_daemon_version(reply: DaemonSnapshot, *, installed: str) -> Iter
         first = "" if Path(code[0]).is_dir() else "install the package there again; then "
     if what:
         yield Finding(
-            check_name="peers",
+            check="peers",
             severity=Severity.WARNING,
-            problem_description=what,
-            problem_place=f"pid {reply['pid']}",
+            what=what,
+            where=f"pid {reply['pid']}",
             remedy=f"{first}kill {reply['pid']}: services start the next one in their version, and no leader changes",
         )
 
@@ -78,10 +78,10 @@ def check_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
             peer.role not in {PeerRole.LEADS, PeerRole.FOLLOWS, PeerRole.UNKNOWN} for peer in group.peers
         ):
             yield Finding(
-                check_name="peers",
+                check="peers",
                 severity=Severity.WARNING,
-                problem_description=f"the group {group.group} has no member that may lead: all are on standby",
-                problem_place=group.group,
+                what=f"the group {group.group} has no member that may lead: all are on standby",
+                where=group.group,
                 remedy="start a member without `standby`",
             )
     here = [group for group in groups if any(peer.is_local for peer in group.peers)]
@@ -89,10 +89,10 @@ def check_groups(groups: Sequence[GroupView]) -> Iterator[Finding]:
         stores = [group.store.name for group in here if group.group == name]
         if len(stores) > 1:
             yield Finding(
-                check_name="peers",
+                check="peers",
                 severity=Severity.ERROR,
-                problem_description=f"the group {name} is in {len(stores)} etcds, and has a leader in each",
-                problem_place="; ".join(stores),
+                what=f"the group {name} is in {len(stores)} etcds, and has a leader in each",
+                where="; ".join(stores),
                 remedy="name the same etcd for all its members: `etcd` of Cluster, or QUAESTOR_ETCD",
             )
 
@@ -110,12 +110,10 @@ def check_machine_names(groups: Sequence[GroupView]) -> Iterator[Finding]:
     for machine, members in boots.items():
         if len(members) > 1:
             yield Finding(
-                check_name="peers",
+                check="peers",
                 severity=Severity.WARNING,
-                problem_description=(
-                    f"{len(members)} machines are called {machine}: those of {' and '.join(members.values())}"
-                ),
-                problem_place=machine,
+                what=(f"{len(members)} machines are called {machine}: those of {' and '.join(members.values())}"),
+                where=machine,
                 remedy="give each machine a name of its own (hostnamectl set-hostname), and restart its services",
             )
 
@@ -168,22 +166,22 @@ def check_built_in_etcd(store: GroupEtcdView) -> Iterator[Finding]:
         yield _build_store_error_finding(store, remedy)
     elif missing:
         yield Finding(
-            check_name="etcd",
+            check="etcd",
             severity=Severity.WARNING,
-            problem_description=f"{missing} {'does' if len(store.lost_hosts) == 1 else 'do'} not answer; "
+            what=f"{missing} {'does' if len(store.lost_hosts) == 1 else 'do'} not answer; "
             f"{count - len(store.lost_hosts)} of {count} hosts are left, and {compute_majority(count)} are needed",
-            problem_place=store.name,
+            where=store.name,
             remedy="start a service there, or name another host instead, in `hosts` of all services",
         )
     yield from check_database_space(store.space, describe_built_in_space_warning(store.space), where=store.name)
     if count and count % 2 == 0:
         yield Finding(
-            check_name="etcd",
+            check="etcd",
             severity=Severity.WARNING,
-            problem_description=f"etcd has {count} hosts: it survives the loss of {count // 2 - 1 or 'none'}, "
+            what=f"etcd has {count} hosts: it survives the loss of {count // 2 - 1 or 'none'}, "
             f"as one with {count - 1} "
             "does",
-            problem_place=store.name,
+            where=store.name,
             remedy="name one host more, or one less, in `hosts` of all services",
         )
 
@@ -193,9 +191,9 @@ def _build_store_error_finding(store: GroupEtcdView, remedy: str) -> Finding:
     if is_database_full_error(store.last_error):
         what, remedy = "etcd is full, so no member can join", "make room; services continue by themselves"
     return Finding(
-        check_name="etcd",
+        check="etcd",
         severity=Severity.ERROR,
-        problem_description=f"{what}: {store.last_error}",
-        problem_place=store.name,
+        what=f"{what}: {store.last_error}",
+        where=store.name,
         remedy=remedy,
     )

@@ -23,10 +23,10 @@ def check_xds(directory: Path) -> Iterator[Finding]:
     except NotRunningError as error:
         tree = shlex.join(("quaestor", "tree", "--cluster", directory.name))
         yield Finding(
-            check_name="xds",
+            check="xds",
             severity=Severity.ERROR,
-            problem_description=f"a balancer does not name its xDS clients: {error}",
-            problem_place=directory.name,
+            what=f"a balancer does not name its xDS clients: {error}",
+            where=directory.name,
             remedy=f"{tree} shows the balancers, with their pids",
         )
     else:
@@ -55,9 +55,9 @@ def check_xds_clients(clients: Iterable[XdsClientView], cluster: str) -> Iterato
         if len(addresses) > 1:
             who += f" and {len(addresses) - 1} more: each"
         yield Finding(
-            check_name="xds",
+            check="xds",
             severity=severity,
-            problem_description=f"{who} {what}",
-            problem_place=cluster,
+            what=f"{who} {what}",
+            where=cluster,
             remedy=remedy,
         )

@@ -47,11 +47,13 @@ class Severity(StrEnum):
 class Finding:
     """One problem that `quaestor doctor` has found, with its remedy."""
 
-    check_name: str
+    check: str
     """The stable one-word name of the check that has found the problem."""
     severity: Severity
-    problem_description: str
-    problem_place: str
+    what: str
+    """A sentence that describes the problem."""
+    where: str
+    """The file, address or process that has the problem."""
     remedy: str
 
 
@@ -92,10 +94,10 @@ def check_clock_skew(offset_s: float, *, uncertainty_s: float, where: str) -> Fi
         return None
     direction = "ahead of" if offset_s > 0 else "behind"
     return Finding(
-        check_name="clock",
+        check="clock",
         severity=Severity.WARNING,
-        problem_description=f"this machine's clock is {abs(offset_s):.0f} s {direction} that of etcd",
-        problem_place=where,
+        what=f"this machine's clock is {abs(offset_s):.0f} s {direction} that of etcd",
+        where=where,
         remedy="synchronize the clocks of both machines, for example with chrony or systemd-timesyncd",
     )
 
@@ -109,10 +111,10 @@ def check_descriptor_limit(limit: int, *, members: int, where: str) -> Finding |
     if limit >= needed:
         return None
     return Finding(
-        check_name="descriptors",
+        check="descriptors",
         severity=Severity.ERROR,
-        problem_description=f"at most {limit} open files are allowed, and {members} members may need {needed}",
-        problem_place=where,
+        what=f"at most {limit} open files are allowed, and {members} members may need {needed}",
+        where=where,
         remedy="raise the hard limit (ulimit -Hn, LimitNOFILE= of the service), and start the cluster again",
     )
 
@@ -123,12 +125,10 @@ def check_certificate_expiry(begins: datetime, ends: datetime, *, now: datetime,
         return None
     is_over = ends <= now
     return Finding(
-        check_name="certificates",
+        check="certificates",
         severity=Severity.ERROR if is_over else Severity.WARNING,
-        problem_description=(
-            f"the certificate {'has expired' if is_over else 'expires'} on {ends:%Y-%m-%d at %H:%M} UTC"
-        ),
-        problem_place=file,
+        what=(f"the certificate {'has expired' if is_over else 'expires'} on {ends:%Y-%m-%d at %H:%M} UTC"),
+        where=file,
         remedy="write a new certificate and its key to the same files; they take effect without a restart",
     )
 
@@ -142,10 +142,10 @@ def check_package_version(
         return None
     there = "is not installed" if installed is None else f"{installed} is installed"
     return Finding(
-        check_name="versions",
+        check="versions",
         severity=Severity.ERROR,
-        problem_description=f"{package} {there}, and the generated code needs {wanted} or newer",
-        problem_place=where,
+        what=f"{package} {there}, and the generated code needs {wanted} or newer",
+        where=where,
         remedy=f"pip install --upgrade '{package}>={wanted}', with the Python that runs quaestor",
     )
 
@@ -158,10 +158,10 @@ def check_etcd_version(version: str, *, where: str) -> Finding | None:
         return None
     wanted = ".".join(map(str, max(fixed_in.values())))
     return Finding(
-        check_name="etcd",
+        check="etcd",
         severity=Severity.WARNING,
-        problem_description=f"etcd {version} has known bugs: {'; '.join(fixed_in)}",
-        problem_place=where,
+        what=f"etcd {version} has known bugs: {'; '.join(fixed_in)}",
+        where=where,
         remedy=f"run etcd {wanted} or later of the same minor version, from your distribution or {ETCD_RELEASES_URL}; "
         "a cluster takes its etcd from PATH, or from executablePath",
     )

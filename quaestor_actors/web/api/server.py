@@ -33,7 +33,7 @@ from quaestor_actors.operations.queries.hosts import SendRequestToRootFunction, 
 from quaestor_actors.transport import settings
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.ports import describe_port_conflict, is_taken, resolve_addresses
-from quaestor_actors.util.secret_file import SECRET_FILE_RULES_ON_RELOAD, load_secret
+from quaestor_actors.util.secret_file import RELOADED_SECRET_FILE_RULES, load_secret
 from quaestor_actors.web.api.app import build_application
 from quaestor_actors.web.observations import collect_host_facts
 
@@ -134,7 +134,7 @@ class ApiServer:
         if signature != self._last_read_tokens_file_signature:
             self._last_read_tokens_file_signature, self._tokens_from_file = signature, ()
             try:
-                self._tokens_from_file = parse_tokens_file(load_secret(path, SECRET_FILE_RULES_ON_RELOAD))
+                self._tokens_from_file = parse_tokens_file(load_secret(path, RELOADED_SECRET_FILE_RULES))
             except (OSError, ValueError) as error:
                 if isinstance(error, UnresponsiveError):
                     # The next request tries again.

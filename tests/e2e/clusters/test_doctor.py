@@ -201,7 +201,7 @@ def test__member_of_etcd_that_never_started__is_found_with_its_removal(tmp_path:
     with run_etcd(tmp_path, "--strict-reconfig-check=false", size=2) as etcd:
         etcd.ctl("member", "add", "extra", "--peer-urls=http://127.0.0.9:1")
         *_, found = check_etcd_endpoints([etcd.nodes[0].endpoint], None)
-        assert "http://127.0.0.9:1 has never started" in found.problem_description
+        assert "http://127.0.0.9:1 has never started" in found.what
         etcd.ctl(*found.remedy.partition("etcdctl ")[2].split())
         assert "127.0.0.9" not in etcd.ctl("member", "list")
 

@@ -103,5 +103,5 @@ def test__replaced_package__the_peers_daemon_and_its_etcd_start_again(tmp_path: 
         wait_until(lambda: leader.ask("term.write('bills', '1')").get("answer", ...) is None, what="a write")
         assert leader.ask("cluster.state('stock').get('pears')")["answer"] is None
         (finding,) = check_peers_daemon_version(groups.show(), installed=groups.show()["version"])
-        assert str(package) in finding.problem_description
+        assert str(package) in finding.what
         assert "Traceback" not in (groups.folder / "daemon.log").read_text()

@@ -66,8 +66,8 @@ def test__database_that_may_get_a_successor__check_and_doctor_warn(
     loaded = load(tmp_path, f"Db: {{executablePath: env, commandLineArguments: redis-server, {keys}}}")
     risk = "Db runs Redis, and a change or a rolling restart may start a second process on its data"
     assert [each.partition("executablePath: ")[2] for each in loaded.warnings] == [f"{risk}; {remedy}"] * bool(remedy)
-    found = [each for each in check_configuration(loaded.spec, tmp_path) if each.check_name == "configuration"]
-    assert [(each.problem_description, each.remedy) for each in found] == [(risk, remedy)] * bool(remedy)
+    found = [each for each in check_configuration(loaded.spec, tmp_path) if each.check == "configuration"]
+    assert [(each.what, each.remedy) for each in found] == [(risk, remedy)] * bool(remedy)
 
 
 def test__both_keys__added__are_in_the_plan_and_replace_no_member(tmp_path: Path) -> None:

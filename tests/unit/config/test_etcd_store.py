@@ -198,7 +198,7 @@ def test__password_file_behind_a_link__works_with_a_warning_of_check_and_doctor(
     assert [each.partition("storePasswordFile: ")[2] for each in loaded.warnings] == [
         f"{link} is a link; name the file itself"
     ]
-    assert [(each.severity, each.problem_description) for each in _check_secret_files(loaded.spec)] == [
+    assert [(each.severity, each.what) for each in _check_secret_files(loaded.spec)] == [
         ("warning", f"the password for etcd: {link} is a link")
     ]
 

@@ -230,7 +230,7 @@ class Member:
     is_writable = True
 
     def __init__(self, number: int) -> None:
-        self.number = number
+        self.connection_id = number
         self.copy = LocalStateCopy("stock", unsafe=True)
 
     async def wait_until_writable(self) -> None:

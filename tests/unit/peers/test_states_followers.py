@@ -35,7 +35,7 @@ class Member:
     """A connection of the daemon, and the member's side of it."""
 
     def __init__(self, number: int, feed: BaseStateSubscription) -> None:
-        self.number = number
+        self.connection_id = number
         self.feed = feed
         self._room = asyncio.Event()
         self._room.set()

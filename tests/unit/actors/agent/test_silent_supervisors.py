@@ -73,7 +73,7 @@ def test__status_wait_doctor_metrics_and_page__agree(silent, tmp_path):
     for wanted in (WantedState.SERVING, WantedState.STOPPED):
         assert len(waiting.find_wait_blockers([host], (), wanted, now=now).blockers) == 3
     (finding,) = clusters._check_failing_members(tmp_path, view)
-    assert "is unknown" in finding.problem_description
+    assert "is unknown" in finding.what
     metrics = render_metrics(
         build_metric_families(
             view, build=BuildInfo(version="", python=""), read_counters=lambda _: [], measurements=HostMeasurements()

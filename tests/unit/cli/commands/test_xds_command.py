@@ -82,7 +82,5 @@ def test__problems_of_clients__are_one_finding_each__however_many_clients_have_t
     rejecting, _, mistyped, _ = (row.client for row in XDS_CLIENTS)
     first, second = check_xds_clients((rejecting, mistyped, replace(rejecting, address="10.0.0.9:1"), mistyped), "demo")
     assert (first.severity, second.severity) == (Severity.ERROR, Severity.WARNING)
-    assert first.problem_description.startswith(
-        "the xDS client 10.0.0.9:43212 and 1 more: each rejects the cluster Worker, and keeps"
-    )
-    assert second.problem_description.endswith("asks for Reprot, which no healthy member serves")
+    assert first.what.startswith("the xDS client 10.0.0.9:43212 and 1 more: each rejects the cluster Worker, and keeps")
+    assert second.what.endswith("asks for Reprot, which no healthy member serves")

@@ -47,7 +47,7 @@ def status(base: Path) -> str:
 
 
 def doctor(base: Path) -> str:
-    return " ".join(f"{one.problem_description}; {one.remedy}" for one in check_clusters(base))
+    return " ".join(f"{one.what}; {one.remedy}" for one in check_clusters(base))
 
 
 def test__folder_of_all_clusters__names_its_owner(base: Path) -> None:

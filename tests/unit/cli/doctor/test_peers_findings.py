@@ -42,20 +42,20 @@ def test__sound_groups__have_no_findings() -> None:
 
 def test__group_on_standby__has_no_member_that_may_lead() -> None:
     (finding,) = check_groups(groups(store(group("shop", peer("a", "standby"), peer("b", "standby")))))
-    assert "shop has no member that may lead" in finding.problem_description
+    assert "shop has no member that may lead" in finding.what
 
 
 def test__full_etcd__is_not_called_silent() -> None:
     full = parse_group_etcd(store(trouble=f"a:1 {DATABASE_FULL_MESSAGE}"))
     assert "is full, and no member can join" in format_etcd_problems([full], NOW)[0]
-    assert next(check_built_in_etcd(full)).problem_description.startswith("etcd is full, so no member can join")
+    assert next(check_built_in_etcd(full)).what.startswith("etcd is full, so no member can join")
 
 
 def test__group_in_two_etcds__has_two_leaders() -> None:
     one = store(group("shop", peer("a", "leads"), leader="a"), etcd="e1:2379")
     other = store(group("shop", peer("b", "leads"), leader="b"), etcd="e2:2379")
     (finding,) = check_groups(groups(one, other))
-    assert (finding.severity, finding.problem_place) == ("error", "e1:2379; e2:2379")
+    assert (finding.severity, finding.where) == ("error", "e1:2379; e2:2379")
     elsewhere = store(group("shop", peer("b", "leads", is_here=False), leader="b"), etcd="e2:2379")
     assert list(check_groups(groups(one, elsewhere))) == []
 
@@ -89,7 +89,7 @@ def test__etcd_of_the_daemon__has_a_remedy_that_fits(
 ) -> None:
     (finding,) = check_built_in_etcd(parse_group_etcd(store(**fields)))
     assert finding.severity == severity
-    assert what in finding.problem_description
+    assert what in finding.what
     assert remedy in finding.remedy
 
 
@@ -104,7 +104,7 @@ def test__sound_etcd_of_the_daemon__has_no_findings() -> None:
 def test__two_machines_of_one_name__are_found() -> None:
     found = groups(store(group("shop", peer("a", "leads", boot="1"), peer("b", "follows", boot="2"), leader="a")))
     (finding,) = check_machine_names(found)
-    assert finding.problem_description == "2 machines are called a1: those of shop/a and shop/b"
+    assert finding.what == "2 machines are called a1: those of shop/a and shop/b"
 
 
 def test__daemon_of_another_version__names_the_command() -> None:

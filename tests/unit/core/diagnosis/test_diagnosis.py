@@ -31,14 +31,14 @@ def test__clock__is_a_problem_beyond_the_measurement_error(
     offset_s: float, uncertainty_s: float, expected: str | None
 ) -> None:
     found = check_clock_skew(offset_s, uncertainty_s=uncertainty_s, where="a:1")
-    assert (found is None) if expected is None else (found is not None and expected in found.problem_description)
+    assert (found is None) if expected is None else (found is not None and expected in found.what)
 
 
 def test__descriptors__as_many_as_members_may_need() -> None:
     assert check_descriptor_limit(296, members=10, where="x") is None
     found = check_descriptor_limit(295, members=10, where="x")
     assert found is not None
-    assert (found.severity, found.problem_description) == (
+    assert (found.severity, found.what) == (
         Severity.ERROR,
         "at most 295 open files are allowed, and 10 members may need 296",
     )
@@ -68,8 +68,8 @@ def test__package__must_be_new_enough(installed: str | None, *, fits: bool) -> N
 def test__etcd__with_known_bugs__is_a_problem_with_the_fixed_version(version: str, faults: int, remedy: str) -> None:
     found = check_etcd_version(version, where="a:1")
     assert found is not None
-    assert (found.severity, found.problem_description.count(";") + 1) == (Severity.WARNING, faults)
-    assert found.problem_description.startswith(f"etcd {version} has known bugs: ")
+    assert (found.severity, found.what.count(";") + 1) == (Severity.WARNING, faults)
+    assert found.what.startswith(f"etcd {version} has known bugs: ")
     assert f"etcd {remedy} or later" in found.remedy
 
 
@@ -98,4 +98,4 @@ def test__certificate__is_a_problem_when_it_should_be_renewed(
     begins, now = ends - timedelta(days=valid_days), ends - timedelta(days=left_days)
     found = check_certificate_expiry(begins, ends, now=now, file="/a.pem")
     assert (found and found.severity) == severity
-    assert found is None or found.problem_description.endswith("on 2030-01-31 at 12:05 UTC")
+    assert found is None or found.what.endswith("on 2030-01-31 at 12:05 UTC")

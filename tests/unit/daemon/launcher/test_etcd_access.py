@@ -37,7 +37,8 @@ for tag in sys.stdin:
     try:
         stores.update_cluster_files_copy(request)
         store = stores.choose_etcd_for_group(request)
-        files = store.spec.password_file, store.spec.tls.client_private_key_file, store.cookie_file
+        spec = store.connection_spec
+        files = spec.password_file, spec.tls.client_private_key_file, store.cookie_file
         print(json.dumps([open(each).read() for each in files]), flush=True)
     except UnusableMessageError as error:
         print(json.dumps(str(error)), flush=True)
