@@ -114,9 +114,9 @@ class EtcdMaintenanceState:
     compacted_revision: int = 0
     """The revision at which the history begins."""
     values_bytes: int | None = 0
-    """A lower bound of the bytes that etcd's current values take, without their history.
+    """An estimate of the bytes that etcd's current values take: the least that was in use since the last compaction.
 
-    It is None right after a compaction, until the next check measures it again.
+    It includes what was written between that compaction and the next check, and is None until then.
     """
     bytes_since_log_flush_check: int = 0
     log_index_at_last_flush_check: int = 0
@@ -212,8 +212,8 @@ def _plan_compactions(
 ) -> tuple[int, ...]:
     """Return the revisions at which to compact etcd's history now.
 
-    With `rules.is_saved_by_daemon`, there is a compaction whenever anything was written, because that makes etcd save
-    its database file.
+    With `rules.is_db_saved_by_peers_daemon`, there is a compaction whenever anything was written, because that makes
+    etcd save its database file.
     """
     if not rules.is_db_saved_by_peers_daemon:
         return (revision,) if is_whole else ()

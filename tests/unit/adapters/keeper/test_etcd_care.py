@@ -163,14 +163,16 @@ async def test__another_etcd_at_the_port__is_left_alone(tmp_path: Path) -> None:
 async def test__key_that_is_rewritten__never_fills_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upkeep, "LOG_FLUSH_THRESHOLD_BYTES", QUOTA)
     monkeypatch.setattr(upkeep, "IN_MEMORY_LOG_ENTRIES", 300)
+    checked, decide_upkeep = asyncio.Event(), upkeep.decide_upkeep
+    monkeypatch.setattr(upkeep, "decide_upkeep", lambda *arguments: checked.set() or decide_upkeep(*arguments))
     with run_etcd(tmp_path, *SMALL) as cluster:
         async with connected(cluster) as store, kept(cluster):
-            for _ in range(3 * QUOTA // len(VALUE)):
+            for _ in range(3 * QUOTA // (2 * len(VALUE))):
+                # Two values for each check of the keeper, however fast or busy this machine is.
                 await store.put("large", VALUE)
-                # As fast as the keeper follows, however busy this machine is.
-                while (await store.read_status()).used_bytes > QUOTA / 2:
-                    await store.put("small", "")
-                    await asyncio.sleep(0.02)
+                await store.put("large", VALUE)
+                checked.clear()
+                await checked.wait()
             while (status := await store.read_status()).log_index < status.revision + upkeep.IN_MEMORY_LOG_ENTRIES:  # noqa: ASYNC110 - no event
                 await asyncio.sleep(0.02)
             assert status.size_bytes < QUOTA
