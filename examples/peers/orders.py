@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable
+from threading import Thread
 from typing import Any
 from wsgiref.simple_server import make_server
 
@@ -44,8 +45,11 @@ def main(port: int) -> None:
     # The followers redirect to the address that the leader has in its metadata.
     with Cluster("orders", f"shop-{port}", metadata={"http": f"localhost:{port}"}) as cluster:
         app = LeaderOnly(Shop(cluster), cluster, paths=["/orders"])
+        # In the main thread, wsgiref would swallow a Ctrl+C that comes during a request.
+        server = Thread(target=make_server("localhost", port, app).serve_forever, daemon=True)
+        server.start()
         print(f"shop-{port} is at http://localhost:{port}/orders", flush=True)
-        make_server("localhost", port, app).serve_forever()
+        server.join()
 
 
 if __name__ == "__main__":
