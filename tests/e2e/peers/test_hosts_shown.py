@@ -12,13 +12,19 @@ from testbed.waiting import wait_until
 pytestmark = pytest.mark.long
 
 
-def said(host: PeerHost) -> str:
-    """Return what `quaestor peers` says on a host."""
-    return quaestor("peers", environment={"QUAESTOR_PEERS_DIR": str(host.folder)}).out
+def run(host: PeerHost, *arguments: str) -> str:
+    """Return what a command prints on a host."""
+    return quaestor(*arguments, environment={"QUAESTOR_PEERS_DIR": str(host.folder)}).out
 
 
 def expect(host: PeerHost, *texts: str) -> None:
-    wait_until(lambda: all(text in said(host) for text in texts), what=f"{texts} in the list")
+    wait_until(lambda: all(text in run(host, "peers") for text in texts), what=f"{texts} in the list")
+
+
+def read_changes(host: PeerHost, other: PeerHost) -> list[str]:
+    """Return the states that a host has recorded of another one."""
+    events = json.loads(run(host, "events", "host", "-o", "json"))["events"]
+    return [each["after"] for each in events if each["subject"] == f"host at {other.address}:7170"]
 
 
 def test__hosts_that_are_missing__are_named_with_the_consequence(hosts: PeerHosts) -> None:
@@ -33,11 +39,9 @@ def test__hosts_that_are_missing__are_named_with_the_consequence(hosts: PeerHost
     second.kill()
     lost = f"{second.address}:7170 and {third.address}:7170 do not answer"
     expect(first, f"no member here leads: no majority: {lost}, and 1 must come back")
+    # The majority is missed at once, but a host counts as lost only after two checks.
+    wait_until(lambda: read_changes(first, second)[-1:] == ["lost"], what="the second host to be lost")
     second.boot()
     second.begin(hosts=hosts.addresses, lease_s=2).expect(joined=...)
     expect(first, "the other 2 of 3 hosts")
-    events = json.loads(
-        quaestor("events", "host", "-o", "json", environment={"QUAESTOR_PEERS_DIR": str(first.folder)}).out
-    )
-    told = [each["after"] for each in events["events"] if each["subject"] == f"host at {second.address}:7170"]
-    assert told[-2:] == ["lost", "answers"]
+    wait_until(lambda: read_changes(first, second)[-2:] == ["lost", "answers"], what="the second host to be back")

@@ -109,7 +109,8 @@ def test__etcd_without_an_answer(cluster: Cluster, server: Webhook, etcd: EtcdCl
 
 def test__etcd_that_is_nearly_full(cluster: Cluster, server: Webhook, etcd: EtcdCluster) -> None:
     etcd.expect_ready()
-    while etcd.nodes[0].metric("etcd_mvcc_db_total_size_in_use_in_bytes") < 2_450_000:
+    # The quota limits the file, which has free pages beside those in use.
+    while etcd.nodes[0].metric("etcd_mvcc_db_total_size_in_bytes") < 2_450_000:
         etcd.ctl("put", "large", "x" * 100_000)
     message = told(server, "etcd_space")
     assert message["summary"] == "shop: etcd's database is short of space"

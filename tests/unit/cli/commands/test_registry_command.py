@@ -7,15 +7,13 @@ from pathlib import Path
 
 import grpc
 import pytest
-from click.testing import CliRunner
 from support.certificates import Authority
 from support.grpc_servers import NOT_SERVING, TinyServer, reserved_port
 from testbed.cluster import Cluster
+from testbed.command_line import quaestor
 from testbed.etcd import EtcdCluster, run_etcd
 from testbed.ports import free_port
 from unit.cli.commands.registry_command import configure, configure_for, keep, registry
-
-from quaestor_actors.cli.commands.registry import remove_
 
 A, B = "services//Worker/127.0.77.7/5161/http", "services//Worker/127.0.77.8/5161/http"
 
@@ -253,6 +251,6 @@ def test__remove__entry_of_a_running_owner__needs_force(unconfigured: Cluster, e
     ],
 )
 def test__remove__incomplete_arguments__are_wrong_usage(arguments: tuple[str, ...]) -> None:
-    answer = CliRunner().invoke(remove_, arguments)
-    assert answer.exit_code == 2
-    assert answer.output.startswith("Usage: ")
+    answer = quaestor("registry", "remove", *arguments)
+    assert answer.code == 2
+    assert answer.err.startswith("Usage: ")
