@@ -206,7 +206,7 @@ class KeysContract(StoreHarness):
             assert [entry.value for entry in listing.entries] == sorted(names)
 
     @as_test_case
-    async def test__range__of_nothing__is_empty_at_the_current_revision(self) -> None:
+    async def test__range__of_nothing__is_empty_at_the_present_revision(self) -> None:
         async with self.open_store() as store:
             revision = await store.put(self.prefix + "a", "1")
             listing = await store.range(self.prefix + "none/")
@@ -357,7 +357,7 @@ class WatchesContract(StoreHarness):
     """The contract tests for a store's watches and leases. See `StoreContract`."""
 
     @as_test_case
-    async def test__watch__yields_past_and_then_new_events_in_order(self) -> None:
+    async def test__watch__yields_the_past_and_then_the_present_in_order(self) -> None:
         async with self.open_store() as store:
             keys = [f"{self.prefix}{number}" for number in range(10)]
             start = await store.put(keys[0], "")

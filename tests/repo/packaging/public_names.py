@@ -84,8 +84,8 @@ def list_names(module: str) -> Iterator[str]:
         yield f"{module}:{name}"
         if inspect.isclass(value := getattr(imported, name)):
             own = (base for base in value.__mro__ if base.__module__.startswith(PACKAGE))
-            # The cases of a contract are no interface.
-            attributes = {each for base in own for each in vars(base) if not each.startswith(("_", "test_"))}
+            # The cases of a contract count too: users override or deselect them by name.
+            attributes = {each for base in own for each in vars(base) if not each.startswith("_")}
             yield from (f"{module}:{name}.{each}" for each in attributes)
 
 
