@@ -163,6 +163,17 @@ def test__the_daemon_is_older_than_the_sdk__only_what_it_lacks_fails_at_once(
     assert state.trouble == ""
 
 
+def test__an_older_daemon_takes_over__a_waiting_request_that_it_does_not_know_fails_at_once(
+    daemon: ScriptedDaemon, cluster: Cluster, begin: Callable[..., Future[Any]]
+) -> None:
+    reading = begin(stock(daemon, cluster, begin).read, "apple")
+    daemon.expect("get")
+    daemon.break_connection()
+    daemon.accept(knows=[])
+    with pytest.raises(ClusterError, match="runs since before the upgrade"):
+        reading.result()
+
+
 def test__a_leader_ends_and_the_next_one_begins_in_one_moment__the_reason_is_that_of_the_end(
     daemon: ScriptedDaemon, cluster: Cluster
 ) -> None:
@@ -183,12 +194,12 @@ def test__the_daemon_takes_no_messages__the_program_hears_it_before_they_fill_th
 ) -> None:
     monkeypatch.setattr("quaestor_actors.cluster.outbox.MAX_UNSENT_BYTES", 2_000_000)
 
-    def tell_for_ever() -> None:
-        while True:
+    def send_many() -> None:
+        for _ in range(100):
             cluster.tell_all(bytes(900_000))
 
     with pytest.raises(MessageError, match="too many messages wait"):
-        tell_for_ever()
+        send_many()
 
 
 def test__there_is_always_more_to_send__signs_of_life_go_out_between(
