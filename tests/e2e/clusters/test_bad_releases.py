@@ -86,7 +86,8 @@ def test__bad_release_of_an_sdk_server__is_rolled_back__and_the_old_processes_st
     old = list_pids(cluster)
     configure(cluster, "v2", f"--needs {tmp_path / 'missing'}")
     with load(cluster) as results:
-        applied = cluster.run("apply", "--yes")
+        # The command forks, which may abort in a process whose other threads are calling gRPC.
+        applied = cluster.run_process("apply", "--yes")
     assert applied.returncode == 1
     assert re.search(f"configuration 2 failed, and 1 is in force again: {REASON}", applied.stderr)
     assert list_pids(cluster) == old
@@ -103,7 +104,7 @@ def test__canary_of_a_stock_server_that_begins_to_fail__goes_back_without_a_lost
     (needed := tmp_path / "table").touch()
     configure(cluster, "v2", f"--stock --needs {needed}")
     with load(cluster) as results:
-        assert cluster.run("apply", "--yes", "--canary", "1").returncode == 0
+        assert cluster.run_process("apply", "--yes", "--canary", "1").returncode == 0
         wait_until(lambda: results["v2"], what="an answer of the canary")
         canary = cluster.member("Web/1")["pid"]
         needed.unlink()

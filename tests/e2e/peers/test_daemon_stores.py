@@ -88,6 +88,8 @@ def test__the_cluster_switches_its_etcd_to_tls__the_leader_goes_on_in_it(
             )
             wait_until(lambda: (groups.show() or {})["stores"][0]["tls"], what="the change in the daemon")
             with Cluster("shop", "b", lease_s=60) as other:
+                # A member may join before the daemon has renewed its lease. Until then it refuses writes.
+                wait_until(lambda: not (groups.show() or {})["stores"][0]["trouble"], what="the renewed lease")
                 other.state("stock")["pear"] = 1
             wait_until(lambda: dict(stock) == {"apple": 5, "pear": 1}, what="the change at the first member")
             assert (groups.group()["leader"], len((groups.show() or {})["stores"])) == (before, 1)
