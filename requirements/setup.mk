@@ -6,6 +6,7 @@ TEST_READY := $(VENV)/.ready-test
 LINT_READY := $(VENV)/.ready-lint
 TOOLS_READY := $(VENV)/.ready-tools
 RELEASE_READY := $(VENV)/.ready-release
+PROGRAMS_READY := $(VENV)/.ready-programs
 PROTOS_READY := $(VENV)/.ready-protos
 CLIENTS_READY := $(VENV)/.ready-clients
 NODE_READY := $(VENV)/.ready-node
@@ -44,6 +45,10 @@ $(TOOLS_READY): $(RUN_READY)
 
 $(RELEASE_READY): $(RUN_READY)
 	$(BIN)/python $(INSTALL_GROUP) release
+	touch $@
+
+$(PROGRAMS_READY): $(RUN_READY)
+	$(BIN)/python $(INSTALL_GROUP) programs
 	touch $@
 
 $(NODE_READY): requirements/package.json | $(RUN_READY)
