@@ -22,7 +22,7 @@ from quaestor_actors.config.keys.variables import expand_variables
 from quaestor_actors.config.locate import select_config_file, select_main_config_file
 from quaestor_actors.config.store import is_etcd_client_installed
 from quaestor_actors.config.yaml.document import read_document
-from quaestor_actors.config.yaml.lists import expand_port_ranges, to_list_node
+from quaestor_actors.config.yaml.lists import expand_port_ranges, to_env_file_list_node
 from quaestor_actors.config.yaml.loader import UNQUOTED_SCALAR_TAG, LimitedYamlLoader
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.config.yaml.values import is_null
@@ -254,12 +254,16 @@ class _ConfigurationEditor:
         for key, value in section.value:
             if key.value.casefold() in _PATH_VALUED_KEYS and isinstance(value, yaml.ScalarNode) and value.value:
                 value.value = str(self._original_directory.resolve() / value.value)
-        if isinstance(files := to_list_node(_get_yaml_value(section, "envFile") or section), yaml.SequenceNode):
-            _set_yaml_value(
-                section,
-                "envFile",
-                json.dumps([str(self._original_directory.resolve() / each.value) for each in files.value]),
-            )
+        given = _get_yaml_value(section, "envFile")
+        if given is not None and isinstance(files := to_env_file_list_node(given), yaml.SequenceNode):
+            items = [
+                {key.value.lower(): value.value for key, value in each.value if not is_null(value)}
+                if isinstance(each, yaml.MappingNode)
+                else {"path": each.value}
+                for each in files.value
+            ]
+            absolute = [{**each, "path": str(self._original_directory.resolve() / each["path"])} for each in items]
+            _set_yaml_value(section, "envFile", json.dumps(absolute))
 
 
 def _iter_free_ports() -> Iterator[int]:

@@ -5,25 +5,24 @@ No message shows any text of these files.
 
 from __future__ import annotations
 
-import io
-import re
 import shlex
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from dotenv.parser import parse_stream
-
 from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
 from quaestor_actors.config.files import report_cached_copy_used
 from quaestor_actors.config.yaml.report import PlaceInFile
-from quaestor_actors.config.yaml.text import LINE_BREAK, decode_with_detected_encoding, locate_end_of_text
-from quaestor_actors.core.secrets.configuration_masking import is_last_line_of_base64_secret
+from quaestor_actors.config.yaml.text import decode_with_detected_encoding, locate_end_of_text
+from quaestor_actors.core.keys.value_types import EnvFileFormat
+from quaestor_actors.core.secrets.variable_files import VariableFile, parse_variable_file
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import replace_symlinks_with_targets
 from quaestor_actors.util.paths import make_absolute, require_responsive_file_system
 from quaestor_actors.util.secret_file import ENV_FILE_RULES
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from quaestor_actors.config.files import ConfigFiles
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.config.yaml.report import ConfigReport
@@ -33,10 +32,6 @@ MAX_ENV_FILE_BYTES: Final = 128 * 1024
 
 Linux starts no process with a longer variable; see MAX_ARG_STRLEN in execve(2).
 """
-
-_VARIABLE_NAME_PATTERN: Final = re.compile(r"[A-Za-z_][\w.-]*", re.ASCII)
-_VARIABLE_REFERENCE_PATTERN: Final = re.compile(r"\$\{[A-Za-z_]\w*(?::?-[^}]*)?\}", re.ASCII)
-_SINGLE_QUOTED_PATTERN: Final = re.compile(r"[^=]*=\s*'")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +53,8 @@ class EnvFileReader:
         """Start with an empty cache; files are read on demand."""
         self._files = files
         self._report = report
-        self._variables_by_path: dict[str, dict[str, str]] = {}
+        self._texts_by_path: dict[str, str] = {}
+        self._last_parsed: dict[tuple[str, EnvFileFormat | None], VariableFile] = {}
 
     def read_agent_secrets(self, agent: AgentSection) -> AgentSecrets:
         """Return the environment variables from an agent's `envFile` files, and report their errors.
@@ -68,21 +64,43 @@ class EnvFileReader:
         section = agent.parsed_section
         variables: dict[str, str] = {}
         missing = None
-        for at, name in enumerate(section.keys.env_file):
-            path = make_absolute(self._files.absolute_config_directory / name)
-            if (
-                path not in self._variables_by_path
-                and (content := self._read_content(path, section.entries["envFile"].locate_item(at))) is not None
-            ):
-                self._variables_by_path[path] = _parse_variables(
-                    content, self._report.create_report_for_other_file(path)
-                )
-            if path not in self._variables_by_path:
+        overriding = section.keys.environment_variables
+        for at, item in enumerate(section.keys.env_file):
+            path = make_absolute(self._files.absolute_config_directory / item.path)
+            place = section.entries["envFile"].locate_item(at)
+            if path not in self._texts_by_path and (content := self._read_content(path, place)) is not None:
+                self._texts_by_path[path] = _decode_env_file(content, self._report.create_report_for_other_file(path))
+            if path not in self._texts_by_path:
                 missing = missing or path
-            variables |= self._variables_by_path.get(path, {})
-        for name in variables.keys() & section.keys.environment_variables.keys():
+                continue
+            found = self._parse_variables(path, item.format, earlier=variables, overriding=overriding)
+            if overriding and at >= section.entries["envFile"].default_count:
+                defaults = list(overriding)[: section.entries["environmentVariables"].default_count]
+                for name in (name for name in defaults if found.get(name, overriding[name]) != overriding[name]):
+                    remedy = "remove it there, or move it to an envFile of agentDefaults"
+                    self._report.warn(
+                        place, f"agentDefaults.environmentVariables overrides this file's {name}; {remedy}"
+                    )
+            variables |= found
+        for name in variables.keys() & overriding.keys():
             del variables[name]
         return AgentSecrets(variables=tuple(sorted(variables.items())), missing_file=missing)
+
+    def _parse_variables(
+        self, path: str, file_format: EnvFileFormat | None, *, earlier: Mapping[str, str], overriding: Mapping[str, str]
+    ) -> Mapping[str, str]:
+        """Return the variables of a file that has been read, and report those of its problems that are new."""
+        before = self._last_parsed.get((path, file_format))
+        # Only in Compose's format do the values depend on the agent.
+        if before is not None and file_format is not EnvFileFormat.COMPOSE:
+            return before.variables
+        parsed = parse_variable_file(self._texts_by_path[path], file_format, earlier=earlier, overriding=overriding)
+        self._last_parsed[path, file_format] = parsed
+        report = self._report.create_report_for_other_file(path)
+        for problem in () if before is not None and before.problems == parsed.problems else parsed.problems:
+            place = PlaceInFile(line=problem.line, column=problem.column, key_path=problem.name)
+            (report.add_error if problem.is_error else report.warn)(place, problem.message)
+        return parsed.variables
 
     def _read_content(self, path: str, place: PlaceInFile) -> bytes | None:
         """Return the content of an `envFile`, or None after reporting why it cannot be used."""
@@ -114,37 +132,6 @@ class EnvFileReader:
         return self._files.record_secret_file(path, file.content)
 
 
-def _parse_variables(content: bytes, report: ConfigReport) -> dict[str, str]:
-    text = _decode_env_file(content, report)
-    variables: dict[str, str] = {}
-    first_lines: dict[str, int] = {}
-    for binding in parse_stream(io.StringIO(text)):
-        # The parser counts the empty lines before a variable as its beginning.
-        written = binding.original.string.lstrip()
-        start = locate_end_of_text(binding.original.string.removesuffix(written))
-        place = PlaceInFile(line=binding.original.line + start.line - 1, column=start.column)
-        name, value = binding.key, binding.value
-        # In the files of systemd, a semicolon begins a comment, too.
-        if written.startswith(";") or (name is None and not binding.error):
-            continue
-        if binding.error or name is None or value is None or not _VARIABLE_NAME_PATTERN.fullmatch(name):
-            report.add_error(
-                place, "expected NAME=VALUE; close every quote, and put a value of several lines in quotes"
-            )
-            continue
-        if is_last_line_of_base64_secret(name, value):
-            report.warn(place, "looks like the end of a key in base64; write the key in one line, or in quotes")
-        elif name in first_lines:
-            report.warn(place.with_key_path(name), f"is already in line {first_lines[name]}; this value counts")
-        if _VARIABLE_REFERENCE_PATTERN.search(value) and not _SINGLE_QUOTED_PATTERN.match(written):
-            report.warn(
-                place.with_key_path(name), "${...} is not replaced; write the value, or put it in single quotes"
-            )
-        first_lines.setdefault(name, place.line)
-        variables[name] = value
-    return variables
-
-
 def _decode_env_file(content: bytes, report: ConfigReport) -> str:
     """Decode the bytes of an `envFile` to text.
 
@@ -160,4 +147,4 @@ def _decode_env_file(content: bytes, report: ConfigReport) -> str:
             locate_end_of_text(text.partition("\0")[0]), "a NUL, which no variable can hold; save the file as UTF-8"
         )
         return ""
-    return LINE_BREAK.sub("\n", text)
+    return text

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import yaml
 
 from quaestor_actors.config.keys.sections import read_section
-from quaestor_actors.config.yaml.lists import to_list_node
+from quaestor_actors.config.yaml.lists import to_env_file_list_node
 from quaestor_actors.config.yaml.values import is_null, parse_boolean
 from quaestor_actors.core.keys.agent import JOB_ONLY_KEYS, PROBE_KIND_BY_CONFIG_KEY, SERVICE_ONLY_KEYS, AgentKeys
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
@@ -31,7 +31,9 @@ def read_agent_defaults(entry: KeyEntry | None, report: ConfigReport) -> dict[st
     for key in section.entries.keys() & _KEYS_FORBIDDEN_IN_AGENT_DEFAULTS:
         report.add_error(section.entries[key].key_place, "belongs to one agent; move it there")
     return {
-        key: each
+        key: replace(each, default_count=len(each.value_node.value))
+        if isinstance(each.value_node, yaml.CollectionNode)
+        else each
         for key, each in section.entries.items()
         if key not in {*section.invalid_keys, *_KEYS_FORBIDDEN_IN_AGENT_DEFAULTS}
     }
@@ -92,12 +94,12 @@ def _merge_with_default(key: str, default: KeyEntry, own: KeyEntry) -> KeyEntry:
     if key in _KEYS_MERGED_BY_NAME and isinstance(node, yaml.MappingNode):
         fold = str if key == "environmentVariables" else str.lower
         names = {fold(name.value) for name, _ in node.value if isinstance(name, yaml.ScalarNode)}
-        pairs = [pair for pair in first.value if fold(pair[0].value) not in names] + node.value
-        return replace(own, value_node=yaml.MappingNode(node.tag, pairs, node.start_mark, node.end_mark))
-    if key == "envFile" and isinstance(files := to_list_node(node), yaml.SequenceNode):
-        return replace(
-            own, value_node=yaml.SequenceNode(files.tag, first.value + files.value, node.start_mark, node.end_mark)
-        )
+        kept = [pair for pair in first.value if fold(pair[0].value) not in names]
+        merged = yaml.MappingNode(node.tag, kept + node.value, node.start_mark, node.end_mark)
+        return replace(own, value_node=merged, default_count=len(kept))
+    if key == "envFile" and isinstance(files := to_env_file_list_node(node), yaml.SequenceNode):
+        joined = yaml.SequenceNode(files.tag, first.value + files.value, node.start_mark, node.end_mark)
+        return replace(own, value_node=joined, default_count=default.default_count)
     return own
 
 

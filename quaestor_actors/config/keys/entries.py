@@ -22,6 +22,8 @@ class KeyEntry:
     key_place: PlaceInFile
     value_place: PlaceInFile
     value_node: yaml.Node
+    default_count: int = 0
+    """The number of items at the start of this list or mapping that come from `agentDefaults`."""
 
     def locate_item(self, index: int) -> PlaceInFile:
         """Return the position in the file of the item at `index` in this entry's list."""

@@ -205,6 +205,16 @@ def _build_integer_schema(**limits: int) -> JsonObject:
 
 _PORT_SCHEMA: Final = _build_integer_schema(minimum=1, maximum=MAX_PORT)
 _RLIMIT_SCHEMA: Final[JsonObject] = {"anyOf": [_build_integer_schema(minimum=0), _build_enum_schema("unlimited")]}
+_ENV_FILE_RULES: Final[JsonObject] = {
+    "path": _TEXT_SCHEMA,
+    "format": _allow_null(_allow_env_placeholders(_build_enum_schema(*value_types.EnvFileFormat))),
+}
+_ENV_FILE_SCHEMA: Final[JsonObject] = {
+    "type": ["object", *_SCALAR_JSON_TYPES],
+    "properties": _ENV_FILE_RULES,
+    "patternProperties": {_build_other_case_pattern(key): rule for key, rule in _ENV_FILE_RULES.items()},
+    "additionalProperties": False,
+}
 
 _SCHEMAS_BY_TYPE: Final[Mapping[object, JsonObject]] = {
     str: _TEXT_SCHEMA,
@@ -226,6 +236,11 @@ _SCHEMAS_BY_TYPE: Final[Mapping[object, JsonObject]] = {
     tuple[value_types.Endpoint, ...]: {
         "type": ["array", "string"],
         "items": {"type": "string", "pattern": r"^[^/\s]+:[0-9]{1,5}$"},
+    },
+    tuple[value_types.EnvFile, ...]: {
+        **_ENV_FILE_SCHEMA,
+        "type": ["array", "object", *_SCALAR_JSON_TYPES],
+        "items": _ENV_FILE_SCHEMA,
     },
     tuple[value_types.Port, ...]: {
         **_PORT_SCHEMA,

@@ -21,7 +21,7 @@ from quaestor_actors.config.keys.messages import (
 )
 from quaestor_actors.config.keys.unintended_values import warn_of_unintended_values
 from quaestor_actors.config.keys.validation import validate_keys
-from quaestor_actors.config.yaml.lists import expand_port_ranges, to_list_node
+from quaestor_actors.config.yaml.lists import expand_port_ranges, to_env_file_list_node, to_list_node
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import Value, describe_node, is_null, to_plain_value
 from quaestor_actors.core.keys.declaration import SectionKeys
@@ -158,6 +158,8 @@ def _should_keep_yaml_value_as_string(key: str, node: yaml.Node) -> bool:
 def _expand_list_shorthand(key: str, entry: KeyEntry, kind: type[SectionKeys]) -> KeyEntry:
     if key == "ports":
         return replace(entry, value_node=expand_port_ranges(entry.value_node))
+    if key == "envFile":
+        return replace(entry, value_node=to_env_file_list_node(entry.value_node))
     return (
         replace(entry, value_node=to_list_node(entry.value_node))
         if key in {*kind.find_list_valued_keys(), "dependsOn"}

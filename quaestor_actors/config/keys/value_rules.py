@@ -247,6 +247,29 @@ def _validate_file_name(text: str) -> str:
     return text
 
 
+def _parse_env_file(value: object) -> value_types.EnvFileItem:
+    if isinstance(value, str):
+        return value_types.EnvFileItem(_validate_file_name(value))
+    if not isinstance(value, dict):
+        raise _build_expected_value_error("the path of a file, or {path: FILE, format: FORMAT}")
+    given = {key.lower(): each for key, each in value.items()}
+    path, word = given.pop("path", None), given.pop("format", None)
+    if given:
+        raise _build_custom_message_error(
+            f"unknown key {format_safe_excerpt(next(iter(given)))} (known are path, format)"
+        )
+    if not isinstance(path, str):
+        raise _build_custom_message_error("names no file; write {path: FILE, format: FORMAT}")
+    formats = tuple(each.value for each in value_types.EnvFileFormat)
+    if word is not None and str(word).lower() not in formats:
+        raise _build_custom_message_error(
+            f"expected the format {format_alternatives(formats)}, found '{format_safe_excerpt(str(word))}'"
+        )
+    return value_types.EnvFileItem(
+        _validate_file_name(path), None if word is None else value_types.EnvFileFormat(word.lower())
+    )
+
+
 def _validate_arguments(text: str) -> str:
     try:
         shlex.split(text)
@@ -495,6 +518,7 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.CpuCount: (AfterValidator(_validate_cpu_count),),
     value_types.DnsDomain: (AfterValidator(_validate_domain),),
     value_types.Endpoint: (PlainValidator(_parse_endpoint),),
+    value_types.EnvFile: (PlainValidator(_parse_env_file),),
     value_types.FileName: (AfterValidator(_validate_file_name),),
     value_types.FrontendCount: (PlainValidator(_parse_frontend_count),),
     value_types.HeaderName: (AfterValidator(_validate_header_name),),

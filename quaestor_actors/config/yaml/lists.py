@@ -22,6 +22,13 @@ def to_list_node(node: yaml.Node) -> yaml.Node:
     return yaml.SequenceNode("tag:yaml.org,2002:seq", items, node.start_mark, node.end_mark, flow_style=True)
 
 
+def to_env_file_list_node(node: yaml.Node) -> yaml.Node:
+    """Convert the value of `envFile` to a YAML list. A single item may also be a mapping."""
+    if isinstance(node, yaml.MappingNode):
+        return yaml.SequenceNode("tag:yaml.org,2002:seq", [node], node.start_mark, node.end_mark)
+    return to_list_node(node)
+
+
 def expand_port_ranges(node: yaml.Node) -> yaml.Node:
     """Return a list of ports with each range, such as `5161-5164`, expanded."""
     node = to_list_node(node)

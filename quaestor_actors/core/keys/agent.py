@@ -16,6 +16,7 @@ from quaestor_actors.core.keys.value_types import (
     CpuCount,
     DependencyConditions,
     Endpoint,
+    EnvFile,
     FileCount,
     FileName,
     HostName,
@@ -109,9 +110,10 @@ class AgentKeys(SectionKeys):
         effect=ChangeEffect.REPLACE,
         display=ValueDisplayStyle.SECRET_BY_NAME,
     )
-    env_file: ConfigKey[tuple[FileName, ...]] = ConfigKey(
+    env_file: ConfigKey[tuple[EnvFile, ...]] = ConfigKey(
         (),
-        "a private file with [secret variables](variables.md#secrets), or a list of files",
+        "a private file with [secret variables](variables.md#secrets), or a list of files. `{path: FILE, format: "
+        "systemd}` names [another format](variables.md#formats) than dotenv",
         fills={AgentSpec: "secrets"},
         effect=ChangeEffect.REPLACE,
         display=ValueDisplayStyle.ENV_FILE,

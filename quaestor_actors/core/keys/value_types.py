@@ -7,6 +7,7 @@ rule of that name in `quaestor_actors.config.keys.value_rules`.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from enum import StrEnum
 from typing import Annotated, Final, NamedTuple
 
 from quaestor_actors.core.spec import MAX_MEMBERS, Condition
@@ -18,6 +19,23 @@ class NumberBounds(NamedTuple):
     minimum: int
     maximum: int
     excludes_minimum: bool = False
+
+
+class EnvFileFormat(StrEnum):
+    """The rules by which a file of variables is read."""
+
+    DOTENV = "dotenv"
+    SYSTEMD = "systemd"
+    COMPOSE = "compose"
+    RAW = "raw"
+
+
+class EnvFileItem(NamedTuple):
+    """One item of `envFile`."""
+
+    path: str
+    format: EnvFileFormat | None = None
+    """The format that the item names, or None."""
 
 
 # The longest wait for every timer of the platform: poll() counts milliseconds in 32 bits.
@@ -83,6 +101,7 @@ WebAddress = Annotated[str, "web address"]
 
 DependencyConditions = Annotated[Mapping[str, Condition], "conditions"]
 Endpoint = Annotated[tuple[str, int], "endpoint"]
+EnvFile = Annotated[EnvFileItem, "env file"]
 NestedConfigSection = Mapping[str, object]
 """The type of a nested configuration mapping, whose keys are validated in a later pass.
 

@@ -69,14 +69,14 @@ def test__copy__has_the_included_agents_with_their_defaults_and_secrets__but_no_
     original, folder = tmp_path / "original", tmp_path / "copy"
     original.mkdir()
     folder.mkdir()
-    defaults = "agentDefaults: {executablePath: sh, envFile: a.env}"
+    defaults = "agentDefaults: {executablePath: sh, envFile: [a.env, {path: a.env, format: raw}]}"
     (original / CLUSTER_FILE).write_text(f"clusterConfig: {{name: c}}\n{defaults}\ninclude: '*.yml'\n{own}")
     (original / "a.yml").write_text("agents:\n  Web: {ports: '{env:PORT}'}\n  Backup: {schedule: '@daily'}")
     (original / "empty.yml").touch()
-    (original / "a.env").write_text("A=1")
+    (original / "a.env").write_text("A=1 #2")
     (original / "a.env").chmod(0o600)
     agents = copy_configuration(
         original, folder, name="copy", environ={"PATH": "/bin", "PORT": "25161"}
     ).cluster_spec.agents
     assert [agent.agent_type for agent in agents] == [*(["Own"] if own else []), "Web"]
-    assert all(agent.secrets == (("A", "1"),) and agent.ports[0] not in {25160, 25161} for agent in agents)
+    assert all(agent.secrets == (("A", "1 #2"),) and agent.ports[0] not in {25160, 25161} for agent in agents)

@@ -275,6 +275,45 @@ def test__changed_secret__replaces_members_and_shows_only_its_name(tmp_path):
     assert load_cluster(tmp_path, environ={}, previous=before.configuration).spec == before.spec
 
 
+def test__one_file_in_two_formats__is_read_by_the_rules_of_each__also_from_the_history(tmp_path):
+    text = (
+        "agentDefaults: {executablePath: /bin/sh, envFile: {path: first.env}}\nagents:\n"
+        "  a: {envFile: {Path: a.env, Format: Systemd}}\n"
+        "  b: {envFile: [{path: a.env, format: compose}]}\n"
+        "  c: {envFile: [{path: a.env, format: compose}], environmentVariables: {B: own}}\n"
+    )
+    loaded = load(tmp_path, text, {"first.env": "B=first", "a.env": "A=$B #12"})
+    assert [dict(each.secrets)["A"] for each in loaded.spec.agents] == ["$B #12", "first", "own"]
+    after = load(tmp_path, text.replace("Systemd", "dotenv"))
+    assert [str(each) for each in build_plan(loaded.spec, after.spec).actions] == ["replace  a/1: envFile: A changed"]
+    (tmp_path / "a.env").unlink()
+    assert load_cluster(tmp_path, environ={}, previous=loaded.configuration).spec == loaded.spec
+
+
+@pytest.mark.parametrize(
+    ("item", "message"),
+    [
+        ("{path: a.env, format: shell}", "expected the format dotenv, systemd, compose or raw, found 'shell'"),
+        ("{path: a.env, required: false}", "unknown key required (known are path, format)"),
+        ("{format: raw}", "names no file; write {path: FILE, format: FORMAT}"),
+        ("[a.env]", "expected the path of a file, or {path: FILE, format: FORMAT}, found a list"),
+    ],
+)
+def test__wrong_item_of_env_file__is_one_fault(tmp_path, item, message):
+    assert faults(tmp_path, f"{WEB}    envFile: [{item}]\n") == [f"MAIN:5:15: agents.web.envFile[0]: {message}"]
+
+
+def test__default_variable_that_overrides_an_own_file__is_a_warning(tmp_path):
+    text = (
+        "agentDefaults: {envFile: all.env, environmentVariables: {A: a, B: b, C: c, D: d}}\n"
+        f"{WITH_FILE}    environmentVariables: {{B: own}}\n  other: {{executablePath: /bin/sh}}\n"
+    )
+    loaded = load(tmp_path, text, {"all.env": "D=1", "a.env": f"A={VALUE}\nB=1\nC=c"})
+    (warning,) = loaded.warnings
+    assert "agents.web.envFile[1]: agentDefaults.environmentVariables overrides this file's A;" in warning
+    assert loaded.spec.agents[0].secrets == ()
+
+
 # Jobs
 
 
