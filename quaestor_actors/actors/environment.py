@@ -57,7 +57,7 @@ class ProcessOperations(Protocol):
     def is_stopped(self, pid: int) -> bool:
         """Return whether a process is suspended."""
 
-    def kill(self, watched: WatchedProcess, number: signal.Signals = signal.SIGKILL) -> None:
+    def kill(self, watched: WatchedProcess, number: int = signal.SIGKILL) -> None:
         """Send a signal to one process, but not to its process group."""
 
     def signal_group(self, watched: WatchedProcess, number: signal.Signals) -> None:

@@ -204,6 +204,13 @@ def _import_run_now_command() -> click.Command:
     return run_now
 
 
+@_declare_command("signal", "Send a signal to members, such as HUP.")
+def _import_signal_command() -> click.Command:
+    from quaestor_actors.cli.commands.signals import signal
+
+    return signal
+
+
 @_declare_command("scale", "Change the number of members of an agent.", HelpSection.CHANGE)
 def _import_scale_command() -> click.Command:
     from quaestor_actors.cli.commands.scale import scale

@@ -15,7 +15,7 @@ import click
 
 _MUTATING_COMMANDS = frozenset(
     {"apply", "chaos", "cluster", "down", "drain", "install-service", "load-balancer", "reload", "restart", "scale"}
-    | {"run-now", "shutdown", "start", "stop", "up"}
+    | {"run-now", "shutdown", "signal", "start", "stop", "up"}
 )
 """The commands that change a cluster. They are suggested only for a word with one typo, not with two."""
 
@@ -41,7 +41,10 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
     ),
     "`quaestor down` stops the cluster": "exit quit halt poweroff leave kill-server teardown",
     "`quaestor stop MEMBER` stops a member, and `quaestor down` stops the cluster": (
-        "kill end terminate destroy abort term close"
+        "end terminate destroy abort term close"
+    ),
+    "`quaestor signal TERM MEMBER` sends a signal, `quaestor stop MEMBER` stops a member, and `quaestor down` all": (
+        "kill pkill killall"
     ),
     "change the configuration file: the cluster follows it, and `quaestor apply` waits for that": (
         "update add remove rm delete del edit set unset multiset configure deploy patch replace label annotate taint "
@@ -64,7 +67,7 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
         "trigger cron crontab timers list-timers schedule"
     ),
     "`quaestor scale AGENT N` changes the number of members": "replicas resize incr decr autoscale instances",
-    "there is no command for signals: `quaestor status` shows the pids for `kill`": "signal sendsignal hup usr1",
+    "`quaestor signal HUP MEMBER` sends a signal to a member": "sendsignal send-signal hup sighup usr1 usr2",
     "members are plain processes of this machine: `quaestor status` shows their pids": (
         "exec attach fg ssh shell sh enter console ipython debugger cp send port-forward nsenter"
     ),
@@ -150,7 +153,10 @@ _IGNORED_PS_AND_LS_ARGUMENTS = frozenset({"aux", "ax", "-a", "-A", "-e", "-ef", 
 
 _EXTRA_ARGUMENT_HINTS = {
     "down": "`quaestor stop MEMBER` stops a member",
-    "apply": "`quaestor restart AGENT --rolling` restarts the members of an agent one after the other",
+    "apply": (
+        "`quaestor signal HUP AGENT` sends the signal by which many servers reload, and "
+        "`quaestor restart AGENT --rolling` restarts the members one after the other"
+    ),
     "tree": "`quaestor status MEMBER` shows one member",
     "schema": "--file names the kind of file",
     **dict.fromkeys(
@@ -245,11 +251,13 @@ def with_hint(error: click.UsageError) -> click.UsageError:
         known = [option for each in parameters if isinstance(each, click.Option) for option in each.opts]
         what = f"there is no option {error.option_name!r}"
         found = suggest_option(error.option_name, [*known, "all"] if takes_selectors else known)
+        if not found and error.ctx.info_name == "signal":
+            found = "the signal comes first, without a dash, such as `quaestor signal HUP MEMBER`"
         if not found and error.ctx.parent is None:
             found = "options follow the command, such as `quaestor status --cluster NAME`"
     elif isinstance(error, click.MissingParameter):
         what = error.format_message().removesuffix(".")
-        found = "`all` names every member" if takes_selectors else ""
+        found = "`all` names every member" if error.param is not None and error.param.name == "selectors" else ""
     elif "unexpected extra argument" in error.message:
         what = error.message
         found = _suggest_for_extra_arguments(error.ctx, what.partition("(")[2].rstrip(")").split())

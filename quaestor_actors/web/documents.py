@@ -46,6 +46,23 @@ class MemberGoalProgressDocument(OptionalHostNameField):
     reason: str
 
 
+class SignalResultDocument(OptionalHostNameField):
+    """The JSON form of what became of a signal for one member."""
+
+    member: str
+    outcome: str
+    pid: int | None
+    reason: str
+
+
+class SignalResponseDocument(SchemaVersionAndClusterFields):
+    """The JSON response of `/v1/signal`."""
+
+    signal: str
+    members: Sequence[SignalResultDocument]
+    error: NotRequired[str]
+
+
 class HostConfigurationDocument(ConfigurationDocument, OptionalHostNameField):
     """The JSON form of the configuration that a request has applied to one host."""
 

@@ -24,6 +24,7 @@ from quaestor_actors.actors.agent.member_effects import MemberEffectDispatcher
 from quaestor_actors.actors.agent.member_orphans import OrphanCleaner
 from quaestor_actors.actors.agent.member_probes import MemberProbes
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
+from quaestor_actors.actors.agent.member_signals import signal_members
 from quaestor_actors.actors.agent.offer_requests import OfferStatusPoller
 from quaestor_actors.actors.agent.registrations import AgentRegistrations
 from quaestor_actors.actors.agent.reporter import AgentReporter
@@ -40,6 +41,7 @@ from quaestor_actors.actors.messages.agent import (
 )
 from quaestor_actors.actors.messages.offers import OffersReply
 from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
+from quaestor_actors.actors.messages.signals import SignalMembers
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.core.agent.group import are_all_members_stopped, mark_agent_unsupervised
 from quaestor_actors.core.agent.state import (
@@ -122,6 +124,9 @@ class AgentSupervisor(CarriedActor):
                 if message.backup_job_history and self._decider.job is not None:
                     self._decider.job.restore_from_backup(message.backup_job_history)
                 self._apply_events(*self._start_gate.check_prerequisites(), *convert_member_command_to_events(message))
+            case SignalMembers():
+                ring, is_job = self._state_recorder.event_recorder, self._decider.job is not None
+                signal_members(self, message, self._agent_state, ring, is_job=is_job)
             case StoredFloatingJobHistory():
                 if self._decider.job is not None:
                     self._decider.job.apply_history_from_etcd(message)

@@ -38,6 +38,7 @@ from quaestor_actors.actors.messages.operator import (
     XdsClientsRequest,
 )
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
+from quaestor_actors.actors.messages.signals import SignalReply
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply
@@ -134,7 +135,13 @@ class HostsActor(ProcessActor):
             case StatusReply() | CommandReply() | ScaleReply() | LoadsReply() | ConfigurationReply() | OffersReply():
                 self._handle_answer(message)
             case (
-                EventsReply() | OutputReply() | FindActorReply() | XdsClientsReply() | ObservationReply() | UsageReply()
+                EventsReply()
+                | OutputReply()
+                | FindActorReply()
+                | XdsClientsReply()
+                | ObservationReply()
+                | UsageReply()
+                | SignalReply()
             ):
                 self._handle_answer(message)
             case StopActor():

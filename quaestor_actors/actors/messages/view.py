@@ -437,6 +437,8 @@ class TreeView(WireMessage):
     """The members that the latest configuration removes, but that have not been removed yet."""
     floating: tuple[str, ...] = ()
     """The names of all floating members that are configured, wherever they run, except one-off steps."""
+    protocol: int = 0
+    """The newest version of the messages that the host understands, or 0 if that is below 3."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

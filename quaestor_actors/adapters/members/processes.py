@@ -108,7 +108,7 @@ def wait(watched: WatchedProcess, *, timeout_s: float) -> bool:
     return bool(ready)
 
 
-def kill(watched: WatchedProcess, number: signal.Signals = signal.SIGKILL) -> None:
+def kill(watched: WatchedProcess, number: int = signal.SIGKILL) -> None:
     """Send a signal to one process, but not to its process group.
 
     Nothing happens if the process has already ended.

@@ -150,6 +150,11 @@ class TokenResponseFilter:
             document, "progress", members=self._build_filter_for_allowed_items("member", self._is_allowed_member)
         )
 
+    def _filter_signal_results(self, document: JsonDocument) -> JsonDocument:
+        return self._filter_response(
+            document, "signal", members=self._build_filter_for_allowed_items("member", self._is_allowed_member)
+        )
+
     def _filter_response(
         self, document: JsonDocument, *kept_fields: str, **rules: JsonFieldFilterFunction
     ) -> JsonDocument:
@@ -169,6 +174,7 @@ class TokenResponseFilter:
         "explain": _filter_explanation,
         "logs": _filter_log_line,
         "overview": _filter_overview,
+        "signal": _filter_signal_results,
         "status": _filter_status,
         "top": _filter_status,
         "usage": _filter_usage,

@@ -89,8 +89,8 @@ class MultiHostMemberSelection:
     """Selectors that name no member."""
     unreachable_selectors: tuple[tuple[str, str], ...]
     """The selectors that match only members on an unreachable host, each paired with that host."""
-    skipped_hosts: tuple[str, ...]
-    """The unreachable hosts that may have further members that the selectors name."""
+    skipped_hosts: dict[str, tuple[str, ...]]
+    """The unreachable hosts that may have further selected members, each with those of its last answer."""
 
 
 def split_selector(text: str, hosts: Iterable[str]) -> tuple[str, str | None]:
@@ -124,7 +124,7 @@ def select_members_on_hosts(
 ) -> MultiHostMemberSelection:
     """Return the members of each host that the selectors name."""
     chosen: dict[str, dict[str, None]] = {}
-    unknown_selectors, unreachable_selectors, skipped_hosts = [], [], dict[str, None]()
+    unknown_selectors, unreachable_selectors, skipped_hosts = [], [], dict[str, dict[str, None]]()
     for text in selectors:
         name, host = split_selector(text, hosts)
         meant = hosts if host is None else {host: hosts[host]} if host in hosts else {}
@@ -135,7 +135,8 @@ def select_members_on_hosts(
         # A host that has never answered may have such a member.
         away = [each for each in meant if not meant[each].is_reachable and (found[each] or meant[each].members is None)]
         if there:
-            skipped_hosts.update(dict.fromkeys(away))
+            for each in away:
+                skipped_hosts.setdefault(each, {}).update(dict.fromkeys(found[each]))
         elif away and (host is not None or found[away[0]]):
             unreachable_selectors.append((text, away[0]))
         else:
@@ -144,7 +145,7 @@ def select_members_on_hosts(
         members_by_host={host: tuple(chosen[host]) for host in hosts if host in chosen},
         unknown_selectors=tuple(unknown_selectors),
         unreachable_selectors=tuple(unreachable_selectors),
-        skipped_hosts=tuple(skipped_hosts),
+        skipped_hosts={host: tuple(members) for host, members in skipped_hosts.items()},
     )
 
 

@@ -35,6 +35,7 @@ from quaestor_actors.actors.messages.operator import (
 )
 from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
 from quaestor_actors.actors.messages.registry import RegistryStatusReported
+from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
 from quaestor_actors.actors.messages.status import StatusRequest, SubscribeToTree
 from quaestor_actors.actors.messages.supervision import ActorReady, ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
@@ -42,7 +43,7 @@ from quaestor_actors.adapters.records.counter_file import remove_counter_files
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobHistoriesReadFromEtcd, OneOffRunAnswersReceived
 from quaestor_actors.core.hosts.membership import ROOT_ADDRESS_CAPABILITY
-from quaestor_actors.daemon.root import offer_inquiries
+from quaestor_actors.daemon.root import offer_inquiries, signal_requests
 from quaestor_actors.daemon.root import view as root_view
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import ChildActorPlanner
@@ -99,6 +100,8 @@ class RootSupervisor(ProcessActor):
                 self.send(sender, self._stop.stop_on_request(message))
             case CommandRequest():
                 self.send(sender, self._operator_request_router.send_command_to_members(message))
+            case SignalRequest() | SignalReply():
+                self._signal_router.handle_request_or_reply(message, sender)
             case ReloadRequest() | ConfigurationRequest():
                 self._operator_request_router.forward_to_launcher(message, sender)
             case RegistryRequest():
@@ -144,6 +147,8 @@ class RootSupervisor(ProcessActor):
                 self._set_has_unpublished_changes()
             case offer_inquiries.OFFER_REQUEST_TIMEOUT_WAKE_KEY:
                 self._offered_locations_aggregator.reply_to_finished_requests()
+            case signal_requests.SIGNAL_TIMEOUT_WAKE_KEY:
+                self._signal_router.reply_to_finished_requests()
             case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
                 self._event_recorder.retry_pending_writes()
             case _ if not self._tree_subscribers.retry_sending_on_wakeup(key):
@@ -205,6 +210,7 @@ class RootSupervisor(ProcessActor):
         )
         self._user_actors = user_actors = UserActorManager(self, plans, children)
         self._offered_locations_aggregator = OfferRequestAggregator(self, plans, children, view.members)
+        self._signal_router = signal_requests.SignalRouter(self, children)
         self._stop = ClusterStopper(
             self,
             plans,

@@ -33,6 +33,7 @@ from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.core.tree import cluster_agents, silence
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents, TrackedAgent
+from quaestor_actors.core.wire_message import NEWEST_PROTOCOL_VERSION
 from quaestor_actors.daemon.root.child_plans import (
     PROBER_ACTOR_NAME,
     SUPERVISOR_CARRIER_ACTOR_NAME,
@@ -353,6 +354,7 @@ class TreeViewBuilder:
             configuration=self._child_actor_planner.spec.digest,
             scaled=tuple(agent for agent, _ in self._child_actor_planner.spec.scaled),
             version=self._package_version,
+            protocol=NEWEST_PROTOCOL_VERSION,
             coordination=coordination,
             change=self.configuration,
             xds_address=self._format_xds_address(),

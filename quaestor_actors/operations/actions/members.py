@@ -63,7 +63,7 @@ def run_member_command(
         OperationError: a selector names only members of a host that cannot be reached.
     """
     hosts = fetch_host_views(directory)
-    chosen = _select_members(hosts, selectors, directory.name)
+    chosen = select_reachable_members(hosts, selectors, directory.name)
     if command is MemberCommand.RUN_NOW:
         _require_only_jobs(hosts, chosen)
     answers = send_member_command_to_hosts(directory, command, chosen.members_by_host, by=by)
@@ -94,7 +94,9 @@ def _require_only_jobs(hosts: Mapping[str, HostView], chosen: MultiHostMemberSel
                 raise ConflictError(f"{agent} has no schedule, so it is no job; nothing was done; {remedy}")
 
 
-def _select_members(hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str) -> MultiHostMemberSelection:
+def select_reachable_members(
+    hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str
+) -> MultiHostMemberSelection:
     """Resolve selectors to the members on the reachable hosts.
 
     Raises:

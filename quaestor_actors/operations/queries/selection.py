@@ -52,4 +52,6 @@ def build_unknown_member_error(
     kind = MemberName.parse(name).agent or name
     if kind in agents and not any(each.startswith(f"{kind}/") for each in members):
         return ConflictError(f"{what}. The agent {kind} has no members now")
+    if kind.lower() in {"balancer", "loadbalancer"} and kind not in agents and any(t.balancer_address for t in trees):
+        return ConflictError(f"{what}. The built-in balancer is part of the cluster itself, and has no members")
     return ConflictError(f"{what}. {suggest_names(name, members, agents)}")

@@ -61,6 +61,7 @@ class ParameterValues(TypedDict, total=False):
     rollback: bool
     rolling: bool
     service: tuple[str, ...]
+    signal: str
     since: ParsedTime | None
     until: ParsedTime | None
     wait: float

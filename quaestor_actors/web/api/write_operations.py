@@ -35,6 +35,7 @@ from quaestor_actors.operations.actions.host_rollout import (
 )
 from quaestor_actors.operations.actions.members import run_member_command
 from quaestor_actors.operations.actions.scaling import scale_agent
+from quaestor_actors.operations.actions.signals import SignalReport, send_signal
 from quaestor_actors.operations.actions.trial import (
     PromoteOrAbortDecision,
     prepare_abort,
@@ -66,6 +67,7 @@ from quaestor_actors.operations.waiting.polling import (
     fetch_status_of_affected_hosts,
 )
 from quaestor_actors.util.backoff import grow_delay
+from quaestor_actors.util.signal_names import parse_signal_name
 from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
 from quaestor_actors.web.api.responses import build_json_response
 
@@ -73,7 +75,12 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import PlanActionDocument
     from quaestor_actors.operations.views.documents.status import OptionalHostNameField
     from quaestor_actors.util.json_types import Json
-    from quaestor_actors.web.documents import ClusterChangeResponseDocument, ErrorDocument, MemberGoalProgressDocument
+    from quaestor_actors.web.documents import (
+        ClusterChangeResponseDocument,
+        ErrorDocument,
+        MemberGoalProgressDocument,
+        SignalResponseDocument,
+    )
 
 HTTP_STATUS_CHANGE_DONE, HTTP_STATUS_CHANGE_IN_PROGRESS, HTTP_STATUS_CHANGE_TIMED_OUT, HTTP_STATUS_CHANGE_FAILED = (
     200,
@@ -236,6 +243,38 @@ def _build_member_command_handler(command: MemberCommand) -> Callable[[ApiReques
         return await _run_change_and_respond(api_request, send_member_command)
 
     return handle_member_command
+
+
+def handle_signal(api_request: ApiRequest) -> Response:
+    """Send a signal to members, and respond with the result for each."""
+    directory, signal = api_request.directory, api_request.values["signal"]
+    own = read_own_host_name(directory)
+    with collect_remarks() as remarks:
+        try:
+            report = send_signal(directory, signal, api_request.selectors, by=api_request.token.name)
+            problem = "" if report.is_complete else "not every member is known to have got the signal"
+        except OperationError as error:
+            report, problem = SignalReport(signal=signal, results_by_host={}), str(error)
+    document: SignalResponseDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": directory.name,
+        "signal": signal,
+        "members": [
+            {
+                "member": each.member,
+                **_build_optional_host_name_field(host, own),
+                "outcome": each.outcome.value,
+                "pid": each.pid,
+                "reason": each.reason,
+            }
+            for host, results in report.results_by_host.items()
+            for each in results
+        ],
+    }
+    if problem:
+        document["error"] = problem
+    status = HTTP_STATUS_CHANGE_FAILED if problem else HTTP_STATUS_CHANGE_DONE
+    return build_json_response(document, status, remarks=remarks)
 
 
 async def handle_scale(api_request: ApiRequest) -> Response:
@@ -508,6 +547,29 @@ OPERATIONS = (
     ),
     _build_member_command_operation(
         "/v1/run-now", "Run jobs now. The change is done when the runs have succeeded.", MemberCommand.RUN_NOW
+    ),
+    ApiOperation(
+        method="POST",
+        path="/v1/signal",
+        summary="Send a signal once to the main process of members.",
+        handler=handle_signal,
+        permission=ApiPermission.OPERATE,
+        parameters=(
+            ApiParameter(
+                name="signal",
+                description="The signal's name or number: `HUP`, `SIGHUP` or `1`.",
+                schema={"type": ["string", "integer"]},
+                parse=lambda value: parse_signal_name(str(value)),
+                is_required=True,
+            ),
+        ),
+        schema_name="signal",
+        success_statuses=(
+            (HTTP_STATUS_CHANGE_DONE, "The signal was sent to every member."),
+            (HTTP_STATUS_CHANGE_FAILED, "Some member has not got the signal, or that is not known. Others may have."),
+        ),
+        accepts_selectors=True,
+        needs_selectors=True,
     ),
     _build_cluster_change_operation(
         "/v1/scale",

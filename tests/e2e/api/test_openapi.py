@@ -16,6 +16,7 @@ VALUES: dict[str, dict[str, Any]] = {
     "/v1/restart": {"select": ["Sleeper/1", "Sleeper/2"], "rolling": True},
     "/v1/run-now": {"select": "Sleeper"},
     "/v1/scale": {"agent": "Sleeper", "count": 3, "wait": 30},
+    "/v1/signal": {"select": "Sleeper/3", "signal": "CONT"},
     "/v1/start": {"select": "all", "wait": 30},
     "/v1/stop": {"select": "Sleeper/2"},
     "/v1/usage": {"select": "Sleeper/2"},

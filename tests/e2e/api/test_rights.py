@@ -107,7 +107,7 @@ def list_requests(method: str, path: str, *names: str) -> Iterator[dict[str, Any
     described = DESCRIBED["paths"][path][method]
     body = described.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
     known = {*body.get("properties", ()), *(each["name"] for each in described.get("parameters", ()))}
-    usual = {"count": 2, "since": "1h", "wait": 0.01}
+    usual = {"count": 2, "signal": "CONT", "since": "1h", "wait": 0.01}
     choices = {"select": [None, *names], "agent": names, "follow": [False, True]}
     for chosen in product(*([(name, each) for each in values] for name, values in choices.items() if name in known)):
         yield {name: value for name, value in (*usual.items(), *chosen) if name in known and value is not None}
@@ -177,6 +177,18 @@ def test__limited_token__finds_and_changes_nothing_of_others(
     before = others()
     assert find_leaks(team, method, path, "all", "Sleeper/1", "Waiter", "Absent", "Sleeper/9", "Sleep") == {}
     assert others() == before
+
+
+def test__signal_to_all__reaches_the_own_agents_and_names_the_token(team: ApiClient) -> None:
+    team.post("/v1/start", select="Sleeper", wait=60)
+    answer = team.post("/v1/signal", select="all", signal="cont")
+    assert (answer.status, answer.document["signal"]) == (424, "SIGCONT")
+    outcomes = {(each["member"].partition("/")[0], each["outcome"]) for each in answer.document["members"]}
+    assert outcomes == {("Sleeper", "sent"), ("Waiter", "not_sent"), ("Squatted", "not_sent")}
+    events = team.get("/v1/events", select="Sleeper/1", lines=1).document["events"]
+    assert [each["reason"] for each in events] == ["SIGCONT sent by web-team"]
+    assert team.post("/v1/signal", select="Sleep", signal="KILL").status == 403
+    assert team.post("/v1/signal", select="Sleeper", signal="NONE").status == 400
 
 
 def test__all__commands_the_own_agents(team: ApiClient) -> None:

@@ -83,6 +83,7 @@ CHANGING: list[tuple[tuple[str, ...], str]] = [
     (("start", "Worker/2"), "start Worker/2: serving"),
     (("restart", "Worker/1"), "restart Worker/1: serving"),
     (("restart", "Worker", "--rolling"), "restart Worker/2: serving"),
+    (("signal", "CONT", "Worker/1"), "signal Worker/1: SIGCONT sent to pid"),
     (("drain", "Worker/1"), "drain Worker/1: drained"),
     (("start", "Worker/*"), "start Worker/1: serving"),
     (("scale", "Worker", "1"), "stop Worker/2: gone"),

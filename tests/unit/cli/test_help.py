@@ -112,7 +112,7 @@ def test__arguments_of_another_tool__mean_the_same(typed: str, meant: str) -> No
 
 
 TOOLS = {
-    "supervisorctl": "add exit fg maintail pid quit remove reread signal update avail clear",
+    "supervisorctl": "add exit fg maintail pid quit remove reread update avail clear",
     "systemctl": "list-units is-active show cat kill reset-failed enable disable mask edit daemon-reload poweroff",
     "docker": "run exec build pull images inspect kill pause unpause rm stats port diff update login",
     "kubectl": "get delete rollout autoscale cordon uncordon exec cluster-info port-forward edit set patch",
@@ -172,6 +172,10 @@ def _mistyped(verb: str) -> set[str]:
         ("stop --all", "did you mean `all`?"),
         ("stop", "Missing argument 'SELECTOR...': `all` names every member"),
         ("down Worker", "`quaestor stop MEMBER` stops a member"),
+        ("kill Web", "`quaestor signal TERM MEMBER` sends a signal"),
+        ("reload Web", "`quaestor signal HUP AGENT`"),
+        ("signal -9 Web", "the signal comes first, without a dash"),
+        ("signal Web HUP", "'Web' is no signal"),
         ("check conf", "-c names the configuration directory"),
         ("cluster conf", "-c names the configuration directory"),
         ("cluster status", "did you mean `quaestor status`?"),

@@ -25,6 +25,7 @@ from quaestor_actors.actors.messages import observer as observer_messages
 from quaestor_actors.actors.messages import offers as offers_messages
 from quaestor_actors.actors.messages import operator as operator_messages
 from quaestor_actors.actors.messages import records as records_messages
+from quaestor_actors.actors.messages import signals as signals_messages
 from quaestor_actors.actors.messages import status as status_messages
 from quaestor_actors.actors.messages import user_actor as user_actor_messages
 from quaestor_actors.actors.messages import view
@@ -37,6 +38,7 @@ from quaestor_actors.core.changes.scaling import Unscalable
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason
 from quaestor_actors.core.job.record import JobRun
+from quaestor_actors.core.member.signals import SignalOutcome
 from quaestor_actors.core.spec import ApplyChanges
 from quaestor_actors.core.wire_message import WireMessage, explain_protocol_mismatch, rebuild_message
 from quaestor_actors.transport import wire
@@ -54,6 +56,8 @@ BETWEEN_HOSTS = (
     operator_messages.CommandReply,
     operator_messages.ScaleRequest,
     operator_messages.ScaleReply,
+    signals_messages.SignalRequest,
+    signals_messages.SignalReply,
     loads_messages.LoadsRequest,
     loads_messages.LoadsReply,
     operator_messages.XdsClientsRequest,
@@ -204,7 +208,7 @@ def test__classes_between_hosts__have_changed_only_by_the_rules() -> None:
             lines.append(f"    {field.name}: {hint}{needed}")
     lines += [
         f"{WIRE_NAMES[kind]}: {', '.join(travelling(kind))}"
-        for kind in (MemberCommand, EventKind, ActorUnavailableReason)
+        for kind in (MemberCommand, EventKind, ActorUnavailableReason, SignalOutcome)
     ]
     expect_golden(GOLDEN / "wire-messages.txt", "\n".join(lines))
 

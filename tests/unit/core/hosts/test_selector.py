@@ -97,7 +97,7 @@ def test__split(text: str, expected: tuple[str, str | None]) -> None:
 )
 def test__named__are_chosen_by_host(selectors: list[str], expected: dict[str, tuple[str, ...]]) -> None:
     assert select_members_on_hosts(selectors, ALL_THERE) == MultiHostMemberSelection(
-        members_by_host=expected, unknown_selectors=(), unreachable_selectors=(), skipped_hosts=()
+        members_by_host=expected, unknown_selectors=(), unreachable_selectors=(), skipped_hosts={}
     )
 
 
@@ -117,13 +117,13 @@ def test__not_on_a_lost_host__is_unknown() -> None:
 
 def test__also_on_a_lost_host__is_left_out_there() -> None:
     chosen = select_members_on_hosts(["Worker/1", "Report"], ONE_LOST)
-    assert chosen.skipped_hosts == ("a3",)
+    assert list(chosen.skipped_hosts) == ["a3"]
     assert chosen.members_by_host == {"a1": ("Worker/1",), "A2": ("Worker/1", "Report/1")}
-    assert select_members_on_hosts(["Report"], ONE_LOST).skipped_hosts == ()
+    assert select_members_on_hosts(["Report"], ONE_LOST).skipped_hosts == {}
 
 
 def test__host_that_was_never_heard__may_have_it() -> None:
-    assert select_members_on_hosts(["Report"], ONE_AWAITED).skipped_hosts == ("a3",)
+    assert select_members_on_hosts(["Report"], ONE_AWAITED).skipped_hosts == {"a3": ()}
     assert select_members_on_hosts(["Other@a3"], ONE_AWAITED).unreachable_selectors == (("Other@a3", "a3"),)
     assert select_members_on_hosts(["Other"], ONE_AWAITED).unknown_selectors == ("Other",)
 

@@ -1,0 +1,121 @@
+"""Sending a signal to members, on any host of a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from quaestor_actors.actors.messages.signals import (
+    FIRST_PROTOCOL_VERSION_WITH_SIGNALS,
+    SUPERVISOR_SIGNAL_TIMEOUT_S,
+    SignalRequest,
+)
+from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.core.hosts.selector import (
+    append_host_to_member_name,
+)
+from quaestor_actors.core.member.signals import SignalOutcome, SignalResult
+from quaestor_actors.errors import ConflictError, NotRunningError
+from quaestor_actors.operations.actions.members import select_reachable_members
+from quaestor_actors.operations.queries.hosts import (
+    explain_unreachable_host,
+    fetch_host_views,
+    read_own_host_name,
+    send_requests_to_hosts,
+)
+from quaestor_actors.operations.remarks import emit_remark
+
+HOST_SIGNAL_TIMEOUT_S = SUPERVISOR_SIGNAL_TIMEOUT_S + 1.0
+"""The seconds within which a host must answer, which first waits for its supervisors."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SignalReport:
+    """What became of one command's signal."""
+
+    signal: str
+    results_by_host: Mapping[str, Sequence[SignalResult]]
+    """The result for each selected member. It is empty for an unreachable host whose members are not known."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the signal was sent to every member that the selectors may name."""
+        return all(
+            results and all(each.outcome is SignalOutcome.SENT for each in results)
+            for results in self.results_by_host.values()
+        )
+
+    def format_result(self, host: str, result: SignalResult) -> str:
+        """Return the line that tells an operator the result for one member."""
+        outcome = {
+            SignalOutcome.SENT: f"sent to pid {result.pid}",
+            SignalOutcome.NOT_SENT: "not sent",
+            SignalOutcome.UNKNOWN: "may have been sent or not",
+        }[result.outcome]
+        reason = f"; {result.reason}" if result.reason else ""
+        return f"signal {append_host_to_member_name(result.member, host)}: {self.signal} {outcome}{reason}"
+
+
+def send_signal(directory: Path, signal: str, selectors: Sequence[str], *, by: str) -> SignalReport:
+    """Send a signal once to the main process of each selected member.
+
+    If this raises an error, no signal was sent.
+
+    Args:
+        directory: the cluster's runtime directory.
+        signal: its full name, such as `SIGHUP`.
+        selectors: as on a command line.
+        by: who asks, for the events.
+
+    Raises:
+        ConflictError: a selector names no member, or the cluster on this host is too old.
+        NotRunningError: the cluster does not answer.
+        OperationError: a selector names only members of a host that cannot be reached.
+    """
+    hosts, own = fetch_host_views(directory), read_own_host_name(directory)
+    if not _can_send_signals(hosts[own]):
+        raise ConflictError(
+            f"the cluster {directory.name!r} was launched by an earlier version of quaestor, which sends no signals; "
+            "nothing was done. Launch it again, or use `kill` with the pids in `quaestor status`"
+        )
+    chosen = select_reachable_members(hosts, selectors, directory.name)
+    results, requests = {}, {}
+    for host, members in chosen.members_by_host.items():
+        if _can_send_signals(hosts[host]):
+            asker = by if host == own else f"{by} on {own}"
+            requests[host] = SignalRequest(request_id="", signal=signal, members=members, by=asker)
+        else:
+            reason = f"{host} runs an earlier version of quaestor, which sends no signals"
+            results[host] = _build_results(members, SignalOutcome.NOT_SENT, reason)
+    for host, members in chosen.skipped_hosts.items():
+        reason = explain_unreachable_host(hosts[host])
+        results[host] = _build_results(members, SignalOutcome.NOT_SENT, f"it is on {reason}")
+        if not members:
+            emit_remark(f"left out: {reason}")
+    results |= _ask_hosts(directory, requests) if requests else {}
+    return SignalReport(signal=signal, results_by_host={host: results[host] for host in hosts if host in results})
+
+
+def _can_send_signals(host: HostView) -> bool:
+    return host.tree is not None and host.tree.protocol >= FIRST_PROTOCOL_VERSION_WITH_SIGNALS
+
+
+def _ask_hosts(directory: Path, requests: Mapping[str, SignalRequest]) -> dict[str, tuple[SignalResult, ...]]:
+    try:
+        _, replies = send_requests_to_hosts(
+            directory, requests, timeout_s=HOST_SIGNAL_TIMEOUT_S, others_timeout_s=HOST_SIGNAL_TIMEOUT_S
+        )
+    except NotRunningError as error:
+        # As an error, this would invite the operator or a client to send the signal again.
+        replies, silence = {}, str(error).removesuffix("; try again")
+    else:
+        silence = "its host does not answer"
+    return {
+        host: replies[host].results if host in replies else _build_results(each.members, SignalOutcome.UNKNOWN, silence)
+        for host, each in requests.items()
+    }
+
+
+def _build_results(members: Iterable[str], outcome: SignalOutcome, reason: str) -> tuple[SignalResult, ...]:
+    return tuple(SignalResult(member=member, outcome=outcome, reason=reason) for member in members)

@@ -1,0 +1,32 @@
+"""Translates the names and numbers by which operators mean signals."""
+
+from __future__ import annotations
+
+import signal
+from typing import Final
+
+_REAL_TIME_OFFSETS: Final = range(1, signal.SIGRTMAX - signal.SIGRTMIN)
+
+SIGNAL_NUMBERS: Final = {
+    **{each.name: each.value for each in signal.Signals},
+    **{f"SIGRTMIN+{offset}": signal.SIGRTMIN + offset for offset in _REAL_TIME_OFFSETS},
+}
+"""This machine's number for each signal. Hosts exchange the names, because the numbers depend on the CPU."""
+
+_NAMES_BY_SPELLING: Final = {
+    **{str(number): name for name, number in SIGNAL_NUMBERS.items()},
+    **{name.removeprefix("SIG"): name for name in SIGNAL_NUMBERS},
+    **{name.removeprefix("SIG"): each.name for name, each in signal.Signals.__members__.items()},
+    **{f"RTMAX-{offset}": f"SIGRTMIN+{signal.SIGRTMAX - offset - signal.SIGRTMIN}" for offset in _REAL_TIME_OFFSETS},
+}
+
+
+def parse_signal_name(text: str) -> str:
+    """Return the full name of a signal: `SIGHUP` for `HUP`, `SIGHUP`, `hup` and `1`.
+
+    Raises:
+        ValueError: there is no such signal.
+    """
+    if (name := _NAMES_BY_SPELLING.get(text.upper().removeprefix("SIG"))) is None:
+        raise ValueError(f"{text!r} is no signal; write one such as HUP, SIGUSR1 or 15, as `kill -l` lists them")
+    return name
