@@ -32,6 +32,6 @@ def check(config_directory: Path | None, host: str | None) -> None:
         partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), config_directory
     ).wait_for_result()
     for line in reading.warnings:
-        click.echo(line)
+        click.echo(line, err=True)
     for file in reading.loaded_file_paths:
         click.echo(f"{file}: ok")

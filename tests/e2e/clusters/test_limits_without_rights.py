@@ -32,7 +32,7 @@ def test__machine_without_the_controller__member_runs__and_the_warning_is_at_the
     warning = f"{where}: members run without this limit: {found.cause}; {found.remedy}"
     checked = cluster.run("check", "-c", str(cluster.directory))
     assert checked.returncode == 0
-    assert warning in checked.stdout
+    assert warning in checked.stderr
     cluster.launch(wait_for=warning)
     cluster.wait_for_output("Job/1")
     pid = cluster.wait_for_member("Job/1", "serving")["pid"]

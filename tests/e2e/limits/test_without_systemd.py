@@ -66,7 +66,7 @@ def test__container__is_warned_of_each_obstacle__and_the_remedies_work() -> None
             return f"echo $$ > {group}/cgroup.procs; exec {container}"
 
         # The shell stays, as the first process of a container does.
-        check = shlex.join([*site.as_user, str(QUAESTOR), "check", "-c", str(site.folder)]) + "; true"
+        check = shlex.join([*site.as_user, str(QUAESTOR), "check", "-c", str(site.folder)]) + " 2>&1; true"
         assert "is mounted read-only" in shell(inside(check, mode="ro"))
         assert "has not got the memory controller" in shell(inside(check))
         (GROUPS / "cgroup.subtree_control").write_text("+memory")

@@ -95,5 +95,5 @@ def test__check_on_an_ascii_terminal__escapes_other_characters(folder: Path) -> 
     balancer = "agents: [{agentType: Worker, hostName: '\u65e5', ports: [2]}]\n"
     write(folder, f"clusterConfig: {{name: a}}\nagents: {agents}\n".encode(), balancer.encode())
     answer = check(folder, PYTHONIOENCODING="latin-1")
-    assert (answer.returncode, answer.stderr) == (0, b"")
-    assert b"\\u65e5:2 is not balanced" in answer.stdout
+    assert answer.returncode == 0
+    assert b"\\u65e5:2 is not balanced" in answer.stderr

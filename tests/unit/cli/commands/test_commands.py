@@ -68,7 +68,7 @@ def test__check__reports_keys_without_effect(quaestor: Cluster) -> None:
     file.write_text(file.read_text() + "    drainSeconds: 3\n")
     answer = quaestor.run("check", "-c", str(quaestor.directory))
     assert answer.returncode == 0
-    assert "agents[1].drainSeconds: has no effect on the built-in LoadBalancer" in answer.stdout
+    assert "agents[1].drainSeconds: has no effect on the built-in LoadBalancer" in answer.stderr
 
 
 @pytest.mark.parametrize("verb", ["check", "cluster"])
