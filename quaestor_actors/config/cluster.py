@@ -23,7 +23,7 @@ from quaestor_actors.config.checks.certificate import check_ca_file, check_clien
 from quaestor_actors.config.checks.cookie_file import check_cookie_file
 from quaestor_actors.config.checks.dependencies import check_dependencies
 from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates
-from quaestor_actors.config.checks.job import check_job_count, check_job_keys
+from quaestor_actors.config.checks.job import check_job_count, check_job_keys, warn_of_unknown_local_zone
 from quaestor_actors.config.checks.open_etcd import warn_of_exposed_etcd
 from quaestor_actors.config.checks.ports import (
     PortClaim,
@@ -39,6 +39,7 @@ from quaestor_actors.config.checks.process import (
     check_user,
     check_working_directory,
     locate_memory_and_cpu_limit_keys,
+    warn_of_missing_interpreter,
     warn_of_windows_paths,
 )
 from quaestor_actors.config.checks.registered_host import choose_registered_host, warn_of_loopback_registration
@@ -499,6 +500,7 @@ def _check_and_build_agent_spec(
     check_user(agent, report)
     check_rlimits(agent, report)
     warn_of_windows_paths(agent, report)
+    warn_of_unknown_local_zone(agent, environ, report)
     spec = build_agent_spec(
         agent,
         process_count=count,
@@ -520,6 +522,7 @@ def _check_and_build_agent_spec(
         missing_env_file=secrets.missing_file,
         limit_places=locate_memory_and_cpu_limit_keys(agent, report),
     )
+    warn_of_missing_interpreter(agent, spec, environ=environ, report=report)
     spec = with_resolved_release_directory(spec, directory, context.symlink_targets, is_one_off=is_one_off)
     if (risk := describe_second_process_risk(spec)) is not None:
         report.warn(agent.parsed_section.locate_key("executablePath"), "; ".join(risk))

@@ -12,7 +12,6 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.actors.messages.view import JobView, MemberView
-from quaestor_actors.adapters.machine.time_zone import load_time_zone
 from quaestor_actors.adapters.records.job_file import JobHistoryFile
 from quaestor_actors.core.agent import group as groups
 from quaestor_actors.core.agent.state import AgentState, Event
@@ -31,6 +30,7 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import JobSpec
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.time_zone import load_time_zone
 
 HISTORY_RETRY_INTERVAL_S = 2.0
 """The seconds to wait before a failed read or write of the job's history is retried."""

@@ -38,6 +38,7 @@ from quaestor_actors.errors import SpawnError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import find_replaced_cwd, find_retargeted_links, replace_symlinks_with_targets
+from quaestor_actors.util.interpreter import describe_missing_interpreter, suggest_interpreter_remedy
 from quaestor_actors.util.mounts import is_on_root_disk
 
 _UNINHERITED_VARIABLES = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_TAG_VARIABLE})
@@ -52,8 +53,6 @@ _SPEC_FIELDS_THAT_NEED_NO_FORK = frozenset(
 """The fields of `LaunchSpec` that need no fork. A start that sets any other field takes `_start_with_popen`."""
 _STDERR_FD = 2
 _SPAWN_POLL_INTERVAL_S = 0.01
-_MAX_SHEBANG_BYTES = 256
-"""The bytes of a script that the system reads at most to find its interpreter; see execve(2)."""
 _MAX_GROUPS = 65_536
 """The maximum number of groups that a user can have on Linux (NGROUPS_MAX)."""
 _DEFAULT_SHELL = "/bin/sh"
@@ -508,31 +507,8 @@ def _explain_missing_loader(path: str) -> str:
     """Explain why an existing program cannot be loaded: its interpreter or its loader is missing."""
     with contextlib.suppress(OSError):
         if missing := describe_missing_interpreter(path):
-            return f"{missing}; install that program, or correct the line"
+            return f"{missing}; {suggest_interpreter_remedy(missing)}"
     return f"{path} was built for another system, and its loader does not exist here; build it for this one"
-
-
-def describe_missing_interpreter(path: str) -> str:
-    """Return an error message if a script's `#!` interpreter does not exist, else an empty string.
-
-    Raises:
-        OSError: the script cannot be read, or it or its interpreter does not answer.
-    """
-    first = bounded.read_with_timeout(path, _read_first_line, path)
-    words = first.removeprefix(b"#!").split() if first.startswith(b"#!") else []
-    if not words or bounded.read_with_timeout(interpreter := os.fsdecode(words[0]), _is_existing_path, interpreter):
-        return ""
-    return f"there is no program {interpreter}, which the first line of {path} names"
-
-
-def _read_first_line(path: str) -> bytes:
-    with paths.open_regular_file(path) as program:
-        return program.read(_MAX_SHEBANG_BYTES).partition(b"\n")[0]
-
-
-def _is_existing_path(path: str) -> bool:
-    bounded.wait_for_file_system_response(path)
-    return os.path.exists(path)  # noqa: PTH110 - Path's raises where a directory may not be entered
 
 
 def _explain_preexec_error(spec: LaunchSpec) -> str:

@@ -12,7 +12,6 @@ import stat
 from dataclasses import replace
 
 from quaestor_actors.adapters.members.launching import (
-    describe_missing_interpreter,
     look_up_account,
     pin_paths_to_original_link_targets,
     require_responsive_paths,
@@ -22,6 +21,7 @@ from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.util import paths, ports
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.interpreter import describe_missing_interpreter
 
 
 def locate_executable(spec: AgentSpec) -> AgentSpec:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from quaestor_actors.config.keys.value_rules import MANUAL_SCHEDULE
+from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.core.keys.agent import JOB_ONLY_KEYS, SERVICE_ONLY_KEYS
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
+from quaestor_actors.util.time_zone import load_zone_of_tz_variable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.config.yaml.report import ConfigReport
@@ -56,4 +59,16 @@ def check_job_keys(agent: AgentSection, report: ConfigReport, *, is_one_off: boo
     if agent.floating_placement_settings is not None and agent.floating_placement_settings.count != 1:
         report.add_error(
             section.entries["floating"].find_child("count").value_place, "a floating job runs on one host; remove count"
+        )
+
+
+def warn_of_unknown_local_zone(agent: AgentSection, environ: Mapping[str, str], report: ConfigReport) -> None:
+    """Warn of a job whose times depend on a value of TZ that means no time zone."""
+    keys, value = agent.parsed_section.keys, environ.get("TZ", "")
+    is_in_local_time = keys.schedule not in {None, MANUAL_SCHEDULE} and keys.time_zone is None
+    if is_in_local_time and value and load_zone_of_tz_variable(value) is None:
+        report.warn(
+            agent.parsed_section.locate_key("schedule"),
+            f"TZ={format_safe_excerpt(value)} is no time zone that this machine knows, so its own zone counts; "
+            "correct TZ, or set timeZone",
         )

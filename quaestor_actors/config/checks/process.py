@@ -8,12 +8,14 @@ import pwd
 import re
 import resource
 import shlex
+from contextlib import suppress
 from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.windows import find_windows_paths, to_linux_path
+from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.core.etcd.advice import format_installation_advice
 from quaestor_actors.core.member.limits import CgroupController
@@ -22,6 +24,7 @@ from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import find_current_directory, replace_symlinks_with_targets
 from quaestor_actors.util.etcd_program import find_any_etcd
+from quaestor_actors.util.interpreter import describe_missing_interpreter, suggest_interpreter_remedy
 from quaestor_actors.util.paths import is_directory, is_file, make_absolute, require_responsive_file_system
 
 if TYPE_CHECKING:
@@ -29,6 +32,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
+    from quaestor_actors.core.spec import AgentSpec
 
 
 _ROOT_UID: Final = 0
@@ -191,6 +195,22 @@ def _list_program_candidates_in_path_var(search_path: str, name: str) -> list[st
 def _list_program_candidates_in_dirs(name: str, directories: Iterable[Path]) -> list[str]:
     found = [name] if name.startswith(os.sep) else [str(directory / name) for directory in directories]
     return list(dict.fromkeys(make_absolute(candidate) for candidate in found))
+
+
+def warn_of_missing_interpreter(
+    agent: AgentSection, spec: AgentSpec, *, environ: Mapping[str, str], report: ConfigReport
+) -> None:
+    """Warn of a script whose `#!` line names a program that the members would not find."""
+    if spec.executable is None or spec.places:
+        return
+    search_path = {**environ, **dict(spec.secrets), **dict(spec.environment)}.get("PATH", os.defpath)
+    # The member's user may be able to read the script.
+    with suppress(OSError):
+        if problem := describe_missing_interpreter(
+            spec.executable, directory=spec.working_directory, search_path=search_path
+        ):
+            message = f"{escape_unprintable(problem)}; {suggest_interpreter_remedy(problem)}"
+            report.warn(agent.parsed_section.locate_key("executablePath"), message)
 
 
 def warn_of_windows_paths(agent: AgentSection, report: ConfigReport) -> None:

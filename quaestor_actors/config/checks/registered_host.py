@@ -5,6 +5,7 @@ In a shared registry, `localhost` would mislead the other machines.
 
 from __future__ import annotations
 
+import ipaddress
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.location import is_loopback
@@ -36,11 +37,20 @@ def choose_registered_host(agent: AgentSection, own_host: str | None) -> str:
 def warn_of_loopback_registration(
     agents: Iterable[AgentSection], *, own_host: str | None, stores: Iterable[StoreSpec], report: ConfigReport
 ) -> None:
-    """Warn of agents that a shared registry would list under a loopback name, which other machines misread."""
+    """Warn of agents that a shared registry would list under a loopback name, or any registry under 0.0.0.0.
+
+    Other machines take both for themselves.
+    """
     is_shared = any(not is_loopback(host) for store in stores for host, _ in store.endpoints)
     for agent in agents:
         host = choose_registered_host(agent, own_host)
-        if is_shared and belongs_in_registry(agent) and is_loopback(host):
+        if belongs_in_registry(agent) and _is_wildcard(host):
+            report.warn(
+                agent.parsed_section.locate_key("hostName"),
+                f"clients would get {host} as the address of the members, which reaches no other machine; write the "
+                f"address by which they reach this one, and give {host} only to the program",
+            )
+        elif is_shared and belongs_in_registry(agent) and is_loopback(host):
             place = (
                 agent.parsed_section.entries["hostName"].value_place
                 if "hostName" in agent.parsed_section.entries
@@ -48,6 +58,13 @@ def warn_of_loopback_registration(
             )
             message = f"other machines would look for {host} on themselves; set hostName"
             report.warn(place, message)
+
+
+def _is_wildcard(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host.strip("[]")).is_unspecified
+    except ValueError:
+        return False
 
 
 def belongs_in_registry(agent: AgentSection) -> bool:

@@ -299,8 +299,10 @@ def _validate_schedule(text: str) -> str:
         first = find_next_scheduled_time(" ".join(fields), time.time(), UTC)
     except CronSimError as error:
         field = str(error).removeprefix("Bad ").replace("-", " ")
+        has_weekday_range = field == "day of week" and "-" in fields[-1]
+        hint = ", and a range ends on Sunday at the latest: fri-sun,mon" if has_weekday_range else ""
         raise _build_custom_message_error(
-            f"the {field} of '{format_safe_excerpt(text)}' is not valid; crontab(5) lists the values"
+            f"the {field} of '{format_safe_excerpt(text)}' is not valid; crontab(5) lists the values{hint}"
         ) from None
     except (ValueError, TypeError):
         # cronsim stumbles over endless numbers, and over steps of `#` and `L`.

@@ -33,7 +33,7 @@ It skips `${env:NAME}`, which belongs to log4j, PowerShell and others.
 """
 _MISTYPED_ENV_DEFAULT_PATTERN: Final = re.compile(r"(?<![${])\{env:(\w+)[:=|](?!-)([^{}]*)\}", re.ASCII | re.IGNORECASE)
 
-_COMMAND_KEYS: Final = frozenset({"commandlinearguments", "probecommand", "program"})
+_COMMAND_KEYS: Final = frozenset({"commandlinearguments", "probecommand", "stopcommand", "program"})
 """The configuration keys whose values are command lines, in which variable values must be quoted."""
 _UNCLOSED_SHELL_QUOTE_PATTERN: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?P<open>['"]).*|.""", re.DOTALL)
 
@@ -132,6 +132,10 @@ def _expand_variables_in_text(
     for found in _VARIABLE_PATTERN.finditer(text):
         filled, end = filled + text[end : found.start()], found.end()
         value = found["literal"] or _resolve_variable(found["name"], found["default"], look_up_variable, place, report)
+        if is_command and not value and found["default"] is None and _is_whole_word(filled, text[end:]):
+            name = format_safe_excerpt(found["name"])
+            remedy = f"write '{{env:{name}}}' in quotes for an empty argument, or {{env:{name}:-}} for none"
+            report.warn(place, f"the variable {name} is empty, so its argument is left out; {remedy}")
         filled += _quote_for_command_line(value, before=filled) if is_command and not found["literal"] else value
     return filled + text[end:]
 
@@ -157,6 +161,12 @@ def _resolve_variable(
         remedy = f"set it for the launcher, or write a default: {{env:{format_safe_excerpt(name)}:-VALUE}}"
         report.add_error(place, f"the variable {format_safe_excerpt(name)} is not set; {remedy}")
     return value or ""
+
+
+def _is_whole_word(before: str, after: str) -> bool:
+    """Return whether the text between two parts of a command line would be a word of its own."""
+    pieces = [found[0] for found in _UNCLOSED_SHELL_QUOTE_PATTERN.finditer(before)]
+    return (not pieces or pieces[-1].isspace()) and not after[:1].strip()
 
 
 def _quote_for_command_line(value: str, *, before: str) -> str:

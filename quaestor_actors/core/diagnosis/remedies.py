@@ -108,6 +108,10 @@ _GENERAL_REMEDIES = (
         "create or mount that directory, or correct `workingDirectory` of {agent}; it then starts by itself",
     ),
     (
+        r"the first line of .* ends with CRLF",
+        "save the script with LF line ends; {agent} then starts by itself",
+    ),
+    (
         r"there is no program .* which the first line",
         "install that program, or correct the first line of the script; {agent} then starts by itself",
     ),

@@ -10,6 +10,7 @@ cronsim reads the expression as Debian's cron does. The rules for daylight savin
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
@@ -18,6 +19,8 @@ from cronsim import CronSim
 CRON_FIELD_COUNT: Final = 5
 """The number of fields in a cron expression, without the seconds that may come first."""
 _HOURS_PER_DAY: Final = 24
+_RANGE_TO_SUNDAY_PATTERN: Final = re.compile(r"\b([1-7]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b(?=\S*$)", re.IGNORECASE)
+"""The pattern of a range of weekdays such as `sat-sun`. cronsim takes it only with 7 for Sunday."""
 
 
 def find_next_scheduled_time(schedule: str, after: float, zone: tzinfo) -> float | None:
@@ -28,6 +31,7 @@ def find_next_scheduled_time(schedule: str, after: float, zone: tzinfo) -> float
     """
     # With seconds, cronsim applies no rules of its own to daylight saving.
     expression = f"0 {schedule}" if len(schedule.split()) == CRON_FIELD_COUNT else schedule
+    expression = _RANGE_TO_SUNDAY_PATTERN.sub(r"\1-7", expression)
     start = datetime.fromtimestamp(int(after), zone)
     paced = CronSim(expression, start)
     if len(paced.hours) == _HOURS_PER_DAY:

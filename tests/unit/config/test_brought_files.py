@@ -103,6 +103,20 @@ def test__default_without_its_dash__stays_text_with_a_warning(tmp_path):
     assert warning.endswith("{env:A:1} is not replaced (did you mean {env:A:-1}?)")
 
 
+@pytest.mark.parametrize(
+    ("command", "words", "warns"),
+    [
+        ("-a {env:E} -b", ["-a", "-b"], True),
+        ("{env:E}", [], True),
+        ("-a {env:E:-} '{env:E}' -b={env:E} {env:E}c 'd {env:E} '", ["-a", "", "-b=", "c", "d  "], False),
+    ],
+)
+def test__empty_variable__is_a_warning_where_an_argument_gets_lost(tmp_path, command, words, warns):
+    loaded = load(tmp_path, f'{WEB}    commandLineArguments: "{command}"\n', environ={"E": ""})
+    assert shlex.split(loaded.spec.agents[0].arguments) == words
+    assert ["E is empty, so its argument is left out" in each for each in loaded.warnings] == [True] * warns
+
+
 # agentDefaults
 
 DEFAULTS = """
@@ -332,6 +346,7 @@ def test__keys_of_a_job__are_read_in_any_spelling(tmp_path):
         ("schedule: '* * *'", "expected minute, hour, day, month and weekday"),
         ("schedule: '0 0 30 2 *'", "the day of month of"),
         ("schedule: '0 0 */20 2 1#5'", "names a day that never comes"),
+        ("schedule: '0 0 * * fri-mon'", "the day of week of .*: fri-sun,mon"),
         ("schedule: '@reboot'", "restart: temporary"),
         ("schedule: manual\n    timeZone: Europe/Berlim", "did you mean Europe/Berlin"),
         ("schedule: manual\n    timeZone: ../../etc/passwd", "expected a time zone"),
@@ -343,6 +358,16 @@ def test__keys_of_a_job__are_read_in_any_spelling(tmp_path):
 def test__wrong_key_of_a_job__is_one_fault(tmp_path, keys, message):
     (fault,) = faults(tmp_path, f"{WEB}    {keys}\n")
     assert re.search(message, fault), fault
+
+
+def test__value_of_tz_that_is_no_zone__is_a_warning_for_the_jobs_that_use_it(tmp_path):
+    text = (
+        "agentDefaults: {executablePath: /bin/sh}\n"
+        "agents: {a: {schedule: '@daily'}, b: {schedule: '@daily', timeZone: UTC}, c: {schedule: manual}, d: }"
+    )
+    (warning,) = load(tmp_path, text, environ={"TZ": "Europe/Berlim"}).warnings
+    assert "agents.a.schedule: TZ=Europe/Berlim is no time zone" in warning
+    assert not load(tmp_path, text, environ={"TZ": "JST-9"}).warnings
 
 
 def test__example_of_the_manual__is_a_job(tmp_path):

@@ -66,3 +66,13 @@ def test__leaps_of_the_clock__keep_a_few_periods():
         periods = coverage.mark_schedule_handled_until_now(periods, year * 3e7, first_open=(year - 1) * 3e7)
     assert len(periods) == 8
     assert coverage.find_time_schedule_is_handled_until(periods, 19 * 3e7 - 3600) == 19 * 3e7
+
+
+@pytest.mark.parametrize(
+    ("written", "days"),
+    [("sat-sun", "6,0"), ("Mon-SUN", "*"), ("1,5-0", "1,5,6,0"), ("fri-sun/2", "5,0"), ("sun-sun", "0"), ("0-0", "0")],
+)
+def test__range_of_weekdays__may_end_on_sunday(written, days):
+    for after in range(1_800_000_000, 1_800_700_000, 86_400):
+        found = find_next_scheduled_time(f"0 6 * * {written}", after, BERLIN)
+        assert found == find_next_scheduled_time(f"0 6 * * {days}", after, BERLIN)

@@ -1,0 +1,66 @@
+"""Finds out whether the interpreter that the `#!` line of a script names exists."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import PurePath
+from typing import Final
+
+from quaestor_actors.util import bounded, paths
+
+_MAX_SHEBANG_BYTES: Final = 256
+"""The bytes of a script that the system reads at most to find its interpreter; see execve(2)."""
+_SHEBANG_PATTERN: Final = re.compile(r"#![ \t]*(?P<interpreter>[^ \t\0]+)[ \t]*(?P<argument>[^\0]*?)[ \t]*")
+_ENV_PROGRAM_PATTERN: Final = re.compile(r"-S\s*(\w[\w.+-]*)(?:\s.*)?|([^-=][^=]*)")
+"""The pattern of an argument of `env` that plainly names a program. Without `-S`, all of it is the name."""
+
+
+def describe_missing_interpreter(path: str, *, directory: str | None = None, search_path: str | None = None) -> str:
+    """Return an error message if a script's `#!` interpreter does not exist, else an empty string.
+
+    Args:
+        path: the script, or any other program.
+        directory: the directory in which it would run, or None for the current one.
+        search_path: its PATH, in which `#!/usr/bin/env NAME` searches, or None to check only `env` itself.
+
+    Raises:
+        OSError: the script cannot be read, or it or its interpreter does not answer.
+    """
+    found = _SHEBANG_PATTERN.fullmatch(os.fsdecode(bounded.read_with_timeout(path, _read_first_line, path)))
+    if found is None:
+        return ""
+    program = found["interpreter"]
+    exists = _is_found(PurePath(directory or "", program))
+    through_env = _ENV_PROGRAM_PATTERN.fullmatch(found["argument"]) if PurePath(program).name == "env" else None
+    if exists and through_env is not None and search_path is not None:
+        program = through_env[1] or through_env[2]
+        exists = any(_is_found(PurePath(directory or "", each, program)) for each in search_path.split(os.pathsep))
+    if exists:
+        return ""
+    if program.endswith("\r"):
+        return f"the first line of {path} ends with CRLF, so its CR counts as a part of the interpreter's name"
+    return f"there is no program {program}, which the first line of {path} names"
+
+
+def suggest_interpreter_remedy(problem: str) -> str:
+    """Return the remedy for a message of `describe_missing_interpreter`."""
+    is_crlf = problem.startswith("the first line")
+    return "save it with LF line ends" if is_crlf else "install that program, or correct the line"
+
+
+def _read_first_line(path: str) -> bytes:
+    if path.endswith(".py") and not os.access(path, os.X_OK):
+        # quaestor's own Python runs such a file, whatever its first line says.
+        return b""
+    with paths.open_regular_file(path) as program:
+        return program.read(_MAX_SHEBANG_BYTES).partition(b"\n")[0]
+
+
+def _is_found(program: PurePath) -> bool:
+    return bounded.read_with_timeout(program, _is_existing_path, str(program))
+
+
+def _is_existing_path(path: str) -> bool:
+    bounded.wait_for_file_system_response(path)
+    return os.path.exists(path)  # noqa: PTH110 - Path's raises where a directory may not be entered
