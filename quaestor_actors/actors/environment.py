@@ -25,6 +25,7 @@ from quaestor_actors.adapters.members.cpu_waits import measure_longest_cpu_wait_
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess, measure_own_busy_s, read_activity
 from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.core.agent.launch import LaunchSpec
+from quaestor_actors.core.member.process_tags import Orphan
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import ports
@@ -63,6 +64,9 @@ class ProcessOperations(Protocol):
     def signal_group(self, watched: WatchedProcess, number: signal.Signals) -> None:
         """Send a signal to a process and its process group."""
 
+    def send_stop_signal(self, watched: WatchedProcess, number: signal.Signals, target: str) -> None:
+        """Ask a member to exit, also if it is suspended."""
+
     def reap(self, watched: WatchedProcess) -> ProcessExit:
         """Clean up after a member's process has ended, and return how it ended.
 
@@ -75,11 +79,8 @@ class ProcessOperations(Protocol):
     def find_tagged(self, prefix: str) -> dict[ProcessId, str]:
         """Return the member processes whose environment tag has this prefix, each with the rest of its tag."""
 
-    def find_remains(self, prefix: str) -> dict[ProcessId, str]:
-        """Return the orphans of the members whose environment tag starts with this prefix.
-
-        Each orphaned process is mapped to the part of its tag that follows the prefix.
-        """
+    def list_orphans(self) -> list[Orphan]:
+        """Return the processes that any member has started, and that have outlived it or left its session."""
 
     def is_tagged(self, process: ProcessId, prefix: str) -> bool:
         """Return whether a process is a member whose environment tag has this prefix."""

@@ -79,7 +79,12 @@ def build_agent_spec(
         probe=_build_probe_spec(keys, environ=environ),
         depends_on=depends_on,
         restart=_build_restart_spec(keys),
-        stop=build_spec(StopSpec, keys),
+        stop=build_spec(
+            StopSpec,
+            keys,
+            signal_target=keys.stop_signal_target.value,
+            waits_without_load_report="drainSeconds" in agent.parsed_section.entries and bool(keys.service_names),
+        ),
         recycling=build_spec(RecyclingSpec, keys),
         job=build_spec(JobSpec, keys, schedule=None if keys.schedule == MANUAL_SCHEDULE else keys.schedule)
         if is_job

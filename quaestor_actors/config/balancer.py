@@ -86,6 +86,7 @@ _PROBE_KEYS = frozenset(
         "probeTimeoutSeconds",
         "failureThreshold",
         "maxBusySeconds",
+        "watchdogSeconds",
     }
 )
 

@@ -24,6 +24,7 @@ from quaestor_actors.config.checks.cookie_file import check_cookie_file
 from quaestor_actors.config.checks.dependencies import check_dependencies
 from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates
 from quaestor_actors.config.checks.job import check_job_count, check_job_keys, warn_of_unknown_local_zone
+from quaestor_actors.config.checks.member_values import check_member_placeholders
 from quaestor_actors.config.checks.open_etcd import warn_of_exposed_etcd
 from quaestor_actors.config.checks.ports import (
     PortClaim,
@@ -43,7 +44,11 @@ from quaestor_actors.config.checks.process import (
     warn_of_windows_paths,
 )
 from quaestor_actors.config.checks.registered_host import choose_registered_host, warn_of_loopback_registration
-from quaestor_actors.config.checks.supervision import check_auto_shutdown, check_restart_keys
+from quaestor_actors.config.checks.supervision import (
+    check_auto_shutdown,
+    check_restart_keys,
+    warn_of_drain_without_discovery,
+)
 from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.env_files import EnvFileReader
 from quaestor_actors.config.etcd_data import EtcdDataLocator
@@ -460,9 +465,11 @@ def _build_agent_specs(
         check_job_keys(agent, context.report, is_one_off=agent.agent_type in one_off)
         if not agent.is_builtin_balancer:
             reject_misplaced_etcd_keys(agent, context.report, may_be_pinned=True)
+            check_member_placeholders(agent, context.report)
         if not agent.is_builtin_balancer and "schedule" not in agent.parsed_section.entries:
             check_restart_keys(agent, context.report)
             check_probe_keys(agent, context.report)
+            warn_of_drain_without_discovery(agent, context.report)
         # Every host uses etcd, so every specification has its agent, even where etcd does not run.
         if agent.runs_on_this_host or agent.agent_type == KEY_VALUE_STORE:
             spec = _check_and_build_agent_spec(

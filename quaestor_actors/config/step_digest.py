@@ -39,6 +39,7 @@ def compute_one_off_step_digest(keys: AgentKeys, spec: AgentSpec, *, cluster: st
         sorted(spec.environment),
         sorted(spec.secrets),
         spec.user,
+        *spec.member_values[:1],
     )
     return hashlib.pbkdf2_hmac(
         "sha256", ascii(started_with).encode(), ascii(cluster).encode(), _PBKDF2_ITERATIONS, 16

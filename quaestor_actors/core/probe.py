@@ -26,8 +26,15 @@ class ProbeKind(StrEnum):
     """A check that an HTTP GET is answered with a status from 200 to 399."""
     EXEC = "exec"
     """A check that runs a command, which must exit with code 0."""
+    NOTIFY = "notify"
+    """No check from outside: the member says how it is, by systemd's readiness protocol."""
     NONE = "none"
     """No check: a member serves as long as its process lives."""
+
+    @property
+    def is_run_by_prober(self) -> bool:
+        """Whether the check reaches a process from outside, and so could also check a foreign one on a port."""
+        return self not in {ProbeKind.NOTIFY, ProbeKind.NONE}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,7 +45,7 @@ class ProbeSpec:
     path: str = "/"
     """The path that an `http` check requests, on the member's own port."""
     command: str = ""
-    """The command of an `exec` check, split as in a shell. It may contain `{HostName}` and `{Port}`."""
+    """The command of an `exec` check, split as in a shell. It may contain placeholders."""
     interval_s: float | None = None
     """The seconds between two health checks, or None for the cluster's `heartbeat_interval_s`."""
     timeout_s: float | None = None
@@ -50,6 +57,8 @@ class ProbeSpec:
     """
     busy_s: float = 600.0
     """The seconds for which a busy member may leave `grpc` checks unanswered before it is unhealthy."""
+    watchdog_s: float = 0.0
+    """The longest time between two `WATCHDOG=1` of a member with a `notify` check, or 0 if it need not send any."""
 
 
 def can_distinguish_processes(probe: ProbeSpec, environment: Iterable[tuple[str, str]]) -> bool:

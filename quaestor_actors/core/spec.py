@@ -18,6 +18,7 @@ from quaestor_actors.core import environment
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.placeholders import MEMBER_NUMBER_PLACEHOLDER, has_placeholder
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 
@@ -65,6 +66,14 @@ class ShutdownAction(StrEnum):
     """The members keep running, and the next start of the cluster adopts them."""
     KILL = "kill"
     """The members get the stop signal, and then SIGKILL if they have not exited by the deadline."""
+
+
+class StopSignalTarget(StrEnum):
+    """The processes of a member that get the stop signal."""
+
+    GROUP = "group"
+    MAIN = "main"
+    """Only the process that the cluster has started. The rest of its group is killed when it has ended."""
 
 
 class ApplyChanges(StrEnum):
@@ -150,6 +159,8 @@ class RestartSpec:
 
     All members count for this rule; there is no `significant` setting for single members.
     """
+    normal_exit_codes: tuple[int, ...] = ()
+    """The exit codes that count as a normal end, besides 0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -165,6 +176,12 @@ class StopSpec:
     """
     deadline_s: float | None = None
     """The seconds from the stop signal to SIGKILL, or None for the cluster's `shutdown_deadline_s`."""
+    signal_target: str = StopSignalTarget.GROUP.value
+    """The value of a `StopSignalTarget`. It is plain text, because a running launcher may not know that class."""
+    command: str = ""
+    """The command that is run in place of the signal, split as in a shell; empty if there is none."""
+    waits_without_load_report: bool = False
+    """Whether a member that reports no load stays for all of `drain_s` after it has left discovery."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -188,6 +205,8 @@ class RecyclingSpec:
     """
     settle_s: float = 5.0
     """The seconds that the first member with a changed specification must serve before the others follow."""
+    rollout_delay_s: float = 0.0
+    """The seconds that a new process must have served before another member is replaced."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -264,10 +283,10 @@ class AgentSpec:
     arguments: str = ""
     """The program's arguments as one string, which is split as a shell does.
 
-    `{HostName}` and `{Port}` stand for the member's own host name and port.
+    It may contain the placeholders of `core.placeholders`.
     """
     environment: tuple[tuple[str, str], ...] = field(default=(), repr=False)
-    """The members' environment variables, in which `{HostName}` and `{Port}` are replaced.
+    """The members' environment variables, in which placeholders are replaced.
 
     They may hold secrets, so no log has them.
     """
@@ -385,6 +404,19 @@ class AgentSpec:
 
     The search may then find another path than the one in `executable`.
     """
+    member_values: tuple[str, ...] = ()
+    """The value of `{MemberValue}` for each member, in the order of their numbers; empty if they have none."""
+
+    @property
+    def has_distinct_members(self) -> bool:
+        """Whether each member is started with a value of its own, such as a GPU or a shard."""
+        texts = (self.arguments, *(value for _, value in self.environment))
+        return bool(self.member_values) or has_placeholder(MEMBER_NUMBER_PLACEHOLDER, texts)
+
+    @property
+    def runs_each_member_once(self) -> bool:
+        """Whether all processes of a member must have ended before its next process starts."""
+        return self.never_run_twice or (not self.recycling.max_surge and self.has_distinct_members)
 
     @property
     def is_builtin_balancer(self) -> bool:
@@ -401,6 +433,10 @@ class AgentSpec:
         """The number of each of the agent's members on this host, by the member's name."""
         numbers = range(1, self.process_count + 1) if self.numbers is None else self.numbers
         return {str(MemberName.build(self.agent_type, number)): number for number in numbers}
+
+    def find_member_value(self, number: int) -> str | None:
+        """Return the value of `{MemberValue}` for a member, or None if it has none."""
+        return self.member_values[number - 1] if number <= len(self.member_values) else None
 
     def token(self, number: int) -> int | None:
         """Return the fencing token of a member, or None if it does not float or must not run on this host."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quaestor_actors.core.agent.known_programs import detect_single_instance_image, detect_single_instance_program
-from quaestor_actors.core.placeholders import fill_address_placeholders
+from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 from quaestor_actors.importing.references import has_placeholders
 from quaestor_actors.importing.source import SourceFiles, SourceLine
@@ -186,7 +186,7 @@ class ImportResult:
                 if key in agent.config_keys
             }
             for name, entry in (commands | agent.environment_variables).items():
-                if (text := str(entry.value)) != fill_address_placeholders(text, host_name="", port=None):
+                if (text := str(entry.value)) != fill_placeholders(text, host_name="", port=None):
                     agent.add_warning(entry.origin or agent.origin, name, "quaestor replaces its {Port} and {HostName}")
 
     def resolve_dependencies(self) -> None:

@@ -25,8 +25,9 @@ from pathlib import Path
 
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
 from quaestor_actors.core.agent.launch import LaunchSpec
+from quaestor_actors.core.member.process_tags import Orphan
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.core.spec import AgentSpec, StopSignalTarget
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.testing.clock import FakeClock
 from quaestor_actors.util.ports import ListeningProcess
@@ -234,6 +235,8 @@ class FakeProcesses:
     ) -> WatchedProcess:
         """Start a fake member process in its own session. It listens on its port at once.
 
+        With `main_pid` in the spec, it is a command that belongs to the member with that pid, and does not listen.
+
         Raises:
             SpawnError: There is no executable, or the test has set an error.
         """
@@ -242,8 +245,11 @@ class FakeProcesses:
             raise SpawnError(f"no executable; set executablePath of agent {spec.agent_type}")
         if self.spawn_faults:
             raise SpawnError(f"{self.spawn_faults.pop(0)}: {spec.executable}")
-        process = self.start(spec.agent_type, port=port, tag=member, is_child=True)
-        self.on_spawn(process)
+        is_command = isinstance(spec, LaunchSpec) and spec.main_pid is not None
+        process = self.start(spec.agent_type, port=None if is_command else port, tag=member, is_child=True)
+        process.is_forked = is_command
+        if not is_command:
+            self.on_spawn(process)
         return self._open_pidfd(process)
 
     def start_ticks(self, pid: int) -> int | None:
@@ -288,6 +294,12 @@ class FakeProcesses:
             if each.group == watched.process.pid and each.is_alive:
                 self.send(each, number)
 
+    def send_stop_signal(self, watched: WatchedProcess, number: signal.Signals, target: str) -> None:
+        """Send a signal to a member's group, or with the target `main` to its process, and resume it if it hangs."""
+        (self.kill if target == StopSignalTarget.MAIN else self.signal_group)(watched, number)
+        if self.is_stopped(watched.process.pid):
+            self.signal_group(watched, signal.SIGCONT)
+
     def reap(self, watched: WatchedProcess) -> ProcessExit:
         """Kill the rest of an ended member's group, close its descriptor, and return how the member ended."""
         process = self._get_process(watched)
@@ -324,6 +336,10 @@ class FakeProcesses:
         return {
             each.id: each.tag.removeprefix(prefix) for each in self._list_tagged_group_leaders(prefix) if each.is_forked
         }
+
+    def list_orphans(self) -> list[Orphan]:
+        """Return the orphans of all members."""
+        return [Orphan(process=process, environment_tag=tag) for process, tag in self.find_remains("").items()]
 
     def is_tagged(self, process: ProcessId, prefix: str) -> bool:
         """Return whether a process leads a session and has an environment tag with this prefix.

@@ -92,29 +92,24 @@ class MemberStarter:
     def end_orphans(self, effect: EndOrphans) -> None:
         """End the orphaned processes of a stopped member.
 
-        With `neverRunTwice`, they are searched for at once.
+        If it must never run twice, they are searched for at once.
         """
         if self._agent_specs.plan.spec.never_run_twice and effect.incarnation is None:
-            self._signal_orphans(effect.member_id, signal.SIGKILL if effect.force else self._agent_specs.stop_signal)
+            number = signal.SIGKILL if effect.force else self._agent_specs.stop_signal
+            self._orphan_cleaner.signal_orphans_now(effect.member_id, number)
         else:
             self._orphan_cleaner.request_cleanup(effect)
 
-    def _signal_orphans(self, member_id: str, number: signal.Signals) -> None:
-        for process in self._processes.find_orphans(member_id):
-            if process.pid not in self._orphan_cleaner.signalled_pids:
-                self._orphan_cleaner.end_orphan(member_id, process, number)
-
     def _defer_start_for_orphans(self, effect: SpawnProcess, spec: AgentSpec) -> StartDeferred | None:
-        """If a member has `neverRunTwice`, stop its orphans, and defer its start until they have ended."""
-        if not spec.never_run_twice or effect.member_id != strip_successor_suffix(effect.member_id):
+        """Defer a member's start until its stop command has ended, and its orphans if it must never run twice."""
+        name, runs_once = effect.member_id, spec.runs_each_member_once
+        if not (runs_once or spec.stop.command) or name != strip_successor_suffix(name):
             return None
-        if not self._orphan_cleaner.signalled_pids:
-            self._signal_orphans(effect.member_id, signal.Signals[spec.stop.signal])
-        if not self._orphan_cleaner.signalled_pids:
+        if runs_once and self._orphan_cleaner.find_ending_orphan(name) is None:
+            self._orphan_cleaner.signal_orphans_now(name, signal.Signals[spec.stop.signal])
+        if (orphan := self._orphan_cleaner.find_ending_orphan(name)) is None:
             return None
-        waits = (
-            f"waits for the end of pid {self._orphan_cleaner.signalled_pids[0]}, which its previous process has left"
-        )
+        waits = f"waits for the end of pid {orphan.pid}, which its previous process has left"
         return StartDeferred(incarnation=effect.incarnation, reason=waits, extra_time_s=ORPHAN_SIGKILL_DELAY_S)
 
     def _decide_floating_one_off_start(self, effect: SpawnProcess, spec: AgentSpec) -> MemberEvent | None:

@@ -5,15 +5,14 @@ Effects are performed in order, each by the part of the supervisor that owns its
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Sequence
 from typing import assert_never
 
 from quaestor_actors.actors.agent.deferred_starts import MemberStarter, ResultsBySpawnEffect
 from quaestor_actors.actors.agent.member_probes import MemberProbes
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
+from quaestor_actors.actors.agent.member_stops import MemberStopper
 from quaestor_actors.actors.agent.registrations import AgentRegistrations
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.agent.state_recorder import AgentStateAndEventWriter
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.agent.state import AgentState, MemberEventReported
@@ -43,20 +42,20 @@ class MemberEffectDispatcher:
     def __init__(
         self,
         owner: TreeActor,
-        specs: AgentSpecifications,
         starts: MemberStarter,
         processes: MemberProcesses,
         recorder: AgentStateAndEventWriter,
         probes: MemberProbes,
         registrations: AgentRegistrations,
+        stopper: MemberStopper,
     ) -> None:
         self._supervisor = owner
-        self._agent_specs = specs
         self._member_starter = starts
         self._processes = processes
         self._state_recorder = recorder
         self._probes = probes
         self._registrations = registrations
+        self._member_stopper = stopper
 
     def perform_effects(
         self, effects: Sequence[Effect], group: AgentState, spawn_results: ResultsBySpawnEffect
@@ -79,15 +78,13 @@ class MemberEffectDispatcher:
         others = [effect for effect in effects if not isinstance(effect, SpawnProcess)]
         return facts + [fact for effect in others if (fact := self._perform_effect(effect, group)) is not None]
 
-    def _perform_effect(self, effect: Effect, group: AgentState) -> MemberEventReported | None:  # noqa: C901 - a table
+    def _perform_effect(self, effect: Effect, group: AgentState) -> MemberEventReported | None:
         """Perform one effect, and return its immediate outcome, or None if it has none."""
         match effect:
             case SpawnProcess():
                 return self._member_starter.start(effect, group)
-            case TerminateProcess():
-                self._signal_member(effect, self._agent_specs.stop_signal)
-            case KillProcess():
-                self._signal_member(effect, signal.SIGKILL)
+            case TerminateProcess() | KillProcess():
+                self._end_process(effect, group)
             case EndOrphans():
                 self._member_starter.end_orphans(effect)
             case PromoteSuccessor():
@@ -107,10 +104,13 @@ class MemberEffectDispatcher:
                 assert_never(effect)
         return None
 
-    def _signal_member(self, effect: TerminateProcess | KillProcess, number: signal.Signals) -> None:
+    def _end_process(self, effect: TerminateProcess | KillProcess, group: AgentState) -> None:
         # The registry is told first: clients must not find a member that ends.
         self._supervisor.flush_messages()
-        self._processes.signal(effect.member_id, effect.process, number)
+        if isinstance(effect, KillProcess):
+            self._processes.kill(effect.member_id, effect.process)
+        else:
+            self._member_stopper.ask_to_exit(effect, group)
 
     def _switch_to_successor(self, name: str, group: AgentState) -> None:
         """Promote a member's successor process to be the member."""

@@ -158,18 +158,19 @@ class MemberLogFiles:
 
     def prepare_log(self, member_id: str) -> Path:
         """Return the log file for a member that is about to start."""
-        path = self._get_log_path(member_id)
+        path = self.get_log_path(member_id)
         self._log_sizes_at_process_start[member_id] = rotation.read_file_size(path)
         self._adopted_members.discard(member_id)
         return path
 
-    def _get_log_path(self, member_id: str) -> Path:
+    def get_log_path(self, member_id: str) -> Path:
+        """Return the log file of a member."""
         return build_log_path(self._directory, strip_successor_suffix(member_id))
 
     def stat_log(self, member_id: str) -> os.stat_result | None:
         """Return the `stat` result of a member's log file, or None if the file does not exist."""
         try:
-            return paths.stat(self._get_log_path(member_id))
+            return paths.stat(self.get_log_path(member_id))
         except OSError:
             return None
 
@@ -182,7 +183,7 @@ class MemberLogFiles:
             found: the status of the file when the process was started; None: the current status.
         """
         self.untrack_output(member_id)
-        path = self._get_log_path(member_id)
+        path = self.get_log_path(member_id)
         file = self._files[member_id] = MemberLogFile(path, process, found)
         if member_id == strip_successor_suffix(member_id):
             self._resume_polling(member_id, file)
@@ -231,7 +232,7 @@ class MemberLogFiles:
             self._check_log_file(member_id, file)
         return EndedProcessOutput(
             self._directory,
-            self._get_log_path(member_id),
+            self.get_log_path(member_id),
             self._log_sizes_at_process_start[member_id],
             file,
             is_adopted=member_id in self._adopted_members,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.prober import (
@@ -21,6 +23,7 @@ from quaestor_actors.core.member.state import (
     SupervisedMember,
     strip_successor_suffix,
 )
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.states import MemberState
 
@@ -28,13 +31,19 @@ from quaestor_actors.core.states import MemberState
 class MemberProbes:
     """Asks the prober actor to watch the health and idleness of one agent's members."""
 
-    def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
+    def __init__(
+        self,
+        owner: TreeActor,
+        specs: AgentSpecifications,
+        report_notified_health: Callable[[SupervisedMember, AgentState], MemberEventReported],
+    ) -> None:
         """Create the object without a prober.
 
         Nothing is sent until a prober is attached.
         """
         self._supervisor = owner
         self._agent_specs = specs
+        self._report_notified_health = report_notified_health
         self._prober: ProberAvailable | None = None
         self._members_sharing_port_with_successor: set[str] = set()
         """The members that share their port with their successor.
@@ -67,7 +76,7 @@ class MemberProbes:
             for each in update.changes
         ]
         idle = [
-            _build_member_idle_event(each.member_id, each.incarnation, mask(each.detail))
+            _build_member_idle_event(each.member_id, each.incarnation, mask(each.detail), is_observed=each.is_observed)
             for each in update.idle_members
         ]
         return [*health, *idle]
@@ -99,8 +108,8 @@ class MemberProbes:
     def start_probe(self, member_id: str, group: AgentState) -> MemberEventReported | None:
         """Ask the prober to check a member's health.
 
-        If the member's configuration has no health check, return an event that reports the member as serving. Otherwise
-        return None.
+        If the member has no health check, or notifies its supervisor, return an event with its health. Otherwise return
+        None.
         """
         member, own = group.find_process(member_id), group.members.get(strip_successor_suffix(member_id))
         if member is None:
@@ -109,7 +118,10 @@ class MemberProbes:
         if own is not None and own is not member and group.is_port_shared_within_member(own):
             # From now on a connection to the port may reach either process.
             self._watch_health(own, group)
-        if self._agent_specs.select_probe_plan(member, group).probe.kind is not ProbeKind.NONE:
+        kind = self._agent_specs.select_probe_plan(member, group).probe.kind
+        if kind is ProbeKind.NOTIFY and member.process is not None:
+            return self._report_notified_health(member, group)
+        if kind is not ProbeKind.NONE:
             return None
         health = HealthReported(incarnation=member.incarnation, health=Health.SERVING, detail="its process runs")
         return MemberEventReported(member_id=member_id, fact=health)
@@ -120,11 +132,13 @@ class MemberProbes:
         If the member reports no load, return an event that reports it as idle at once.
         """
         plan = self._agent_specs.select_probe_plan(member, group)
-        if plan.probe.kind is not ProbeKind.GRPC or not plan.service_names or member.port is None:
-            return _build_member_idle_event(member.member_id, member.incarnation, "it reports no load")
         if group.is_port_shared_within_member(member):
             # New connections still reach it until it closes the port, which only the signal makes it do.
             return _build_member_idle_event(member.member_id, member.incarnation, "its successor has the same port")
+        if plan.probe.kind is not ProbeKind.GRPC or not plan.service_names or member.port is None:
+            return _build_member_idle_event(
+                member.member_id, member.incarnation, "it reports no load", is_observed=False
+            )
         self._send_to_prober(
             WatchIdleness(member_id=member.member_id, incarnation=member.incarnation, port=member.port, plan=plan)
         )
@@ -154,18 +168,20 @@ class MemberProbes:
             or member.port is None
         ):
             return None
-        if (plan := self._agent_specs.select_probe_plan(member, group)).probe.kind is ProbeKind.NONE:
-            # The first health check of the agent is on trial.
+        if not (plan := self._agent_specs.select_probe_plan(member, group)).probe.kind.is_run_by_prober:
+            # It notifies its supervisor, or the first health check of the agent is on trial.
             return None
         shares_port = group.is_port_shared_within_member(member)
         if shares_port:
             self._members_sharing_port_with_successor.add(strip_successor_suffix(member.member_id))
+        number = MemberName.parse(strip_successor_suffix(member.member_id)).number
         return WatchMember(
             member_id=member.member_id,
             incarnation=member.incarnation,
             port=member.port,
             plan=plan,
             process=member.process if shares_port else None,
+            member_value=self._agent_specs.select_running_member_spec(member, group).find_member_value(number),
         )
 
     def _send_to_prober(self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember) -> None:
@@ -173,5 +189,8 @@ class MemberProbes:
             self._supervisor.send(self._prober.prober, request)
 
 
-def _build_member_idle_event(member_id: str, incarnation: int, detail: str) -> MemberEventReported:
-    return MemberEventReported(member_id=member_id, fact=ProcessBecameIdle(incarnation=incarnation, detail=detail))
+def _build_member_idle_event(
+    member_id: str, incarnation: int, detail: str, *, is_observed: bool = True
+) -> MemberEventReported:
+    fact = ProcessBecameIdle(incarnation=incarnation, detail=detail, is_observed=is_observed)
+    return MemberEventReported(member_id=member_id, fact=fact)

@@ -37,7 +37,7 @@ from quaestor_actors.core.member.state import (
     to_successor_id,
 )
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
+from quaestor_actors.core.probe import can_distinguish_processes
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, Slot
 from quaestor_actors.core.states import MemberState
@@ -72,6 +72,7 @@ class MemberProcesses:
         log_directory: Path,
         ring: EventRecorder,
         tag: str,
+        open_notify_socket: Callable[[str, float], Mapping[str, str]],
     ) -> None:
         """Create the object without any processes.
 
@@ -83,7 +84,9 @@ class MemberProcesses:
             ring: the agent's events.
             tag: the agent's part of its members' environment tags, unique on this machine: the path of its state file.
                 The file `floating.term` in the same directory says which floating members this host may run.
+            open_notify_socket: see `MemberNotifications.open_socket`.
         """
+        self._open_notify_socket = open_notify_socket
         self._agent_specs = specs
         self._cached_launch_spec: tuple[AgentSpec, LaunchSpec] | None = None
         """A cached pair of an agent's specification and the launch settings that were built from it.
@@ -105,8 +108,6 @@ class MemberProcesses:
         """The new processes whose logs are not tracked yet, with each log's `stat` result, by member id."""
         self._killed_members: set[str] = set()
         """The members to which this supervisor has sent SIGKILL."""
-        self._last_environment_tags: dict[str, str] = {}
-        """The environment tag of each member's last process."""
 
     @property
     def _spec(self) -> AgentSpec:
@@ -138,14 +139,22 @@ class MemberProcesses:
             to_successor_id(name) if name == effect.member_id else name, launch, spec, port
         ):
             return self._handle_taken_port(effect, port, others)
-        environment_tag = self._last_environment_tags[name] = f"{self._agent_tag} {name} {effect.incarnation} {port}"
+        environment_tag = f"{self._agent_tag} {name} {effect.incarnation} {port}"
+        environment = self._build_environment(name, launch)
+        try:
+            if launch.has_notify_socket:
+                environment = {**environment, **self._open_notify_socket(environment_tag, launch.watchdog_s)}
+        except OSError as error:
+            return SpawnFailed(
+                incarnation=effect.incarnation, reason=f"cannot open its notify socket: {error.strerror}"
+            )
         group = self._create_control_group(name, launch, environment_tag) if spec.has_limits else None
         try:
             watched = self._env.processes.spawn(
                 launch if group is None else replace(launch, control_group=str(group)),
                 member=environment_tag,
                 port=port,
-                environment=self._build_environment(name, launch),
+                environment=environment,
                 log_path=self._log_files.prepare_log(effect.member_id),
             )
         except SpawnError as error:
@@ -233,7 +242,7 @@ class MemberProcesses:
             self._env.ports.holder_of(port),
             strip_successor_suffix(effect.member_id) != effect.member_id,
         )
-        if self._spec.probe.kind is ProbeKind.NONE or self._spec.floating is not None or is_successor:
+        if not self._spec.probe.kind.is_run_by_prober or self._spec.floating is not None or is_successor:
             # A floating member never adopts a foreign process: the host must know its start, and end it in time.
             return SpawnFailed(incarnation=effect.incarnation, reason=f"port {port} is taken by {holder.text}")
         found = None if holder.pid is None else self._env.processes.watch_pid(holder.pid)
@@ -261,10 +270,6 @@ class MemberProcesses:
 
     def adopt(self, member: SupervisedMember) -> bool:
         """Adopt the process that is recorded for a member, and return whether it is still running."""
-        if member.port is not None and member.member_id == strip_successor_suffix(member.member_id):
-            self._last_environment_tags[member.member_id] = (
-                f"{self._agent_tag} {member.member_id} {member.incarnation} {member.port}"
-            )
         watched = self._env.processes.watch(member.process) if member.process else None
         if watched is not None:
             self._watch_process(member.member_id, member.incarnation, watched, is_foreign=member.has_foreign_process)
@@ -294,12 +299,6 @@ class MemberProcesses:
                     )
                 )
         return found
-
-    def find_orphans(self, member_id: str) -> list[ProcessId]:
-        """Return the orphans that the ended processes of a member have left running."""
-        # The whole tag also finds processes that have overwritten their environment, as databases do.
-        prefixes = filter(None, (f"{self._agent_tag} {member_id} ", self._last_environment_tags.get(member_id)))
-        return list(dict.fromkeys(each for prefix in prefixes for each in self._env.processes.find_remains(prefix)))
 
     def kill_duplicate_process(self, duplicate: TaggedMemberProcess) -> None:
         """Kill a surplus process that runs for a member which already has one."""
@@ -338,6 +337,8 @@ class MemberProcesses:
         watched = self._processes.pop(member_id)
         self._supervisor.unwatch(watched.pidfd)
         ending = self._env.processes.reap(watched)
+        if ending.code in self._spec.restart.normal_exit_codes:
+            ending = replace(ending, normal=True)
         was_killed = member_id in self._killed_members
         self._killed_members.discard(member_id)
         fact = ProcessExited(
@@ -378,10 +379,11 @@ class MemberProcesses:
 
         The result is also empty if the agent allows such an orphan to continue as the member on the member's port.
         """
-        if self._spec.ports and self._spec.probe.kind is not ProbeKind.NONE and not self._spec.never_run_twice:
+        if self._spec.ports and self._spec.probe.kind.is_run_by_prober and not self._spec.runs_each_member_once:
             return ""
-        left = self._env.processes.find_remains(f"{self._agent_tag} {member_id} {incarnation} ")
-        return next((f"pid {each.pid}" for each in left), "")
+        tag = f"{self._agent_tag} {strip_successor_suffix(member_id)}"
+        left = (each for each in self._env.processes.list_orphans() if each.belongs_to(tag, incarnation))
+        return next((f"pid {each.process.pid}" for each in left), "")
 
     def _on_externally_started_process_exit(self, member_id: str, incarnation: int) -> None:
         # The cluster did not start this process, so the rest of its group keeps running.
@@ -423,16 +425,39 @@ class MemberProcesses:
         for member_id in list(self._processes):
             self.unwatch_process(member_id)
 
-    def signal(self, member_id: str, process: ProcessId, number: signal.Signals) -> None:
-        """Send a signal to the process group of a member, if that process still lives."""
+    def is_running(self, process: ProcessId) -> bool:
+        """Return whether a process is a member's, and its end has not been noticed."""
+        return any(each.process == process for each in self._processes.values())
+
+    def kill(self, member_id: str, process: ProcessId) -> None:
+        """Kill the process group of a member, if that process still lives."""
         watched = self._processes.get(member_id)
         if watched is not None and watched.process == process:
-            if number is signal.SIGKILL:
-                self._killed_members.add(member_id)
-            self._env.processes.signal_group(watched, number)
-            if number is not signal.SIGKILL and self._env.processes.is_stopped(watched.process.pid):
-                # A suspended process gets the stop signal only when it continues. systemd does the same.
-                self._env.processes.signal_group(watched, signal.SIGCONT)
+            self._killed_members.add(member_id)
+            self._env.processes.signal_group(watched, signal.SIGKILL)
+
+    def send_stop_signal(self, member_id: str, process: ProcessId) -> None:
+        """Send the stop signal to a member, if that process still lives."""
+        watched, number = self._processes.get(member_id), self._agent_specs.stop_signal
+        if number is signal.SIGKILL:
+            self.kill(member_id, process)
+        elif watched is not None and watched.process == process:
+            self._env.processes.send_stop_signal(watched, number, self._spec.stop.signal_target)
+
+    def spawn_command(self, launch: LaunchSpec, member: SupervisedMember) -> WatchedProcess:
+        """Start a command that belongs to a member's running process, and writes into its log.
+
+        Raises:
+            SpawnError: the command could not be started.
+        """
+        name = strip_successor_suffix(member.member_id)
+        return self._env.processes.spawn(
+            launch,
+            member=f"{self._agent_tag} {name} {member.incarnation} {member.port}",
+            port=member.port,
+            environment=self._environment,
+            log_path=self._log_files.get_log_path(name),
+        )
 
     # Regular checks
 

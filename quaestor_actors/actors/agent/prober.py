@@ -27,11 +27,12 @@ from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
-from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
+from quaestor_actors.adapters.health.idleness import IDLE_DETAIL, IdlenessPoller, IdlenessTarget
 from quaestor_actors.adapters.health.plain_probes import NonGrpcHealthChecker, NonGrpcProbeTarget
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.member.state import strip_successor_suffix
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import PROBE_LATENCY_BUCKETS, build_probe_counter_file_name
 from quaestor_actors.core.probe import ProbeKind
@@ -196,7 +197,8 @@ class ProberActor(ProcessActor):
         self._event_loop_thread.post(lambda: self._idleness_watch.add(target, where))
 
     def _report_idle(self, target: ProbeTarget, detail: str) -> None:
-        self._reports.post(MemberIdle(member_id=target[0], incarnation=target[1], detail=detail))
+        idle = MemberIdle(member_id=target[0], incarnation=target[1], detail=detail, is_observed=detail == IDLE_DETAIL)
+        self._reports.post(idle)
 
     # Reports
 
@@ -246,6 +248,8 @@ def _build_start_watch_callback(
             use_tls=plan.use_tls,
             tls=plan.tls,
             process=request.process,
+            member_number=MemberName.parse(strip_successor_suffix(request.member_id)).number,
+            member_value=request.member_value,
         )
         return lambda: probes.add(target, plain_target)
     health_target = HealthTarget(

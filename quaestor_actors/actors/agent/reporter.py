@@ -16,7 +16,9 @@ from quaestor_actors.actors.messages.view import JobView, MemberView, build_memb
 from quaestor_actors.core.agent.offers import list_not_offered_reasons
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.hosts.grants import OneOffRunRequest, OneOffRunResult, StoredFloatingJobHistory
+from quaestor_actors.core.member.notifications import choose_displayed_reason
 from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.tree.cluster_agents import AgentReport
 
 if TYPE_CHECKING:
@@ -98,7 +100,7 @@ class AgentReporter:
 
     def _summarize_agent(self, group: AgentState, job: JobRunManager | None) -> _AgentStatusSummary:
         report = self._start_gate.build_report(group)
-        if self._agent_specs.plan.spec.never_run_twice and self._orphan_cleaner.signalled_pids:
+        if self._agent_specs.plan.spec.never_run_twice and self._orphan_cleaner.has_ending_orphans:
             # An agent that takes over its data waits for these processes, too.
             report = replace(report, has_processes=True)
         return _AgentStatusSummary(
@@ -131,9 +133,12 @@ class AgentReporter:
     def _build_member_view(
         self, member: SupervisedMember, group: AgentState, job: JobRunManager | None, epoch_of_zero: float
     ) -> MemberView:
+        spec = self._agent_specs.select_running_member_spec(member, group)
+        if spec.probe.kind is ProbeKind.NOTIFY:
+            member = replace(member, reason=choose_displayed_reason(member))
         view = build_member_view(
             self._start_gate.add_blocking_reason_to_member(member, group.configured_fingerprints),
-            host=self._agent_specs.select_running_member_spec(member, group).host_name,
+            host=spec.host_name,
             epoch_of_zero=epoch_of_zero,
             successor=group.successors.get(member.member_id),
             is_changed=group.trial.is_member_running_new_spec(member),

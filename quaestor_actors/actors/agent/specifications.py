@@ -22,6 +22,7 @@ from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
 from quaestor_actors.core.hosts.floating import build_spec_changed_event
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import MemberRules, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.secrets.masking import mask_secrets
 from quaestor_actors.core.secrets.secret_values import select_secrets
 from quaestor_actors.core.spec import AgentSpec
@@ -61,6 +62,11 @@ class AgentSpecifications:
     def stop_signal(self) -> signal.Signals:
         """The signal that asks a member to end."""
         return signal.Signals[self.plan.spec.stop.signal]
+
+    @property
+    def may_have_notifying_members(self) -> bool:
+        """Whether the current or the last good settings have `probe: notify`."""
+        return any(each and each.probe.kind is ProbeKind.NOTIFY for each in (self.plan.spec, self.plan.previous_spec))
 
     def mask_secrets(self, text: str) -> str:
         """Return a member's output or health check message with its secrets masked.

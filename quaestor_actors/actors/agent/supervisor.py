@@ -13,7 +13,14 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors import event_ring
-from quaestor_actors.actors.agent import deferred_starts, gate, member_orphans, member_outputs, offer_requests
+from quaestor_actors.actors.agent import (
+    deferred_starts,
+    gate,
+    member_notifications,
+    member_orphans,
+    member_outputs,
+    offer_requests,
+)
 from quaestor_actors.actors.agent.adoption import adopt_members
 from quaestor_actors.actors.agent.decider import AgentDecider, DecisionInputs
 from quaestor_actors.actors.agent.deferred_starts import MemberStarter, ResultsBySpawnEffect
@@ -21,10 +28,12 @@ from quaestor_actors.actors.agent.gate import AgentStartGate
 from quaestor_actors.actors.agent.host_starts import HostStartLimiter
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.agent.member_effects import MemberEffectDispatcher
+from quaestor_actors.actors.agent.member_notifications import MemberNotifications
 from quaestor_actors.actors.agent.member_orphans import OrphanCleaner
 from quaestor_actors.actors.agent.member_probes import MemberProbes
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
 from quaestor_actors.actors.agent.member_signals import signal_members
+from quaestor_actors.actors.agent.member_stops import MemberStopper
 from quaestor_actors.actors.agent.offer_requests import OfferStatusPoller
 from quaestor_actors.actors.agent.registrations import AgentRegistrations
 from quaestor_actors.actors.agent.reporter import AgentReporter
@@ -82,16 +91,32 @@ class AgentSupervisor(CarriedActor):
         self._start_gate = AgentStartGate(self, specs, is_open=message.are_dependencies_met)
         self._state_recorder = AgentStateAndEventWriter(self, specs, state_path=state_path, log_directory=logs)
         ring = self._state_recorder.event_recorder
-        self._processes = MemberProcesses(self, specs, environment=environment, log_directory=logs, ring=ring, tag=tag)
+        self._notifications = MemberNotifications(self, specs, tag=tag, on_report=self._apply_events)
+        self._processes = MemberProcesses(
+            self,
+            specs,
+            environment=environment,
+            log_directory=logs,
+            ring=ring,
+            tag=tag,
+            open_notify_socket=self._notifications.open_socket,
+        )
         self._orphan_cleaner = OrphanCleaner(self, tag=tag, on_gone=self._apply_events)
+        self._member_stopper = MemberStopper(self, specs, self._processes, self._orphan_cleaner, ring)
         self._member_starter = MemberStarter(self, specs, self._processes, self._orphan_cleaner)
-        self._probes = MemberProbes(self, specs)
+        self._probes = MemberProbes(self, specs, self._notifications.report_health)
         self._registrations = AgentRegistrations(self, specs)
         self._offer_poller = OfferStatusPoller(self, specs)
         self._decider = AgentDecider(self, specs, self._member_starter, log_directory=logs, ring=ring)
         self._reporter = AgentReporter(self, specs, self._start_gate, self._member_starter, self._orphan_cleaner)
         self._effect_dispatcher = MemberEffectDispatcher(
-            self, specs, self._member_starter, self._processes, self._state_recorder, self._probes, self._registrations
+            self,
+            self._member_starter,
+            self._processes,
+            self._state_recorder,
+            self._probes,
+            self._registrations,
+            self._member_stopper,
         )
 
         gate_events, reconfiguration = self._start_gate.update_blocking_reason(), specs.build_reconfigured_event()
@@ -155,7 +180,9 @@ class AgentSupervisor(CarriedActor):
             case deferred_starts.PORT_POLL_WAKE_KEY | member_orphans.SCAN_WAKE_KEY:
                 self._apply_events()
             case member_orphans.ORPHAN_SIGKILL_WAKE_KEY:
-                self._orphan_cleaner.kill_signalled_orphans()
+                self._orphan_cleaner.kill_overdue_orphans()
+            case member_notifications.NOTIFICATION_WAKE_KEY:
+                self._notifications.check_deadlines()
             case member_outputs.LOG_POLL_WAKE_KEY:
                 self._processes.poll_logs()
             case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
@@ -182,6 +209,7 @@ class AgentSupervisor(CarriedActor):
         """
         if not (exits := self._processes.pop_pending_exits()):
             return
+        self._member_stopper.limit_commands_of_ended_members()
         moment = self._decider.sample_decision_inputs()
         spawn_results = self._member_starter.start_replacements(exits, self._agent_state, moment.now)
         has_started = any(isinstance(result.fact, ProcessSpawned) for result in spawn_results.values())
@@ -252,6 +280,7 @@ class AgentSupervisor(CarriedActor):
         )
         if have_stopped or not is_stopping:
             self._orphan_cleaner.signal_orphans(self._agent_specs.stop_signal)
+        self._notifications.sync_listeners(self._agent_state)
         self._probes.refresh_outdated_watches(self._agent_state)
         self._registrations.refresh_outdated_registrations(self._agent_state)
         self._offer_poller.send_request_if_due(self._agent_state)
@@ -284,6 +313,6 @@ class AgentSupervisor(CarriedActor):
         """Stop watching the members' processes and files, and leave the processes running."""
         self.get_shared_part(HostStartLimiter).record_agent_starts(self, (), waits=False)
         # After a crash in `_start_agent`, parts may be missing.
-        for part in (getattr(self, "_processes", None), getattr(self, "_orphan_cleaner", None)):
-            if part is not None:
+        for name in ("_processes", "_orphan_cleaner", "_member_stopper", "_notifications"):
+            if (part := getattr(self, name, None)) is not None:
                 part.release_all()

@@ -65,6 +65,7 @@ class WatchMember:
     plan: ProbePlan
     process: ProcessId | None = None
     """The process whose answers count if two processes share the port, or None otherwise."""
+    member_value: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,6 +113,8 @@ class MemberIdle:
     member_id: str
     incarnation: int
     detail: str
+    is_observed: bool = True
+    """Whether the member has reported its load."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

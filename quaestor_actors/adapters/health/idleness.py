@@ -40,6 +40,9 @@ Until then, `FAST_POLL_INTERVAL_S` applies.
 MAX_POLLS_PER_S = 500
 """The maximum polls per second of all servers together. With more servers, the intervals grow."""
 
+IDLE_DETAIL = "no request is running"
+"""The report for a server whose services have all said so. Any other report explains why that is unknown."""
+
 TargetKeyT = TypeVar("TargetKeyT", bound=Hashable)
 
 
@@ -112,10 +115,7 @@ class IdlenessPoller(Generic[TargetKeyT]):
             while True:
                 loads = await asyncio.gather(*(_fetch_load(stub, target, name) for name in target.service_names))
                 if not any(load.current_requests for load in loads):
-                    return (
-                        "; ".join(load.unknown_reason for load in loads if load.unknown_reason)
-                        or "no request is running"
-                    )
+                    return "; ".join(load.unknown_reason for load in loads if load.unknown_reason) or IDLE_DETAIL
                 is_polling_fast = self._loop.time() - started < FAST_POLL_PHASE_DURATION_S
                 interval_s = FAST_POLL_INTERVAL_S if is_polling_fast else SLOW_POLL_INTERVAL_S
                 await asyncio.sleep(max(interval_s, len(self._tasks) / MAX_POLLS_PER_S))

@@ -43,7 +43,7 @@ from quaestor_actors.adapters.members.launching import (
 )
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.placeholders import fill_address_placeholders
+from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
@@ -157,6 +157,8 @@ class NonGrpcProbeTarget:
     """The TLS settings that apply with `use_tls`."""
     process: ProcessId | None = None
     """The process to check when several share the port, or None if the port is not shared."""
+    member_number: int | None = None
+    member_value: str | None = None
 
     def __post_init__(self) -> None:
         """Validate that the probe is tcp, http or exec, and has a port if it needs one.
@@ -246,6 +248,8 @@ class NonGrpcHealthChecker(Generic[TargetKeyT]):
                 environment=target.environment,
                 working_directory=target.working_directory,
                 links=target.links,
+                number=target.member_number,
+                value=target.member_value,
             )
             return partial(command.run_check, timeout_s=target.timeout_s)
         # PlainTarget ensures that there is a port.
@@ -482,6 +486,8 @@ class CommandProbe:
         environment: Mapping[str, str],
         working_directory: str | None,
         links: tuple[tuple[str, str], ...] = (),
+        number: int | None = None,
+        value: str | None = None,
     ) -> None:
         """Store the command line and the settings to run it with.
 
@@ -492,10 +498,12 @@ class CommandProbe:
             environment: Added to the environment of this process, without its secrets.
             working_directory: None: that of this process.
             links: as in `NonGrpcProbeTarget`.
+            number: Replaces `{MemberNumber}`.
+            value: Replaces `{MemberValue}`.
         """
         self._command = command
-        self._fill_host_and_port_placeholders = partial(fill_address_placeholders, host_name=host_name, port=port)
-        self._environment = {name: self._fill_host_and_port_placeholders(value) for name, value in environment.items()}
+        self._fill_placeholders = partial(fill_placeholders, host_name=host_name, port=port, number=number, value=value)
+        self._environment = {name: self._fill_placeholders(text) for name, text in environment.items()}
         self._working_directory = working_directory
         self._pinned_symlink_targets = links
         self._running_command: _RunningCommand | None = None
@@ -555,7 +563,7 @@ class CommandProbe:
         self._last_path_accessed_for_start = next((link for link, _ in self._pinned_symlink_targets), self._command)
         moved = find_retargeted_links(self._pinned_symlink_targets)
         arguments = [
-            replace_symlinks_with_targets(self._fill_host_and_port_placeholders(argument), moved)
+            replace_symlinks_with_targets(self._fill_placeholders(argument), moved)
             for argument in shlex.split(self._command)
         ]
         if not arguments:

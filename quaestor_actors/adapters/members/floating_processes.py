@@ -1,8 +1,8 @@
 """Finds and kills the processes of floating members on this host, without the help of their supervisors.
 
 It finds them in two ways, because each way misses some. The state files lack processes that have just been started. The
-environment tags may be overwritten by the process. All processes that a member has started have the same tag, so they
-are killed with it.
+environment tags may be overwritten by the process. All processes that a member has started have its tags, so they are
+killed with it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class FloatingMemberKiller:
         agents, ended = set(agents), {}
         # The state files come first: a scan of all processes of the machine takes longer.
         recorded = (found for agent in agents for found in self._iter_recorded_processes(agent))
-        for process, slot in chain(recorded, self._iter_tagged_processes(agents)):
+        for process, slot in chain(recorded, self._iter_tagged_processes(agents), self._iter_orphans(agents)):
             if must_stop(slot) and (watched := processes.watch(process)) is not None:
                 processes.signal_group(watched, signal.SIGKILL)
                 # Some of them do not lead a process group.
@@ -53,6 +53,14 @@ class FloatingMemberKiller:
             # The cluster never ends a foreign process.
             if member.process is not None and not member.has_foreign_process:
                 yield member.process, Slot(agent, MemberName.parse(member.member_id).number)
+
+    def _iter_orphans(self, agents: set[str]) -> Iterable[tuple[ProcessId, Slot]]:
+        orphans = processes.list_orphans()
+        for agent in agents if orphans else ():
+            file = AgentStateFile(self._directory / f"{agent}.json")
+            for name in file.load().members:
+                slot = Slot(agent, MemberName.parse(name).number)
+                yield from ((each.process, slot) for each in orphans if each.belongs_to(f"{file.path} {name}"))
 
     def _iter_tagged_processes(self, agents: set[str]) -> Iterable[tuple[ProcessId, Slot]]:
         for process, tag in processes.find_tagged_processes(f"{self._directory}/").items():

@@ -32,7 +32,6 @@ from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.environment import FENCING_TOKEN_VARIABLE, STORE_PASSWORD_VARIABLE
 from quaestor_actors.core.etcd.flags import drop_foreign_etcd_variables, has_generated_arguments
 from quaestor_actors.core.member.telemetry import build_telemetry_variables, strip_member_attributes
-from quaestor_actors.core.placeholders import fill_address_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, UNLIMITED
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.util import bounded, paths
@@ -45,7 +44,7 @@ _UNINHERITED_VARIABLES = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_TAG_VARIABLE
 _SPEC_FIELDS_THAT_NEED_NO_FORK = frozenset(
     {
         *("agent_type", "executable", "arguments", "host_name", "port", "release", "links", "is_program_found"),
-        *("environment", "secrets", "token"),
+        *("environment", "secrets", "token", "number", "member_value", "has_notify_socket", "watchdog_s", "main_pid"),
         # These take effect through the account and through `control_group`.
         *("user", "memory_limit_bytes", "cpu_limit"),
     }
@@ -158,10 +157,7 @@ def build_command_line(spec: LaunchSpec, port: int | None) -> list[str]:
     """
     if spec.executable is None:
         raise SpawnError(f"no executable; set executablePath of agent {spec.agent_type}")
-    arguments = [
-        fill_address_placeholders(argument, host_name=spec.host_name, port=port)
-        for argument in _split_arguments(spec.arguments)
-    ]
+    arguments = [spec.fill_placeholders(argument, port=port) for argument in _split_arguments(spec.arguments)]
     program = spec.executable
     interpreted = program.endswith(".py") and not bounded.read_with_timeout(program, os.access, program, os.X_OK)
     return [*([sys.executable] if interpreted else []), program, *arguments]
@@ -214,10 +210,7 @@ def _build_environment(
         **({} if spec.token is None else {FENCING_TOKEN_VARIABLE: str(spec.token)}),
         **(account.login_variables if account else {}),
         **dict(spec.secrets),
-        **{
-            name: fill_address_placeholders(value, host_name=spec.host_name, port=port)
-            for name, value in spec.environment
-        },
+        **{name: spec.fill_placeholders(value, port=port) for name, value in spec.environment},
         MEMBER_TAG_VARIABLE: environment_tag,
     }
     return {
@@ -341,7 +334,9 @@ def _can_use_posix_spawn(spec: LaunchSpec, account: UserAccount | None) -> bool:
     """
     others = (each for each in fields(spec) if each.name not in _SPEC_FIELDS_THAT_NEED_NO_FORK)
     changes_user = account is not None and not account.is_current_user
-    return not changes_user and all(getattr(spec, each.name) in (None, (), each.default) for each in others)
+    # posix_spawn searches no PATH. Only a stop command may name its program in that way.
+    is_path = "/" in (spec.executable or "")
+    return is_path and not changes_user and all(getattr(spec, each.name) in (None, (), each.default) for each in others)
 
 
 def _start_process_on_thread(
@@ -367,7 +362,7 @@ def _start_process_on_thread(
         )
     else:
         start = functools.partial(_start_with_popen, spec, account, command, environment, log)
-    with set_rlimit_tag_for_child(environment_tag), use_original_file_limit():
+    with set_rlimit_tag_for_child(environment_tag, spec.main_pid), use_original_file_limit():
         call = bounded.BackgroundCall(start)
         call.wait(bounded.get_current_timeout_s())
     while not call.wait(_SPAWN_POLL_INTERVAL_S):

@@ -23,12 +23,13 @@ from quaestor_actors.adapters.members import environment_tags
 from quaestor_actors.adapters.members.launching import start_process
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.spec import StopSignalTarget
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import system_calls
 
 MEMBER_TAG_VARIABLE = environment_tags.MEMBER_TAG_VARIABLE
 find_tagged_processes = environment_tags.find_tagged_processes
-find_remains = environment_tags.find_orphans
+list_orphans = environment_tags.list_orphans
 find_tagged = environment_tags.find_tagged_members
 is_tagged = environment_tags.is_tagged_session_leader
 start_ticks = proc_stat.read_start_ticks
@@ -84,7 +85,8 @@ def spawn(
         SpawnError: the process could not be started; nothing is left behind.
     """
     pid = start_process(spec, environment_tag=member, port=port, environment=environment, log_path=log_path)
-    environment_tags.set_rlimit_tag(pid, member)
+    if spec.main_pid is None:
+        environment_tags.set_rlimit_tag(pid, member)
     return watch_child(pid)
 
 
@@ -131,6 +133,14 @@ def signal_group(watched: WatchedProcess, number: signal.Signals) -> None:
     except ProcessLookupError:
         # The process has just ended; its pidfd reports that next.
         return
+
+
+def send_stop_signal(watched: WatchedProcess, number: signal.Signals, target: str) -> None:
+    """Ask a member to exit, by a signal to the processes that a `StopSignalTarget` names."""
+    (kill if target == StopSignalTarget.MAIN else signal_group)(watched, number)
+    if is_stopped(watched.process.pid):
+        # A suspended process gets the stop signal only when it continues. systemd does the same.
+        signal_group(watched, signal.SIGCONT)
 
 
 def reap(watched: WatchedProcess) -> ProcessExit:

@@ -101,6 +101,7 @@ if TYPE_CHECKING:
         failed_at: float
         failing_since: float
         has_failed_run: bool
+        load_unknown: bool
         health: str | None
 
     class _MemberJsonWithAllKeys(_MemberJson, total=False):
@@ -110,6 +111,7 @@ if TYPE_CHECKING:
         failed_at: float
         failing_since: float
         has_failed_run: bool
+        load_unknown: bool
 
     class _ProcessJson(TypedDict):
         pid: int
@@ -360,6 +362,8 @@ def _serialize_member_keys_added_later(member: SupervisedMember) -> _MemberJsonK
         newer["failing_since"] = member.failing_since
     if member.has_failed_without_restart:
         newer["has_failed_run"] = True
+    if member.is_load_unknown:
+        newer["load_unknown"] = True
     if member.health is Health.BUSY:
         newer["health"] = member.health
     return newer
@@ -466,4 +470,5 @@ def _parse_member(document: _MemberJsonWithAllKeys) -> SupervisedMember:
         failed_at=document.get("failed_at", _MEMBER_FIELD_DEFAULTS.failed_at),
         failing_since=document.get("failing_since", _MEMBER_FIELD_DEFAULTS.failing_since),
         has_failed_without_restart=document.get("has_failed_run", _MEMBER_FIELD_DEFAULTS.has_failed_without_restart),
+        is_load_unknown=document.get("load_unknown", _MEMBER_FIELD_DEFAULTS.is_load_unknown),
     )

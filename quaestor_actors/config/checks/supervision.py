@@ -43,6 +43,20 @@ def check_restart_keys(agent: AgentSection, report: ConfigReport) -> None:
     _warn_if_restart_limit_unreachable(section, report)
 
 
+def warn_of_drain_without_discovery(agent: AgentSection, report: ConfigReport) -> None:
+    """Warn of an agent's own `drainSeconds` if its members are not in discovery, which is what a drain leaves."""
+    section = agent.parsed_section
+    is_own = "drainSeconds" in section.entries and not section.locate_key("drainSeconds").key_path.startswith(
+        "agentDefaults."
+    )
+    if is_own and section.keys.drain_seconds and not section.keys.service_names and not section.invalid_keys:
+        report.warn(
+            section.locate_key("drainSeconds"),
+            "has no effect, because without serviceNames no client learns that a member leaves; "
+            "maxShutdownTimeSeconds is the time after the stop signal",
+        )
+
+
 def _reject_keys_starting_second_process(agent: AgentSection, report: ConfigReport) -> None:
     """Report settings that would start a second process of an agent with `neverRunTwice`."""
     section, keys = agent.parsed_section, agent.parsed_section.keys
@@ -50,7 +64,7 @@ def _reject_keys_starting_second_process(agent: AgentSection, report: ConfigRepo
         message = "contradicts neverRunTwice: a successor is a second process of its member; remove one of them"
         report.add_error(section.locate_key("maxSurge"), message)
     if keys.process_count > 1:
-        remedy = "if each has its own data, write maxSurge: 0 in place of neverRunTwice"
+        remedy = "if each has its own data, write maxSurge: 0 in place of neverRunTwice, or use memberValues"
         place = section.locate_key("processCount" if agent.floating_placement_settings is None else "floating")
         report.add_error(place, f"{keys.process_count} members contradict neverRunTwice; {remedy}")
 

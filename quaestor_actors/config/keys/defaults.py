@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quaestor_actors.config.keys.entries import KeyEntry
     from quaestor_actors.config.yaml.report import ConfigReport
 
-_KEYS_FORBIDDEN_IN_AGENT_DEFAULTS: Final = ("agentType", "ports", "schedule")
+_KEYS_FORBIDDEN_IN_AGENT_DEFAULTS: Final = ("agentType", "ports", "memberValues", "schedule")
 _KEYS_MERGED_BY_NAME: Final = frozenset({"environmentVariables", "rlimits"})
 
 

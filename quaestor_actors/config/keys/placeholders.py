@@ -1,4 +1,4 @@
-"""Finds misspellings of the placeholders `{HostName}` and `{Port}` in a member's settings.
+"""Finds misspellings of placeholders, such as `{Port}`, in a member's settings.
 
 Braces that a program needs are left alone: `${HEAP}`, `{level}`, `/v1/{name}` and JSON.
 """
@@ -12,7 +12,6 @@ from typing import Final
 from quaestor_actors.core.placeholders import HOST_NAME_PLACEHOLDER, PORT_PLACEHOLDER
 
 _PLACEHOLDER_PATTERN: Final = re.compile(r"(?<![{$])\{([A-Za-z][\w-]*)\}", re.ASCII)
-_DOLLAR_PLACEHOLDER_PATTERN: Final = re.compile(r"\$(\{HostName\}|\{Port\})")
 
 _MISSPELLING_SIMILARITY: Final = 0.82
 """The similarity, from 0 to 1, above which a name counts as a misspelt placeholder.
@@ -21,12 +20,14 @@ _MISSPELLING_SIMILARITY: Final = 0.82
 """
 
 
-def find_misspelt_placeholder(text: str) -> tuple[str, str] | None:
-    """Return the first misspelt placeholder in a text and its correction, or None if there is none."""
-    if found := _DOLLAR_PLACEHOLDER_PATTERN.search(text):
-        return found[0], found[1]
+def find_misspelt_placeholder(
+    text: str, placeholders: tuple[str, ...] = (HOST_NAME_PLACEHOLDER, PORT_PLACEHOLDER)
+) -> tuple[str, str] | None:
+    """Return the first misspelling of one of the placeholders in a text and its correction, or None."""
+    if known := next((each for each in placeholders if f"${each}" in text), None):
+        return f"${known}", known
     for found in _PLACEHOLDER_PATTERN.finditer(text):
-        for known in (HOST_NAME_PLACEHOLDER, PORT_PLACEHOLDER):
+        for known in placeholders:
             if found[0] != known and _is_misspelling(found[1], known.strip("{}")):
                 return found[0], known
     return None

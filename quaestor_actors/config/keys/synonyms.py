@@ -66,6 +66,7 @@ _SYNONYMS_BY_KEY: Final = {
     "missedRuns": "catchup persistent",
     "name": "clustername",
     "neverRunTwice": "exclusive singleinstance singleton",
+    "normalExitCodes": "exitcodes stopexitcodes successexitstatus",
     "notify": "alert alerting alerts notification notifications webhooks",
     "overlappingRuns": "concurrencypolicy overlap",
     "periodSeconds": "startlimitinterval startlimitintervalsec",
@@ -81,8 +82,9 @@ _SYNONYMS_BY_KEY: Final = {
     "ranking": "algorithm balance policy strategy",
     "recyclingIntervalHours": "cronrestart maxage runtimemaxsec",
     "recyclingMemoryMegabytes": "maxmemory maxmemoryrestart",
-    "restart": "autorestart exitcodes restartpolicy successexitstatus",
+    "restart": "autorestart restartpolicy",
     "rlimits": "limitcore limitnofile limits rlimitnofile ulimits",
+    "rolloutDelaySeconds": "minreadyseconds pause pauseseconds rollingdelay",
     "schedule": "cron crontab oncalendar",
     "serviceNames": "service servicename services",
     "settings": "args arguments config kwargs options parameters",
@@ -91,11 +93,14 @@ _SYNONYMS_BY_KEY: Final = {
         "initialdelayseconds listentimeout startperiod startsecs starttimeout startupprobe startuptimeout "
         "timeoutstartsec"
     ),
+    "stopCommand": "execstop prestop",
     "stopSignal": "killsignal signal",
+    "stopSignalTarget": "killasgroup killmode stopasgroup treekill",
     "timeZone": "tz",
     "to": "recipient recipients",
     "useTLS": "https secure ssl tls usessl",
     "user": "runas uid username",
+    "watchdogSeconds": "watchdog watchdogsec",
     "webhook": "hook slack teams",
     "workingDirectory": "chdir cwd dir directory folder workdir workingdir",
 }
@@ -105,12 +110,12 @@ _OTHER_TOOLS_KEYS_BY_HINT_TEXT: Final = {
         "errorfile logdriver logfile logging mergelogs outfile redirectstderr standarderror standardoutput "
         "stderrlogfile stdoutlogfile"
     ),
-    "a member starts with its program, and ends by stopSignal; for more steps name a script in executablePath": (
-        "execreload execstartpost execstartpre execstop execstoppost poststart prestop"
+    "a member starts with its program; for more steps name a script in executablePath": (
+        "execstartpost execstartpre execstoppost poststart"
     ),
     "every agent starts; processCount: 0 keeps it stopped": "autostart enabled",
     "members have the groups of their user": "gid group groups",
-    "signals go to all processes that a member has started": "killasgroup killmode stopasgroup",
+    "`quaestor signal` sends a signal to members": "execreload reloadsignal",
     "there are no containers; executablePath names a program of this machine": "build image networks volumes",
     "use a comment, # ...": "comment description",
     "dependsOn sets the order of starts": "order priority",
@@ -123,6 +128,7 @@ _SYNONYMS_BY_VALUE: Final = {
     "exec": "cmd command script shell",
     "http": "https httpget",
     "none": "disabled false no off process",
+    "notify": "sdnotify systemd",
     "permanent": "always true unlessstopped yes",
     "serving": "healthy ready running servicehealthy up",
     "started": "servicestarted",

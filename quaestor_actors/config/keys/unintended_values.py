@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from quaestor_actors.config.keys.entries import KeyEntry
 
-_COMMAND_KEYS: Final = frozenset({"commandLineArguments", "probeCommand"})
+_COMMAND_KEYS: Final = frozenset({"commandLineArguments", "probeCommand", "stopCommand"})
 """The configuration keys whose values are split into words as a shell does."""
 
 _PATH_KEY_PATTERN: Final = re.compile(r".*(?:Path|Directory|File|ertificate)")

@@ -140,7 +140,7 @@ def mark_agent_unsupervised(group: AgentState) -> AgentState:
 
 def find_next_agent_deadline(group: AgentState) -> float | None:
     """Return the time of the earliest deadline of an agent or its members, or None if there is none."""
-    times = [group.settles_at, *(member.state_deadline for member in group.all_processes)]
+    times = [group.settles_at, group.rollout_delay_ends_at, *(member.state_deadline for member in group.all_processes)]
     return min((at for at in times if at is not None), default=None)
 
 
@@ -499,6 +499,12 @@ class _AgentStateTransition:
             del self._members[name]
         self._choose_processes_to_ask_balancers_about()
         self._update_settle_time()
+        delay_ends_at = min(self._list_rollout_delay_ends().values(), default=None)
+        if delay_ends_at != self._agent_state.rollout_delay_ends_at:
+            self._agent_state = replace(self._agent_state, rollout_delay_ends_at=delay_ends_at)
+
+    def _list_rollout_delay_ends(self) -> dict[str, float]:
+        return rolling.list_rollout_delay_ends(self._members, self._now, self._supervision_settings.rollout_delay_s)
 
     def _remove_ended_successors(self) -> None:
         """Remove the successors and replaced processes that have ended, so that new successors can start."""
@@ -673,6 +679,7 @@ class _AgentStateTransition:
             max_surge=max_surge,
             members_with_successor=frozenset(self._successors),
             unconfirmed_members=self._agent_state.pending_balancer_offers.members_not_yet_offered,
+            recent_members=self._list_rollout_delay_ends().keys(),
         )
         begun = {**choice.stop_first_members, **choice.successor_first_members}
         rollout = rolling.begin_member_restarts(

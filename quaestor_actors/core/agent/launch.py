@@ -14,6 +14,8 @@ from typing import Final
 
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
+from quaestor_actors.core.placeholders import fill_placeholders
+from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec
 
 
@@ -54,7 +56,20 @@ class LaunchSpec:
     Each start of a process uses a new cgroup.
     """
     is_program_found: bool = field(default=False, compare=False)
+    number: int | None = field(default=None, compare=False)
+    """The member's number, or None if all members are started alike."""
+    member_value: str | None = None
+    has_notify_socket: bool = False
+    watchdog_s: float = 0.0
+    main_pid: int | None = field(default=None, compare=False)
+    """The pid of a running member, for a command that belongs to it. The command counts as that member's child."""
     # New fields come last, and have a default.
+
+    def fill_placeholders(self, text: str, *, port: int | None) -> str:
+        """Replace the placeholders in an argument or a variable by this member's values."""
+        return fill_placeholders(
+            text, host_name=self.host_name, port=port, number=self.number, value=self.member_value, pid=self.main_pid
+        )
 
     @property
     def fingerprint(self) -> str:
@@ -88,7 +103,7 @@ These are the fields whose configuration keys restart a member when changed, and
 loader computes.
 """
 
-_LAUNCH_FIELDS_COPIED_FROM_AGENT: Final = LAUNCH_SPEC_FIELD_NAMES - {"ports"}
+_LAUNCH_FIELDS_COPIED_FROM_AGENT: Final = LAUNCH_SPEC_FIELD_NAMES - {"ports", "member_values"}
 
 
 def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
@@ -96,6 +111,10 @@ def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
     return LaunchSpec(
         port=agent.ports[number - 1] if agent.ports else None,
         token=agent.token(number),
+        number=number if agent.has_distinct_members else None,
+        has_notify_socket=agent.probe.kind is ProbeKind.NOTIFY,
+        watchdog_s=agent.probe.watchdog_s,
+        member_value=agent.find_member_value(number),
         **{name: getattr(agent, name) for name in _LAUNCH_FIELDS_COPIED_FROM_AGENT},
     )
 
@@ -105,7 +124,7 @@ def are_all_members_launched_alike(agent: AgentSpec) -> bool:
 
     An agent may have a thousand members.
     """
-    return not agent.ports and not agent.tokens
+    return not agent.ports and not agent.tokens and not agent.has_distinct_members
 
 
 def compute_launch_fingerprints(agent: AgentSpec) -> dict[str, str]:

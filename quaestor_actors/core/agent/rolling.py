@@ -47,7 +47,7 @@ class MembersToReplace:
     """The members that are due for recycling, and must be watched until they become idle."""
 
 
-def choose_replacements(
+def choose_replacements(  # noqa: PLR0913 - the limits, and what counts against them
     members: Mapping[str, SupervisedMember],
     configured_members: Mapping[str, str],
     max_unavailable: int,
@@ -57,6 +57,7 @@ def choose_replacements(
     max_surge: int = 0,
     members_with_successor: AbstractSet[str] = frozenset(),
     unconfirmed_members: AbstractSet[str] = frozenset(),
+    recent_members: AbstractSet[str] = frozenset(),
 ) -> MembersToReplace:
     """Choose the members to replace now, within the limits of `max_unavailable` and `max_surge`.
 
@@ -72,6 +73,7 @@ def choose_replacements(
         max_surge: how many members may have a second process. With 0, each process ends before the next one starts.
         members_with_successor: members that have a second process.
         unconfirmed_members: members that the balancers do not offer again yet.
+        recent_members: members that have not served for the rollout's delay yet. Each holds up the others.
     """
     stop_first_members: dict[str, str] = {}
     successor_first_members: dict[str, str] = {}
@@ -83,7 +85,8 @@ def choose_replacements(
         member.state in UNAVAILABLE_STATES for name, member in members.items() if name in configured_members
     )
     unfinished = {name for name in unconfirmed_members if name in members and members[name].state in HEALTHY_STATES}
-    slots -= len(unfinished)
+    slots -= len(unfinished | recent_members)
+    occupied = unfinished.union(members_with_successor, recent_members)
     for name, member in members.items():
         if (
             member.state not in HEALTHY_STATES
@@ -94,10 +97,10 @@ def choose_replacements(
             continue
         reason = _find_replacement_reason(member, configured_members, by_hand)
         if max_surge and reason is not None:
-            if len(unfinished.union(members_with_successor)) + len(successor_first_members) < max_surge:
+            if len(occupied) - (name in recent_members) + len(successor_first_members) < max_surge:
                 successor_first_members[name] = reason
             continue
-        if slots <= 0:
+        if slots + (name in recent_members) <= 0:
             continue
         if reason is None and member.due is not None and name in idle:
             reason = f"recycled: {member.due}"
@@ -115,6 +118,14 @@ def choose_replacements(
         successor_first_members=successor_first_members,
         members_to_recycle_once_idle=idle_watch_members,
     )
+
+
+def list_rollout_delay_ends(members: Mapping[str, SupervisedMember], now: float, delay_s: float) -> dict[str, float]:
+    """Return the serving members that have served for less than the rollout's delay, each with the end of that time."""
+    if not delay_s:
+        return {}
+    serving = (each for each in members.values() if each.state is MemberState.SERVING)
+    return {each.member_id: each.since + delay_s for each in serving if now < each.since + delay_s}
 
 
 def list_outdated_members(members: Mapping[str, SupervisedMember], configured_members: Mapping[str, str]) -> list[str]:

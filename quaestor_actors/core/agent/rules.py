@@ -7,6 +7,7 @@ from quaestor_actors.core.agent.one_off import DEFAULT_ONE_OFF_TIMEOUT_S
 from quaestor_actors.core.etcd.agent import is_multi_host_etcd
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import MemberRules
+from quaestor_actors.core.placeholders import MAIN_PID_VARIABLE, PID_PLACEHOLDER, PORT_PLACEHOLDER, has_placeholder
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
@@ -21,21 +22,28 @@ Starting members share the CPUs, so with more of them all would miss their deadl
 def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int) -> MemberRules:
     """Return the supervision rules for an agent's members, with the cluster's values as defaults."""
     probe, stop, restart = agent.probe, agent.stop, agent.restart
-    is_offered = agent.service_names and not agent.exclude_from_registry and (cluster.balancer or cluster.stores)
+    is_registered = bool(agent.service_names) and not agent.exclude_from_registry
+    is_offered = is_registered and (cluster.balancer or cluster.stores)
+    waits_for_clients = is_registered and stop.waits_without_load_report
+    shutdown_deadline_s = cluster.shutdown_deadline_s if stop.deadline_s is None else stop.deadline_s
+    # A member that has sent STOPPING=1 has the time of any stop.
+    default_timeout_s = shutdown_deadline_s if probe.kind is ProbeKind.NOTIFY else cluster.response_timeout_s
+    default_interval_s = probe.watchdog_s or cluster.heartbeat_interval_s
     return MemberRules(
         startup_deadline_s=agent.startup_deadline_s,
-        response_timeout_s=cluster.response_timeout_s if probe.timeout_s is None else probe.timeout_s,
-        shutdown_deadline_s=cluster.shutdown_deadline_s if stop.deadline_s is None else stop.deadline_s,
+        response_timeout_s=default_timeout_s if probe.timeout_s is None else probe.timeout_s,
+        shutdown_deadline_s=shutdown_deadline_s,
         # Only gRPC services report how many requests they work on.
-        drain_s=stop.drain_s if probe.kind is ProbeKind.GRPC and agent.service_names else 0.0,
+        drain_s=stop.drain_s if waits_for_clients or (probe.kind is ProbeKind.GRPC and agent.service_names) else 0.0,
+        waits_without_load_report=waits_for_clients,
         startup_retries=cluster.startup_retries,
         needs_members_on_other_hosts=is_multi_host_etcd(agent),
         has_health_check=probe.kind is not ProbeKind.NONE,
-        probe_interval_s=cluster.heartbeat_interval_s if probe.interval_s is None else probe.interval_s,
+        probe_interval_s=default_interval_s if probe.interval_s is None else probe.interval_s,
         failure_threshold=probe.failure_threshold,
         max_busy_s=probe.busy_s,
-        # Only gRPC tells a busy server from a hung one.
-        can_distinguish_busy_from_hung=probe.kind is ProbeKind.GRPC,
+        # Only gRPC and a watchdog tell a busy server from a hung one.
+        can_distinguish_busy_from_hung=probe.kind in {ProbeKind.GRPC, ProbeKind.NOTIFY},
         restart=restart.type,
         backoff=restart.backoff,
         recycling_interval_s=agent.recycling.interval_s,
@@ -49,6 +57,7 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
         max_unavailable=agent.recycling.max_unavailable,
         max_surge=compute_max_concurrent_successors(agent),
         settle_time_s=agent.recycling.settle_s,
+        rollout_delay_s=agent.recycling.rollout_delay_s,
         balancer_offer_timeout_s=max(agent.startup_deadline_s, MIN_OFFER_TIMEOUT_S) if is_offered else None,
         is_job=agent.job is not None,
         max_run_s=agent.max_run_s or DEFAULT_ONE_OFF_TIMEOUT_S,
@@ -72,10 +81,19 @@ def explain_why_no_successors(agent: AgentSpec) -> str:
         (agent.never_run_twice or agent.agent_type == KEY_VALUE_STORE, "it must never run twice"),
         (agent.floating is not None, "it floats"),
         (agent.recycling.max_surge == 0, "maxSurge is 0"),
+        (is_default and agent.has_distinct_members, "each member has a value of its own"),
+        (is_default and not _can_stop_one_of_two_processes(agent), "its stopCommand might reach either process"),
         (is_default and agent.probe.kind is ProbeKind.NONE, "it has no health check"),
         (is_default and agent.restart.type is not RestartType.PERMANENT, f"its restart is {agent.restart.type.value}"),
     )
     return next((reason for holds, reason in reasons if holds), "")
+
+
+def _can_stop_one_of_two_processes(agent: AgentSpec) -> bool:
+    """Return whether a stop reaches only the old process, and not also its successor through a pid file or a port."""
+    command = agent.stop.command
+    names_pid = has_placeholder(PID_PLACEHOLDER, [command]) or MAIN_PID_VARIABLE in command
+    return not command or names_pid or (not agent.ports and has_placeholder(PORT_PLACEHOLDER, [command]))
 
 
 def build_registrations(agent: AgentSpec, port: int, incarnation: int) -> tuple[Registration, ...]:

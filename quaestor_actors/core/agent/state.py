@@ -64,6 +64,8 @@ class AgentState:
     """Whether the current run of a one-off step has blocked a configuration change."""
     settles_at: float | None = None
     """The time at which a new process will have served for the settle time, or None if none is awaited."""
+    rollout_delay_ends_at: float | None = None
+    """The next time at which a member will have served for the rollout's delay, or None if all have."""
     is_supervised: bool = False
     """Whether a supervisor is managing these members.
 

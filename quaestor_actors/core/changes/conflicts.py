@@ -29,7 +29,24 @@ def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpe
         for new, old in find_renamed_agent_pairs(added, removed)
         for member in old.members
     ]
-    return [*by_data, *_find_port_conflicts(map_fixed_ports(before.values()), map_fixed_ports(after.values()))]
+    by_port = _find_port_conflicts(map_fixed_ports(before.values()), map_fixed_ports(after.values()))
+    by_value = (
+        each for name, new in after.items() if name in before for each in _find_value_conflicts(before[name], new)
+    )
+    return list({each.member: each for each in (*by_value, *by_data, *by_port)}.values())
+
+
+def _find_value_conflicts(old: AgentSpec, new: AgentSpec) -> Iterator[MemberConflict]:
+    """Yield a conflict for each old member whose item of `memberValues` goes to another member of its agent."""
+    if not old.member_values or not new.runs_each_member_once:
+        return
+    takers = {new.find_member_value(number): name for name, number in new.members.items()}
+    if len(takers) < len(new.members):
+        # Members share values.
+        return
+    for name, number in old.members.items():
+        if (taker := takers.get(old.find_member_value(number), name)) != name:
+            yield MemberConflict(member=name, agent=new.agent_type, reason=f"{taker} gets its value")
 
 
 def find_renamed_agent_pairs(

@@ -35,6 +35,7 @@ from quaestor_actors.core.spec import (
     ReceiverSpec,
     RestartSpec,
     ServiceSpec,
+    StopSpec,
     StoreSpec,
 )
 
@@ -170,6 +171,7 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
     (StoreSpec, "tls"): _LABEL_TO_SHOW_ONLY_SUBFIELDS,
     **{(AgentSpec, name): None for name in ("agent_type", "numbers", "tokens")},
     **{(kind, "name"): None for kind in (HostSpec, ReceiverSpec, ActorSpec, ServiceSpec)},
+    (StopSpec, "waits_without_load_report"): _FieldLabel("drainSeconds is set"),
     (Floating, "agent"): None,
 }
 """The label under which a plan shows each field of a spec class, or None if the field is hidden.

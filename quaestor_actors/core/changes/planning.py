@@ -255,7 +255,10 @@ class _ChangePlanner:
         if old is None or old == agent:
             return False
         count = min(old.process_count, agent.process_count)
-        before, after = ((each.ports[:count], each.floating is None, not each.step_digest) for each in (old, agent))
+        before, after = (
+            (each.ports[:count], each.member_values[:count], each.floating is None, not each.step_digest)
+            for each in (old, agent)
+        )
         first, second = (build_launch_spec(replace(each, tokens=(), ports=()), 1) for each in (old, agent))
         return count > 0 and (before != after or first != second)
 

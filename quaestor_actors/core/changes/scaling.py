@@ -62,6 +62,11 @@ def explain_scaling_refusal(agent: AgentSpec, count: int) -> str | None:
         return f"{name} can have 0 to {MAX_MEMBERS} members on a host, not {count}"
     if agent.never_run_twice and count > 1:
         return f"{name} has `neverRunTwice`, so it cannot have {count} members: they would use the same data"
+    if agent.member_values and count > len(agent.member_values):
+        return (
+            f"{name} has {len(agent.member_values)} in `memberValues`, one for each member, so it cannot have {count}: "
+            "add values in the configuration"
+        )
     if agent.ports and count > len(agent.ports):
         is_short = len(agent.ports) <= _MAX_LISTED_PORTS
         ports = ", ".join(map(str, agent.ports)) if is_short else f"{agent.ports[0]} to {agent.ports[-1]}"

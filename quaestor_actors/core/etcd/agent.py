@@ -14,7 +14,7 @@ from quaestor_actors.core.etcd.flags import (
     has_generated_arguments,
     parse_flags,
 )
-from quaestor_actors.core.placeholders import fill_address_placeholders
+from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 
 ETCD_MEMBER_NAME: Final = f"{KEY_VALUE_STORE}/1"
@@ -68,12 +68,12 @@ def read_etcd_flags(agent: AgentSpec) -> dict[str, str]:
     """Return the values of etcd's flags by name. As for etcd, arguments take precedence over the environment."""
     port = next(iter(agent.ports), None)
     variables = {
-        flag: fill_address_placeholders(value, host_name=agent.host_name, port=port)
+        flag: fill_placeholders(value, host_name=agent.host_name, port=port)
         for name, value in (*agent.secrets, *agent.environment)
         if (flag := convert_variable_to_flag(name)) is not None
     }
     return variables | parse_flags(
-        fill_address_placeholders(word, host_name=agent.host_name, port=port) for word in _split_arguments(agent)
+        fill_placeholders(word, host_name=agent.host_name, port=port) for word in _split_arguments(agent)
     )
 
 

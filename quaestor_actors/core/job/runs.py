@@ -296,10 +296,7 @@ class _JobTransitionBuilder:
         if end.code is None:
             return JobRunOutcome.UNKNOWN, end.reason
         if end.is_normal:
-            is_daemon = member is not None and not member.completed and bool(member.cause)
-            return (
-                (JobRunOutcome.FAILED, member.cause) if member and is_daemon else (JobRunOutcome.SUCCEEDED, end.reason)
-            )
+            return JobRunOutcome.SUCCEEDED, end.reason
         return JobRunOutcome.FAILED, f"{end.error}; {end.reason}" if end.error else end.reason
 
     # The record

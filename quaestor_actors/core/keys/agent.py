@@ -17,6 +17,7 @@ from quaestor_actors.core.keys.value_types import (
     DependencyConditions,
     Endpoint,
     EnvFile,
+    ExitCode,
     FileCount,
     FileName,
     HostName,
@@ -58,6 +59,7 @@ from quaestor_actors.core.spec import (
     OverlappingRuns,
     RecyclingSpec,
     RestartSpec,
+    StopSignalTarget,
     StopSpec,
     StoreSpec,
 )
@@ -98,14 +100,14 @@ class AgentKeys(SectionKeys):
     )
     command_line_arguments: ConfigKey[Arguments] = ConfigKey(
         "",
-        "one string, split into words as in a shell. It may contain [`{Port}` and `{HostName}`](variables.md)",
+        "one string, split into words as in a shell. It may contain [placeholders](variables.md), such as `{Port}`",
         fills={AgentSpec: "arguments"},
         effect=ChangeEffect.REPLACE,
         display=ValueDisplayStyle.COMMAND_LINE,
     )
     environment_variables: ConfigKey[Mapping[VariableName, str]] = ConfigKey(
         {},
-        "variables that are added to the launcher's environment. They may contain `{Port}` and `{HostName}`",
+        "variables that are added to the launcher's environment. They may contain placeholders, such as `{Port}`",
         fills={AgentSpec: "environment"},
         effect=ChangeEffect.REPLACE,
         display=ValueDisplayStyle.SECRET_BY_NAME,
@@ -135,6 +137,14 @@ class AgentKeys(SectionKeys):
         "one port for each member: a list, `[5161, 5170]`, or a range, `5161-5164`",
         default_text="free ones",
         fills={AgentSpec: "ports"},
+        effect=ChangeEffect.REPLACE,
+        only_for=AgentKind.SERVICE,
+    )
+    member_values: ConfigKey[tuple[str, ...]] = ConfigKey(
+        (),
+        "one value for each member, such as its GPU, shard or queue: `[mail, reports]`. It replaces "
+        "[`{MemberValue}`](variables.md). Further values leave room for `scale`",
+        fills={AgentSpec: "member_values"},
         effect=ChangeEffect.REPLACE,
         only_for=AgentKind.SERVICE,
     )
@@ -219,6 +229,11 @@ class AgentKeys(SectionKeys):
         fills={RestartSpec: "type"},
         only_for=AgentKind.SERVICE,
     )
+    normal_exit_codes: ConfigKey[tuple[ExitCode, ...]] = ConfigKey(
+        (),
+        "the exit codes that count as a normal end, besides 0. An end by signal N counts as 128 + N",
+        fills={RestartSpec: "normal_exit_codes"},
+    )
     strategy: ConfigKey[Strategy] = ConfigKey(
         Strategy.ONE_FOR_ONE,
         "the members that restart with one that ended: `one_for_one` none, `one_for_all` all, `rest_for_one` those "
@@ -285,7 +300,7 @@ class AgentKeys(SectionKeys):
 
     probe: ConfigKey[ProbeKind] = ConfigKey(
         ProbeKind.GRPC,
-        "the kind of health check: `grpc`, `tcp`, `http`, `exec` or `none`",
+        "the kind of health check: `grpc`, `tcp`, `http`, `exec`, `notify` or `none`",
         fills={ProbeSpec: "kind"},
         only_for=AgentKind.SERVICE,
     )
@@ -301,6 +316,13 @@ class AgentKeys(SectionKeys):
         "for `exec`, required: a command that exits with 0 if the member is healthy",
         fills={ProbeSpec: "command"},
         display=ValueDisplayStyle.COMMAND_LINE,
+        only_for=AgentKind.SERVICE,
+    )
+    watchdog_seconds: ConfigKey[Seconds] = ConfigKey(
+        0.0,
+        "for `notify`: a member that sends no `WATCHDOG=1` for this long is hung. 0: it need not send any",
+        fills={ProbeSpec: "watchdog_s"},
+        effect=ChangeEffect.REPLACE,
         only_for=AgentKind.SERVICE,
     )
     probe_interval_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
@@ -331,12 +353,25 @@ class AgentKeys(SectionKeys):
     )
 
     stop_signal: ConfigKey[SignalName] = ConfigKey(
-        "SIGTERM", "the signal that asks a member to exit. Its whole process group gets it", fills={StopSpec: "signal"}
+        "SIGTERM", "the signal that asks a member to exit", fills={StopSpec: "signal"}
+    )
+    stop_signal_target: ConfigKey[StopSignalTarget] = ConfigKey(
+        StopSignalTarget.GROUP,
+        "who gets the stop signal: the whole process `group`, or the `main` process alone, which then ends its own "
+        "workers",
+        fills={StopSpec: "signal_target"},
+    )
+    stop_command: ConfigKey[CommandText] = ConfigKey(
+        "",
+        "a [command](lifecycle.md#a-stop-command) that asks a member to exit, in place of the signal. `{Pid}` is the "
+        "member's pid",
+        fills={StopSpec: "command"},
+        display=ValueDisplayStyle.COMMAND_LINE,
     )
     drain_seconds: ConfigKey[Seconds] = ConfigKey(
         10.0,
-        "the longest wait for running requests before the stop signal. It applies only to members that report their "
-        "load",
+        "the longest wait for running requests before the stop signal. If you set it, a member without load reports "
+        "stays for all of that time after it has left discovery",
         fills={StopSpec: "drain_s"},
         only_for=AgentKind.SERVICE,
     )
@@ -371,7 +406,8 @@ class AgentKeys(SectionKeys):
     max_surge: ConfigKey[ProcessCount | None] = ConfigKey(
         None,
         "how many members may have a [successor](changes.md#how-members-are-replaced) at once. 0: members stop first",
-        default_text="`maxUnavailable`; 0 for members that are not `permanent` or have `probe: none`",
+        default_text="`maxUnavailable`; 0 for members that are not `permanent` or have `probe: none`, that differ "
+        "from each other, or whose `stopCommand` might reach either process",
         fills={RecyclingSpec: "max_surge"},
         only_for=AgentKind.SERVICE,
     )
@@ -387,6 +423,13 @@ class AgentKeys(SectionKeys):
         5.0,
         "how long the first successor must serve before the others follow",
         fills={RecyclingSpec: "settle_s"},
+        only_for=AgentKind.SERVICE,
+    )
+    rollout_delay_seconds: ConfigKey[Seconds] = ConfigKey(
+        0.0,
+        "how long a new process must have served before the next member is replaced, in a rolling restart, a change "
+        "or recycling",
+        fills={RecyclingSpec: "rollout_delay_s"},
         only_for=AgentKind.SERVICE,
     )
 
@@ -519,7 +562,11 @@ class AgentKeys(SectionKeys):
     )
 
 
-PROBE_KIND_BY_CONFIG_KEY: Final = {"probePath": ProbeKind.HTTP, "probeCommand": ProbeKind.EXEC}
+PROBE_KIND_BY_CONFIG_KEY: Final = {
+    "probePath": ProbeKind.HTTP,
+    "probeCommand": ProbeKind.EXEC,
+    "watchdogSeconds": ProbeKind.NOTIFY,
+}
 """The kind of health check that each probe-specific configuration key requires, by key."""
 
 JOB_ONLY_KEYS: Final = frozenset(key.name for key in AgentKeys.list_keys() if key.only_for is AgentKind.JOB)

@@ -56,6 +56,7 @@ ProcessCount = Annotated[int, NumberBounds(0, MAX_MEMBERS)]
 PositiveProcessCount = Annotated[int, NumberBounds(1, MAX_MEMBERS)]
 RetryCount = Annotated[int, NumberBounds(0, 1_000_000_000)]
 RestartCount = Annotated[int, NumberBounds(0, 100_000)]
+ExitCode = Annotated[int, NumberBounds(0, 255)]
 CheckCount = Annotated[int, NumberBounds(1, 1_000_000)]
 Capacity = Annotated[int, NumberBounds(1, 1_000_000)]
 # gRPC makes five attempts at most.

@@ -211,6 +211,7 @@ def _on_start_admitted(
         recycle_at=None,
         due=None,
         idle_watched=False,
+        is_load_unknown=False,
     )
     return started, (SpawnProcess(member_id=member.member_id, incarnation=incarnation),)
 
@@ -328,7 +329,7 @@ def _enter_serving(
     A good health check resets the count of failed starts. Without health checks they still count.
     """
     failed_starts = 0 if rules.has_health_check else member.failed_starts
-    healthy = replace(member, failed_starts=failed_starts, failed_checks=0)
+    healthy = replace(member, failed_starts=failed_starts, failed_checks=0, is_load_unknown=False)
     serving = _enter_state(healthy, MemberState.SERVING, reason, now, None)
     if serving.recycle_at is None:
         serving = replace(serving, recycle_at=_compute_recycle_time(serving, now, rules, random_draw))
@@ -341,8 +342,8 @@ def _enter_serving(
 def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> float | None:
     """Return the next time at which a serving member must be checked, or None if there is none.
 
-    It is the earliest of three times: when its failure counts are reset, when its process is due for recycling, and
-    when it has been busy for too long.
+    It is the earliest of four times: when its failure counts are reset, when its process is due for recycling, when it
+    has been busy for too long, and when its drain is over.
     """
     stable_at = member.since + rules.backoff.stable_s if member.consecutive_failures else None
     # A time that passed while the member did not serve takes effect at once.
@@ -350,6 +351,7 @@ def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> f
         stable_at,
         member.recycle_at if member.due is None else None,
         _compute_when_busy_becomes_unhealthy(member, rules),
+        member.since + rules.drain_s if member.is_load_unknown and member.idle_watched else None,
     ]
     return min((at for at in times if at is not None), default=None)
 
@@ -439,11 +441,22 @@ def _on_became_idle(
 ) -> MemberTransition:
     if fact.incarnation != member.incarnation:
         return member, ()
+    must_wait = rules.waits_without_load_report and not fact.is_observed
     if member.state is MemberState.DRAINING:
-        return _send_stop_signal(member, now, rules)
+        return (replace(member, is_load_unknown=True), ()) if must_wait else _send_stop_signal(member, now, rules)
+    if member.state is MemberState.DRAINED and must_wait:
+        return _end_timed_drain_if_due(replace(member, is_load_unknown=True), now, rules), ()
     if member.state is MemberState.DRAINED:
         return replace(member, idle_watched=False, reason=f"{member.drained}; {fact.detail}"), ()
     return replace(member, idle_watched=False), ()
+
+
+def _end_timed_drain_if_due(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
+    """Count a drained member without load reports as idle once its clients have had the time to notice."""
+    if member.is_load_unknown and member.idle_watched and now >= member.since + rules.drain_s:
+        reason = f"{member.drained}; it reports no load, and has been out of discovery for {rules.drain_s:g} s"
+        member = replace(member, idle_watched=False, reason=reason)
+    return replace(member, state_deadline=_compute_serving_deadline(member, rules))
 
 
 # Recycling: a healthy process is replaced because of its age or size, once it is idle
@@ -693,11 +706,13 @@ def _begin_stop(
     has_served = member.state in HEALTHY_STATES | {MemberState.DEGRADED}
     has_requests = has_served and answers
     hangs = has_served and rules.can_distinguish_busy_from_hung and member.health is Health.TIMEOUT
+    was_drained_by_hand = member.state is MemberState.DRAINED and member.is_load_unknown
+    drained_at = (member.since if was_drained_by_hand else now) + rules.drain_s
     stopping = _enter_state(member, MemberState.STOPPING, reason, now, None)
     if force or hangs:
         stopping, caused = _kill_process(stopping, now)
-    elif has_requests and rules.drain_s > 0:
-        stopping = _enter_state(member, MemberState.DRAINING, reason, now, now + rules.drain_s)
+    elif has_requests and drained_at > now:
+        stopping = _enter_state(member, MemberState.DRAINING, reason, now, drained_at)
         caused = (_build_watch_idle_effect(member),)
     else:
         stopping, caused = _send_stop_signal(stopping, now, rules)
@@ -705,7 +720,7 @@ def _begin_stop(
 
 
 def _send_stop_signal(member: SupervisedMember, now: float, rules: MemberRules) -> MemberTransition:
-    """Send the stop signal to the process group, and set the deadline after which it is killed."""
+    """Ask the process to exit, and set the deadline after which it is killed."""
     if rules.shutdown_deadline_s <= 0:
         return _kill_process(member, now)
     asked = replace(member, state=MemberState.STOPPING, state_deadline=now + rules.shutdown_deadline_s)
@@ -778,8 +793,18 @@ def _add_output_to_reason(reason: str, fact: ProcessExited, *, was_asked: bool) 
 
 
 def _has_daemonized(member: SupervisedMember, fact: ProcessExited, now: float, rules: MemberRules) -> bool:
-    """Return whether a process exited normally soon after its start, and left a daemon in the background."""
-    is_new = member.state is MemberState.STARTING or now < member.since + rules.startup_deadline_s
+    """Return whether a service exited normally soon after its start, and left a daemon in the background.
+
+    Work that ends may leave helpers, such as gpg-agent. So a member that may end counts only if it has not passed the
+    health check that it has.
+    """
+    if rules.is_job or rules.is_one_off:
+        return False
+    is_new = member.state is MemberState.STARTING or (
+        rules.restart is RestartType.PERMANENT
+        and member.state in HEALTHY_STATES
+        and now < member.since + rules.startup_deadline_s
+    )
     return (
         bool(fact.leftover_process)
         and fact.is_normal
@@ -856,12 +881,12 @@ def _on_deadline_passed(
         case MemberState.SERVING | MemberState.DRAINED:
             if _is_busy_for_too_long(member, now, rules):
                 return _on_busy_for_too_long(member, now, rules, random_draw)
-            return _mark_for_recycling_if_old(member, now, rules), ()
+            return _mark_for_recycling_if_old(_end_timed_drain_if_due(member, now, rules), now, rules), ()
         case MemberState.DEGRADED:
             return _on_degraded_deadline(member, now, rules, random_draw)
         case MemberState.DRAINING:
             late = replace(member, reason=f"{member.reason}; requests still running after {rules.drain_s:g} s")
-            return _send_stop_signal(late, now, rules)
+            return _send_stop_signal(member if member.is_load_unknown else late, now, rules)
         case MemberState.STOPPING:
             late = replace(member, state_deadline=None)
             return _kill_process(late, now)

@@ -3,7 +3,7 @@
 Each member has an environment tag, but everything that it starts inherits that tag: Jupyter's kernels, Airflow's tasks,
 programs under `setsid`. Such a process may have a session of its own, and may outlive the member. So each member also
 has an rlimit tag, a number that encodes the pid of its main process. Children inherit that number too, but it does not
-match their own pids.
+match their own pids. It also names the member, so it finds children that have cleared or overwritten their environment.
 """
 
 from __future__ import annotations
@@ -17,6 +17,11 @@ from quaestor_actors.core.process_id import ProcessId
 
 _PID_BITS = 22
 """The number of bits that any pid fits in; see proc_sys_kernel(5), pid_max."""
+_INCARNATION_BITS = 8
+_MEMBER_SHIFT = _PID_BITS + _INCARNATION_BITS
+_LAYOUT_BIT = 1 << 32
+"""The bit above a member's checksum. It is not set in the tags of 0.2.0, which have a checksum of the whole tag."""
+_INCARNATION_AND_PORT_PATTERN = re.compile(r" ([0-9]{1,18}) [0-9]+\Z")
 
 
 def compute_rlimit_tag(pid: int, environment_tag: str) -> int:
@@ -24,7 +29,22 @@ def compute_rlimit_tag(pid: int, environment_tag: str) -> int:
 
     This number is the member's rlimit tag.
     """
-    return zlib.crc32(environment_tag.encode(errors="replace")) << _PID_BITS | pid
+    member_tag, incarnation = _split_environment_tag(environment_tag)
+    return _hash_member(member_tag) << _MEMBER_SHIFT | incarnation % (1 << _INCARNATION_BITS) << _PID_BITS | pid
+
+
+def _split_environment_tag(environment_tag: str) -> tuple[str, int]:
+    """Return the part of a tag that all processes of its member share, and the incarnation."""
+    found = _INCARNATION_AND_PORT_PATTERN.search(environment_tag)
+    return (environment_tag[: found.start()], int(found[1])) if found else (environment_tag, 0)
+
+
+def _compute_checksum(text: str) -> int:
+    return zlib.crc32(text.encode(errors="replace"))
+
+
+def _hash_member(member_tag: str) -> int:
+    return _LAYOUT_BIT | _compute_checksum(member_tag)
 
 
 def is_pid_encoded_in_rlimit_tag(rlimit_tag: int, pid: int) -> bool:
@@ -37,7 +57,42 @@ def matches_environment_tag(rlimit_tag: int, environment_tag: str) -> bool:
 
     That holds for the member with this environment tag, and for processes that have inherited its rlimit tag.
     """
-    return rlimit_tag >> _PID_BITS == compute_rlimit_tag(0, environment_tag) >> _PID_BITS
+    return rlimit_tag >> _PID_BITS in {
+        compute_rlimit_tag(0, environment_tag) >> _PID_BITS,
+        _compute_checksum(environment_tag),
+    }
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Orphan:
+    """A live process that a member has started, and that has outlived it or has left its session."""
+
+    process: ProcessId
+    environment_tag: str = ""
+    """The tag in its environment; empty if it has cleared or overwritten that."""
+    rlimit_tag: int = 0
+
+    def belongs_to(self, member_tag: str, incarnation: int | None = None) -> bool:
+        """Return whether a member has started this process.
+
+        Args:
+            member_tag: the member's environment tag without the incarnation and the port.
+            incarnation: that of the member's process, or None for any.
+        """
+        own = self.find_incarnation(member_tag)
+        return own is not None and (incarnation is None or (own - incarnation) % (1 << _INCARNATION_BITS) == 0)
+
+    def find_incarnation(self, member_tag: str) -> int | None:
+        """Return the incarnation of a member that has started this process, or None if that member has not.
+
+        An rlimit tag has only the lowest bits of the number.
+        """
+        if self.rlimit_tag >> _MEMBER_SHIFT == _hash_member(member_tag):
+            return (self.rlimit_tag >> _PID_BITS) % (1 << _INCARNATION_BITS)
+        if not self.environment_tag.startswith(member_tag):
+            return None
+        own_tag, incarnation = _split_environment_tag(self.environment_tag)
+        return incarnation if own_tag == member_tag else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,7 +115,7 @@ class TaggedProcess:
     @property
     def is_members_main_process(self) -> bool:
         """Whether this is a member's main process, and not a descendant that has inherited its tags."""
-        return self.rlimit_tag == compute_rlimit_tag(self.process.pid, self.environment_tag)
+        return self.has_rlimit_tag and is_pid_encoded_in_rlimit_tag(self.rlimit_tag, self.process.pid)
 
     @property
     def has_rlimit_tag(self) -> bool:
@@ -106,7 +161,7 @@ def parse_agent_and_member(environment_tag: str) -> tuple[str, str]:
 
 
 def _strip_incarnation_and_port_from_tag(each: TaggedProcess) -> str:
-    return each.environment_tag.rsplit(" ", 2)[0]
+    return _split_environment_tag(each.environment_tag)[0]
 
 
 def _normalize_command(each: TaggedProcess) -> list[bytes]:

@@ -36,6 +36,8 @@ class MemberRules:
     response_timeout_s: float = 5.0
     shutdown_deadline_s: float = 45.0
     drain_s: float = 0.0
+    waits_without_load_report: bool = False
+    """Whether a member that reports no load stays for all of `drain_s`, so that its clients notice that it leaves."""
     startup_retries: int = 25
     needs_members_on_other_hosts: bool = False
     """Whether a member can serve only together with members on other hosts.
@@ -73,6 +75,8 @@ class MemberRules:
     """
     settle_time_s: float = 0.0
     """How long the first member with a changed specification must serve before the others follow."""
+    rollout_delay_s: float = 0.0
+    """How long a new process must have served before another member is replaced."""
     balancer_offer_timeout_s: float | None = None
     """The maximum seconds to wait until the balancers offer a new process, or None for no waiting.
 
@@ -172,6 +176,8 @@ class SupervisedMember:
     """
     has_failed_without_restart: bool = False
     """Whether the member is stopped because its process has failed, and its restart type is `temporary`."""
+    is_load_unknown: bool = False
+    """Whether the member has left discovery without a load report, so that only time ends its drain."""
 
     @property
     def restarts(self) -> int:
@@ -363,7 +369,7 @@ class ProcessExited:
     incarnation: int
     reason: str
     is_normal: bool = False
-    """Whether the process exited with code 0. False also if the exit code is unknown."""
+    """Whether the exit code is 0, or another one that counts as normal. False if the exit code is unknown."""
     error: str = ""
     """The line of the process's output that names the error, or "" if no line does."""
     output: str = ""
@@ -392,6 +398,8 @@ class ProcessBecameIdle:
 
     incarnation: int
     detail: str
+    is_observed: bool = True
+    """Whether the process has reported its load. If not, nothing is known about its requests."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -453,7 +461,7 @@ class SpawnProcess:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TerminateProcess:
-    """Send the stop signal to the process group."""
+    """Ask a process to exit, by its stop signal or its stop command."""
 
     member_id: str
     process: ProcessId

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.hosts.selector import build_member_sort_key
 from quaestor_actors.core.member.process_tags import parse_agent_and_member
 from quaestor_actors.core.member_name import MemberName
@@ -55,11 +56,14 @@ def stop_leftover_members(spec: ClusterSpec, agents_directory: Path, *, print_li
         return False
     print_line(f"stopping members that the tree has left: {_format_members(left)}")
     for each in left:
-        processes.signal_group(each.watched_process, signal.Signals[agents[each.agent].stop.signal])
+        stop = agents[each.agent].stop
+        processes.send_stop_signal(each.watched_process, signal.Signals[stop.signal], stop.signal_target)
+    names = {each.name for each in left}
     left = _wait_for_exits(left, LEFTOVER_MEMBER_SIGKILL_DELAY_S)
     for each in left:
         processes.signal_group(each.watched_process, signal.SIGKILL)
     left = _wait_for_exits(left, WAIT_AFTER_SIGKILL_S)
+    _end_orphans(agents_directory, names)
     if left:
         print_line(f"cannot be ended: {_format_members(left)}")
     return bool(left)
@@ -105,12 +109,18 @@ def end_unsupervised_members(
         for each in left[rank]:
             record = records.get(each.agent, StopRecord())
             at_once = force or record.within_s <= 0
-            processes.signal_group(each.watched_process, signal.SIGKILL if at_once else signal.Signals[record.signal])
-            # A suspended process gets the signal only when it continues.
-            processes.signal_group(each.watched_process, signal.SIGCONT)
+            if at_once:
+                processes.signal_group(each.watched_process, signal.SIGKILL)
+            else:
+                processes.send_stop_signal(each.watched_process, signal.Signals[record.signal], record.signal_target)
             due[each] = time.monotonic() + (0.0 if at_once else record.within_s)
         living += _wait_and_kill_at_deadlines(due, on_waiting)
-    _end_orphans(directory, set(members.values()))
+    names = set(members.values())
+    if not find_live_members(directory / "agents") and not is_cluster_alive(directory):
+        # Jobs and completed members have no process, but may have left helpers.
+        files = (directory / "agents").glob("*.json")
+        names.update(name for file in files for name in AgentStateFile(file).load().members)
+    _end_orphans(directory / "agents", names)
     if not living and not is_cluster_alive(directory):
         # With their supervisors' state files, the next cluster would take their ends for failures.
         for agent in {MemberName.parse(member).agent for member in members.values()}:
@@ -144,20 +154,23 @@ def _wait_and_kill_at_deadlines(
     return list(left)
 
 
-def _end_orphans(directory: Path, members: Container[str]) -> None:
-    """End the orphaned processes that the given members had started in separate sessions."""
-    found = processes.find_remains(f"{directory}/agents/")
-    orphans = [
-        _LeftoverMember(name=name, watched_process=watched_process)
-        for process, tag in found.items()
-        if (name := parse_agent_and_member(tag)[1]) in members
-        and (watched_process := processes.watch(process)) is not None
-    ]
-    for number, timeout_s in ((signal.SIGTERM, ORPHAN_STOP_TIMEOUT_S), (signal.SIGKILL, WAIT_AFTER_SIGKILL_S)):
+def _end_orphans(agents_directory: Path, members: Iterable[str]) -> None:
+    """End the orphaned processes that the given members had started, and those that these start meanwhile."""
+    tags = {name: f"{agents_directory}/{MemberName.parse(name).agent}.json {name}" for name in members}
+    for number, timeout_s in ((signal.SIGTERM, ORPHAN_STOP_TIMEOUT_S), *[(signal.SIGKILL, WAIT_AFTER_SIGKILL_S)] * 2):
+        orphans = [
+            _LeftoverMember(name=name, watched_process=watched_process)
+            for each in processes.list_orphans()
+            for name, tag in tags.items()
+            if each.belongs_to(tag) and (watched_process := processes.watch(each.process)) is not None
+        ]
+        if not orphans:
+            return
         for each in orphans:
             processes.kill(each.watched_process, number)
             processes.kill(each.watched_process, signal.SIGCONT)
-        orphans = _wait_for_exits(orphans, timeout_s)
+        for each in _wait_for_exits(orphans, timeout_s):
+            processes.forget(each.watched_process)
 
 
 def find_live_members(agents_directory: Path) -> dict[int, str]:

@@ -26,6 +26,8 @@ class StopRecord:
     rank: int = 0
     """The agent's position in the stop order, where lower ranks stop first."""
     ends_with_cluster: bool = False
+    signal_target: str = "group"
+    """The value of a `StopSignalTarget`. The file has it only if it is another one: 0.2.0 reads no further keys."""
 
 
 def serialize_stop_records(agents: Iterable[AgentSpec], *, shutdown_deadline_s: float) -> bytes:
@@ -48,10 +50,14 @@ def serialize_stop_records(agents: Iterable[AgentSpec], *, shutdown_deadline_s: 
                 within_s=shutdown_deadline_s if agent.stop.deadline_s is None else agent.stop.deadline_s,
                 rank=ranks[agent.agent_type],
                 ends_with_cluster=agent.shutdown_action is ShutdownAction.KILL,
+                signal_target=agent.stop.signal_target,
             )
         )
         for agent in agents
     }
+    for record in records.values():
+        if record["signal_target"] == StopRecord().signal_target:
+            del record["signal_target"]
     return json.dumps(records).encode()
 
 

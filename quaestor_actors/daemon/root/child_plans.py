@@ -40,7 +40,6 @@ from quaestor_actors.core.etcd.space import derive_quota_settings
 from quaestor_actors.core.hosts.floating import list_placeable_agents
 from quaestor_actors.core.hosts.grants import OneOffRunPermission
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
-from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.core.tree import cluster_agents
@@ -89,8 +88,8 @@ def format_user_actor_name(name: str) -> str:
 
 
 def has_health_checks(agents: Iterable[AgentSpec]) -> bool:
-    """Return whether any of these agents has a health check."""
-    return any(agent.probe.kind is not ProbeKind.NONE for agent in agents)
+    """Return whether any of these agents has a health check that needs the prober."""
+    return any(agent.probe.kind.is_run_by_prober for agent in agents)
 
 
 def preload_actor_modules(spec: ClusterSpec) -> None:

@@ -27,7 +27,6 @@ from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.hosts.floating import list_placeable_agents
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.core.tree import cluster_agents, silence
@@ -210,7 +209,7 @@ class TreeViewBuilder:
 
     def _is_health_checked_by_prober(self, member: MemberView) -> bool:
         spec = self._child_actor_planner.agents.get(_get_supervisor_name(member.member))
-        is_probed = spec is not None and spec.probe.kind is not ProbeKind.NONE
+        is_probed = spec is not None and spec.probe.kind.is_run_by_prober
         return is_probed and member.state in {MemberState.SERVING, MemberState.DEGRADED}
 
     def _with_unknown_state_if_silent(self, member: MemberView) -> MemberView:

@@ -11,7 +11,7 @@ EXCEPTIONS = {
     "Users' code depends on them, but released_names.txt has no attributes of instances and no protocols": """
         Actor._surroundings FakeProcesses.spawn_faults
         EtcdStore.lease_state EtcdStore.range MemoryStore.lease_state MemoryStore.range
-        find_remains holder_of rss_bytes
+        holder_of rss_bytes
         Intensity.recent
     """,
     "Fields of wire messages travel by name, between hosts, daemons and members of different versions": """

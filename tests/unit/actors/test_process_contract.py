@@ -392,22 +392,28 @@ def test__detached_child__has_the_tag__and_is_no_member(machine: Machine) -> Non
     machine.processes.kill(watched)
     machine.processes.reap(machine.ended(watched))
     assert machine.processes.find_tagged("contract-of-processes ") == {}
-    assert machine.processes.find_remains("contract-of-processes Worker/1 ") == {child.process: "3 5161"}
-    assert machine.processes.find_remains("contract-of-processes Worker/2 ") == {}
+    orphans = machine.processes.list_orphans()
+    assert child.process in [each.process for each in orphans if each.belongs_to("contract-of-processes Worker/1", 3)]
+    assert not any(each.belongs_to("contract-of-processes Worker/2") for each in orphans)
     assert machine.lives(child.process.pid)
     machine.processes.kill(child)
     machine.processes.forget(child)
 
 
-def test__child_without_the_mark__is_found_by_the_whole_mark(tmp_path: Path) -> None:
+def test__child_without_environment__is_found_by_its_rlimit_tag(tmp_path: Path) -> None:
     machine = RealMachine(tmp_path)
     watched = machine.start("has a child without environment")
     child = processes.watch_pid(machine.child_of(watched))
     assert child is not None
     try:
         machine.end()
-        assert child.process in processes.find_remains(TAG)
-        assert child.process not in processes.find_remains(TAG.replace(" 3 ", " 4 "))
+        (orphan,) = (each for each in processes.list_orphans() if each.process == child.process)
+        assert [orphan.belongs_to("contract-of-processes Worker/1", each) for each in (None, 3, 4)] == [
+            True,
+            True,
+            False,
+        ]
+        assert not orphan.belongs_to("contract-of-processes Worker/11")
     finally:
         processes.kill(child)
         processes.forget(child)
@@ -466,6 +472,6 @@ def test__free_port__is_not_taken(machine: Machine) -> None:
 def test__fake__has_the_names_of_the_real_functions() -> None:
     """Users pass either to the same code."""
     only_for_tests = {"alive", "zombies", "open_descriptors", "process", "is_readable", "listener"}
-    only_for_tests |= {"start", "fork", "exit", "crash", "send", "close", "disown"}
+    only_for_tests |= {"start", "fork", "exit", "crash", "send", "close", "disown", "find_remains"}
     names = {name for name in vars(FakeProcesses) if not name.startswith("_")} - only_for_tests
     assert {name for name in names if not hasattr(processes, name) and not hasattr(ports, name)} == set()

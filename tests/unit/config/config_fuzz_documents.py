@@ -50,10 +50,10 @@ _TEXTS += [
     "least_loaded",
     "m:T",
     "original",
-    *("*/5 * * * *", "@daily", "manual", "UTC", "catch_up", "skip", "queue", "{env:UNSET:-5}"),
+    *("*/5 * * * *", "@daily", "manual", "UTC", "catch_up", "skip", "queue", "main", "{env:UNSET:-5}"),
 ]
 _LISTS: list[Any] = [[5161], [5161, 5162], ["Worker"], ["A", "B"], ["127.0.0.1"], ["127.0.0.1:2379"], []]
-_LISTS += [["a1"], ["a1", "a2"], ["10.0.0.0/24"], ["given_up", "host_lost"], ["ops@example.org"]]
+_LISTS += [[2, 143], ["a1"], ["a1", "a2"], ["10.0.0.0/24"], ["given_up", "host_lost"], ["ops@example.org"]]
 _MAPPINGS: list[Any] = [{"A": "b", "C": "d"}, {"nofile": 1024, "core": 0}, {"Worker": "started"}, {}]
 _MAPPINGS += [{"count": 2, "prefer": ["a1"]}, {"count": 1, "spread": False}]
 _HOSTS: list[Any] = [

@@ -141,6 +141,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "significant": {"restart": "transient"},
     "storePasswordFile": {"storeUser": "u"},
     "storeUser": {"storePasswordFile": "password"},
+    "watchdogSeconds": {"probe": "notify"},
     "webhook": {"program": None},
 }
 """Other keys that a key needs, where its mapping has them."""

@@ -76,6 +76,7 @@ OF_AGENTS: dict[str, Any] = {
     "links": (("/srv/current", "/srv/42"),),
     "is_program_found": True,
     "secrets": (("PASSWORD", "new"),),
+    "member_values": ("a", "b", "c"),
     "missing_env_file": "/srv/nowhere.env",
 }
 """Another value for each field of an agent, except those of floating agents and jobs."""

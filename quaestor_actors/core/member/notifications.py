@@ -1,0 +1,101 @@
+"""Derives a member's health from the messages of systemd's readiness protocol; see sd_notify(3).
+
+A message has lines such as `READY=1`. Unknown lines are ignored, as systemd ignores them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Final
+
+from quaestor_actors.core.member.state import HEALTHY_STATES, Health, SupervisedMember
+from quaestor_actors.core.states import MemberState
+
+_READY_DETAIL: Final = "it has sent READY=1"
+_NOT_READY_DETAIL: Final = "it has not sent READY=1"
+_RELOADING_DETAIL: Final = "reloading"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NotifiedState:
+    """What a process has said about itself."""
+
+    watchdog_s: float = 0.0
+    """The longest time between two `WATCHDOG=1` of a ready process, or 0 if it need not send any."""
+    is_ready: bool = False
+    is_reloading: bool = False
+    is_stopping: bool = False
+    has_triggered_watchdog: bool = False
+    status: str = ""
+    watchdog_reset_at: float = 0.0
+
+    @property
+    def watchdog_deadline(self) -> float | None:
+        """The time at which the process counts as hung without another message, or None if there is no such time."""
+        is_watched = self.watchdog_s and self.is_ready and not self.is_stopping
+        return self.watchdog_reset_at + self.watchdog_s if is_watched else None
+
+
+def restore_notified_state(member: SupervisedMember, *, watchdog_s: float, now: float) -> NotifiedState:
+    """Return what a member's process has said so far, from the member's state.
+
+    The watchdog's time begins anew, because nobody may have listened.
+    """
+    is_healthy = member.state in HEALTHY_STATES
+    status = member.check if is_healthy and member.check != _READY_DETAIL else ""
+    is_reloading = status.partition(": ")[0] == _RELOADING_DETAIL
+    return NotifiedState(
+        watchdog_s=watchdog_s,
+        is_ready=member.state is not MemberState.STARTING,
+        is_reloading=is_reloading,
+        is_stopping=member.health is Health.UNREACHABLE,
+        status=status.partition(": ")[2] if is_reloading else status,
+        watchdog_reset_at=now,
+    )
+
+
+def apply_notification(state: NotifiedState, message: str, now: float) -> NotifiedState:
+    """Return what a process has said, after one more message."""
+    for line in message.split("\n"):
+        match line.partition("="):
+            case "READY", _, "1":
+                reset_at = state.watchdog_reset_at if state.watchdog_deadline and not state.is_reloading else now
+                state = replace(state, is_ready=True, is_reloading=False, is_stopping=False, watchdog_reset_at=reset_at)
+            case "RELOADING", _, "1":
+                state = replace(state, is_reloading=True)
+            case "STOPPING", _, "1":
+                state = replace(state, is_stopping=True)
+            case "STATUS", "=", text:
+                state = replace(state, status=text)
+            case "WATCHDOG", _, "1":
+                state = replace(state, watchdog_reset_at=now, has_triggered_watchdog=False)
+            case "WATCHDOG", _, "trigger":
+                state = replace(state, has_triggered_watchdog=True)
+            case _:
+                pass
+    return state
+
+
+def judge_health(state: NotifiedState, now: float) -> tuple[Health, str]:
+    """Return the health of a process, and the text that explains it.
+
+    A process that reloads keeps serving, as proxies and web servers do.
+    """
+    before_detail = f"{state.status}; " if state.status else ""
+    if state.has_triggered_watchdog:
+        return Health.NOT_SERVING, f"{before_detail}it has sent WATCHDOG=trigger"
+    if state.is_stopping:
+        return Health.UNREACHABLE, f"{before_detail}it has sent STOPPING=1"
+    if not state.is_ready:
+        return Health.NOT_SERVING, f"{before_detail}{_NOT_READY_DETAIL}"
+    if state.watchdog_deadline is not None and now >= state.watchdog_deadline:
+        return Health.TIMEOUT, f"it has sent no WATCHDOG=1 for {state.watchdog_s:g} s"
+    if state.is_reloading:
+        return Health.SERVING, f"{_RELOADING_DETAIL}: {state.status}" if state.status else _RELOADING_DETAIL
+    return Health.SERVING, state.status or _READY_DETAIL
+
+
+def choose_displayed_reason(member: SupervisedMember) -> str:
+    """Return a notifying member's own status while it starts or serves, and otherwise its usual reason."""
+    has_status = member.check not in {"", _READY_DETAIL, _NOT_READY_DETAIL} and member.process is not None
+    return member.check if has_status and member.state in {MemberState.STARTING, MemberState.SERVING} else member.reason

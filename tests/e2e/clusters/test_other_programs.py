@@ -1,0 +1,84 @@
+"""Real processes that differ from each other, need a stop command, or hide their children."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import psutil
+import pytest
+from testbed.cluster import Cluster, is_alive
+from testbed.waiting import wait_until
+
+
+def write_script(cluster: Cluster, name: str, text: str) -> None:
+    (cluster.directory / name).write_text(f"#!/bin/sh\n{text}\n")
+    (cluster.directory / name).chmod(0o755)
+
+
+def read_line(file: Path) -> str:
+    return wait_until(lambda: file.exists() and file.read_text().strip(), what=file.name)
+
+
+def test__values_of_members__reach_program_check_and_stop_command(cluster: Cluster) -> None:
+    write_script(cluster, "app", 'echo "$1|$QUEUE" > "started-$1"; exec sleep 600')
+    write_script(cluster, "halt", 'echo "$1|$2|$QUEUE|$SECRET" > halted; kill -INT "$MAINPID"')
+    (cluster.directory / "secret.env").touch(0o600)
+    (cluster.directory / "secret.env").write_text("SECRET=correct-horse")
+    cluster.write("""
+      - agentType: App
+        executablePath: ./app
+        commandLineArguments: "{MemberNumber}"
+        environmentVariables: {QUEUE: "q-{MemberValue}"}
+        envFile: secret.env
+        workingDirectory: .
+        processCount: 2
+        memberValues: [07, "it's {Port}", spare]
+        probe: exec
+        probeCommand: grep -qF "{MemberValue}" started-{MemberNumber}
+        stopCommand: ./halt {Pid} {MemberValue}
+    """)
+    cluster.launch()
+    assert [read_line(cluster.directory / f"started-{each}") for each in (1, 2)] == ["1|q-07", "2|q-it's {Port}"]
+    refused = cluster.run("scale", "App", "4")
+    assert (refused.returncode, "memberValues" in refused.stderr) == (2, True)
+    pid = cluster.member("App/2")["pid"]
+    assert cluster.run("stop", "App/2").returncode == 0
+    assert read_line(cluster.directory / "halted") == f"{pid}|it's {{Port}}|q-it's {{Port}}|correct-horse"
+    assert "SIGINT" in cluster.member("App/2")["reason"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_cluster_running", [True, False])
+def test__stop_for_good__ends_hidden_children_of_all_incarnations_and_of_jobs(
+    cluster: Cluster, *, is_cluster_running: bool
+) -> None:
+    hide = "env -i setsid sleep 600 & echo $! >> children"
+    if os.geteuid() == 0 and shutil.which("su"):
+        # It resets the limits, and makes a session.
+        hide += "; su -c 'setsid sleep 600 & echo $!' >> children"
+    write_script(cluster, "app", f"{hide}; touch started-$$; exec sleep 600")
+    write_script(cluster, "job", hide)
+    cluster.write("""
+      - {agentType: App, executablePath: ./app, workingDirectory: ., probe: exec, probeCommand: "true"}
+      - {agentType: Job, executablePath: ./job, workingDirectory: ., schedule: manual}
+    """)
+    cluster.launch(wait_for=None)
+    wait_until(cluster.status_or_none, what="the cluster")
+    for _ in range(2):
+        pid = cluster.wait_for_member("App/1", "serving")["pid"]
+        wait_until((cluster.directory / f"started-{pid}").exists, what="its children")
+        assert cluster.run("restart", "App").returncode == 0
+    wait_until((cluster.directory / f"started-{cluster.member('App/1')['pid']}").exists, what="its children")
+    assert cluster.run("run-now", "Job").returncode == 0
+    children = [psutil.Process(int(pid)) for pid in (cluster.directory / "children").read_text().split()]
+    try:
+        if not is_cluster_running:
+            cluster.stop()
+        assert all(map(is_alive, children))
+        assert cluster.run_process("down", "--members").returncode == 0
+        assert [each for each in children if is_alive(each)] == []
+    finally:
+        for each in filter(is_alive, children):
+            each.kill()
