@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from quaestor_actors.core import placeholders
 from quaestor_actors.core.agent.known_programs import detect_single_instance_image, detect_single_instance_program
-from quaestor_actors.core.placeholders import fill_placeholders
+from quaestor_actors.core.keys.value_types import EnvFileItem
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 from quaestor_actors.importing.references import has_placeholders
 from quaestor_actors.importing.source import SourceFiles, SourceLine
@@ -21,7 +23,22 @@ _MAX_AGENT_NAME_LENGTH: Final = 55
 Agent names may have 60 characters. The rest is reserved for a suffix such as `-2`, which makes a name unique.
 """
 
-ConfigValue = str | float | bool | list[str] | dict[str, str]
+ConfigValue = str | float | bool | list[str] | tuple[str | int | EnvFileItem, ...] | dict[str, str]
+"""The value of a key. A list holds the words of a command, and a tuple the items of a list in YAML."""
+
+COMMAND_KEYS: Final = ("commandLineArguments", "probeCommand", "stopCommand")
+
+_LASTING_KEY_PREFIXES: Final = (
+    *("restart", "probe", "backoff", "stable", "intensity", "period", "ports", "processCount", "recycling"),
+    *("startupWait", "failure", "essential", "watchdog", "maxSurge"),
+)
+"""The beginnings of the keys that a job cannot have."""
+_OWN_PLACEHOLDERS: Final = (
+    placeholders.HOST_NAME_PLACEHOLDER,
+    placeholders.PORT_PLACEHOLDER,
+    placeholders.MEMBER_NUMBER_PLACEHOLDER,
+    placeholders.MEMBER_VALUE_PLACEHOLDER,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +86,12 @@ class ImportedAgent:
     environment_variables: dict[str, ImportedValue] = field(default_factory=dict)
     dependencies: list[ImportedDependency] = field(default_factory=list)
     warnings: list[TranslationWarning] = field(default_factory=list)
+    has_values_from_environment: bool = False
+    """Whether values of the importing user's variables were copied into its keys."""
+
+    def __post_init__(self) -> None:
+        self.config_keys.setdefault("probe", ImportedValue("none"))
+        self.config_keys.setdefault("clusterShutdownAction", ImportedValue("Kill"))
 
     def set_key(self, key: str, value: ConfigValue, origin: SourceLine | None = None) -> None:
         """Set one of the agent's configuration keys, and record the source line of the value."""
@@ -87,6 +110,11 @@ class ImportedAgent:
         self.set_key("backoffInitialSeconds", seconds, origin)
         self.set_key("backoffFactor", factor)
         self.set_key("backoffMaxSeconds", max(seconds, longest))
+
+    def set_normal_exit_codes(self, codes: Iterable[int], origin: SourceLine | None) -> None:
+        """Make exit codes count as a normal end, besides 0."""
+        if others := sorted(set(codes) - {0}):
+            self.set_key("normalExitCodes", tuple(others), origin)
 
     def disable_autostart(self, origin: SourceLine, setting: str) -> None:
         """Make the agent run only when an operator starts it."""
@@ -117,10 +145,7 @@ class ImportedAgent:
 
     def convert_to_scheduled_job(self, schedule: str, origin: SourceLine) -> None:
         """Turn the agent into a job with a schedule, and drop the keys that only long-running members have."""
-        lasting = ("restart", "probe", "backoff", "stable", "intensity", "period", "ports", "processCount", "recycling")
-        for key in [
-            key for key in self.config_keys if key.startswith((*lasting, "startupWait", "failure", "essential"))
-        ]:
+        for key in [key for key in self.config_keys if key.startswith(_LASTING_KEY_PREFIXES)]:
             if (given := self.config_keys.pop(key).origin) and key != "restart":
                 self.add_warning(given, key, "a job has one process for each run, without restarts and health checks")
         self.set_key("schedule", schedule, origin)
@@ -150,44 +175,49 @@ class ImportResult:
         """Record a warning about a setting that concerns no single agent."""
         self.warnings.append(TranslationWarning(origin, setting, reason))
 
+    @property
+    def is_private(self) -> bool:
+        """Whether the result has text that not every user of this machine may read."""
+        return not self.sources.are_world_readable or any(agent.has_values_from_environment for agent in self.agents)
+
     def add_agent(self, name: str, origin: SourceLine, *, program: str = "") -> ImportedAgent:
-        """Add and return a new agent with a unique name, no probe, and members that stop with the cluster.
+        """Add and return a new agent without a probe, whose members stop with the cluster."""
+        return self.add_translated_agent(ImportedAgent(name, origin, program or name))
+
+    def add_translated_agent(self, agent: ImportedAgent) -> ImportedAgent:
+        """Give an agent a valid and unique name, add it, and return it.
 
         Raises:
             ConfigError: there are too many agents.
         """
         if len(self.agents) == MAX_IMPORTED_AGENTS:
-            raise origin.build_error(
+            raise agent.origin.build_error(
                 f"more than {MAX_IMPORTED_AGENTS} agents are too many for one cluster; import a part"
             )
-        stem = sanitize_name(name) or "program"
+        stem = sanitize_name(agent.name) or "program"
         own, number = stem, 1
         while own.lower() in self._used_agent_names:
             number += 1
             own = f"{stem}-{number}"
         self._used_agent_names.add(own.lower())
-        agent = ImportedAgent(own, origin, program or name)
-        if own != name:
-            agent.add_warning(origin, "the name", f"became {own}: names are unique, and need no quotes in a shell")
-        agent.set_key("probe", "none")
-        agent.set_key("clusterShutdownAction", "Kill")
+        if own != agent.name:
+            reason = f"became {own}: names are unique, and need no quotes in a shell"
+            agent.add_warning(agent.origin, "the name", reason)
+        agent.name = own
         self.agents.append(agent)
         return agent
 
     def warn_about_placeholders(self) -> None:
-        """Warn about imported values that contain `{Port}` or `{HostName}`, which quaestor would replace.
+        """Warn about imported values that contain `{Port}` or the like, which quaestor would replace.
 
         These placeholders cannot be escaped.
         """
         for agent in self.agents:
-            commands = {
-                key: agent.config_keys[key]
-                for key in ("commandLineArguments", "probeCommand")
-                if key in agent.config_keys
-            }
+            commands = {key: agent.config_keys[key] for key in COMMAND_KEYS if key in agent.config_keys}
             for name, entry in (commands | agent.environment_variables).items():
-                if (text := str(entry.value)) != fill_placeholders(text, host_name="", port=None):
-                    agent.add_warning(entry.origin or agent.origin, name, "quaestor replaces its {Port} and {HostName}")
+                for found in (*_OWN_PLACEHOLDERS, *([placeholders.PID_PLACEHOLDER] if name == "stopCommand" else [])):
+                    if placeholders.has_placeholder(found, [str(entry.value)]):
+                        agent.add_warning(entry.origin or agent.origin, name, f"quaestor replaces its {found}")
 
     def resolve_dependencies(self) -> None:
         """Set each agent's `dependsOn` key from its imported dependencies, and warn about those that cannot work."""

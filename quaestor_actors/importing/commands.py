@@ -5,14 +5,16 @@ It uses a shell only where one is needed.
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from quaestor_actors.config.yaml.report import SPECIAL_SPACE_PATTERN
 from quaestor_actors.importing.agents import ImportedAgent
-from quaestor_actors.importing.references import has_placeholders, resolve_path_in_directory
+from quaestor_actors.importing.references import has_placeholders, list_variable_placeholders, resolve_path_in_directory
+from quaestor_actors.importing.settings import SourceSettings
 from quaestor_actors.importing.source import SourceLine
 
 _QUOTED_TEXT_PATTERN: Final = re.compile(r"""'[^']*'|"[^"$`\\]*\"""")
@@ -24,6 +26,10 @@ _SHELL_BUILTIN_PATTERN: Final = re.compile(
     re.DOTALL,
 )
 """The pattern of first words that make a command need a shell: built-ins, keywords and `NAME=value`."""
+_SIMPLE_CHAIN_PATTERN: Final = re.compile(
+    r"""(?!.*[|;<>()\n#`'"\\])(?:[^&]+&&)*+\s*+(?:\w+=[^\s&]*+\s++)*+(?P<program>[^\s&]++)[^&]*""", re.DOTALL
+)
+"""The pattern of commands that are joined by `&&` alone, without quotes."""
 
 
 def split_command(command: str) -> list[str]:
@@ -38,6 +44,37 @@ def split_command(command: str) -> list[str]:
         raise ValueError("a quote is not closed, or a backslash ends the command; close or remove it") from None
 
 
+def split_after_expansion(
+    agent: ImportedAgent, settings: SourceSettings, name: str, split: Callable[[str], list[str]] = split_command
+) -> list[str] | None:
+    """Return the words of a setting whose tool inserts variables first, and then splits. None if it is not set.
+
+    `{env:NAME}` is always part of one word. A variable whose current value would give other words is replaced by it.
+    """
+
+    def is_inserted_unchanged(text: str, placeholder: str, value: str) -> bool:
+        try:
+            return split(text.replace(placeholder, value)) == [each.replace(placeholder, value) for each in split(text)]
+        except ValueError:
+            return False
+
+    def split_text(text: str) -> list[str]:
+        for placeholder, (variable, value) in list_variable_placeholders(text).items():
+            if value is not None and not is_inserted_unchanged(text, placeholder, value):
+                text = text.replace(placeholder, value)
+                agent.has_values_from_environment |= bool(os.environ.get(variable))
+                settings.add_warning(
+                    name, f"got the arguments that {variable} has now; a later value no longer reaches the program"
+                )
+            elif not is_inserted_unchanged(text, placeholder, "a b") and (value is None or placeholder in split(text)):
+                settings.add_warning(
+                    name, f"{variable} stays one argument; if it has several or none, set it and import again"
+                )
+        return split(text)
+
+    return settings.consume_and_parse(name, split_text)
+
+
 def convert_shell_command_to_argv(command: str, shell: Sequence[str] = ("sh", "-c")) -> list[str]:
     """Convert a shell command into an argument list, which invokes a shell only if the command needs one."""
     command = command.strip()
@@ -47,11 +84,23 @@ def convert_shell_command_to_argv(command: str, shell: Sequence[str] = ("sh", "-
         or _SHELL_OPERATOR_PATTERN.search(bare)
         or _SHELL_BUILTIN_PATTERN.fullmatch(command.split(maxsplit=1)[0])
     ):
-        return [*shell, command]
+        return [*shell, _insert_exec_before_last_program(command)]
     if _SHELL_EXPANSION_PATTERN.search(bare) or has_placeholders(command) or re.search("['\"]", bare):
         # With `exec` the program itself is the member, and the cluster waits for its end.
         return [*shell, f"exec {command}"]
     return shlex.split(command)
+
+
+def _insert_exec_before_last_program(command: str) -> str:
+    """Make the last program of `cd x && A=1 program` take the shell's place. Other scripts stay as they are.
+
+    Otherwise the shell is the member. It ends at the stop signal, and the program is killed before it has finished.
+    """
+    masked = _QUOTED_TEXT_PATTERN.sub(lambda found: "_" * len(found[0]), command)
+    found = _SIMPLE_CHAIN_PATTERN.fullmatch(masked)
+    if found is None or "trap" in masked or _SHELL_BUILTIN_PATTERN.fullmatch(found["program"]):
+        return command
+    return f"{command[: found.start('program')]}exec {command[found.start('program') :]}"
 
 
 def set_agent_command_keys(agent: ImportedAgent, words: Sequence[str], origin: SourceLine | None) -> None:

@@ -50,6 +50,13 @@ def parse_process_count(text: str) -> int:
     return parse_integer(text)
 
 
+def parse_exit_code(text: str) -> int:
+    """Parse the exit code of a process."""
+    if parse_integer(text) not in range(256):
+        raise build_value_error("an exit code from 0 to 255", text)
+    return parse_integer(text)
+
+
 def parse_number(text: str) -> float:
     """Parse a non-negative decimal number."""
     if not re.fullmatch(_NUMBER_PATTERN, text):
@@ -85,10 +92,10 @@ def parse_size(text: str) -> int:
 
     All of the tools count in powers of 1024.
     """
-    found = re.fullmatch(rf"({_NUMBER_PATTERN}) *(?:([kmgt])i?)?b?", text.lower())
+    found = re.fullmatch(rf"({_NUMBER_PATTERN}) *(?:([kmgtpe])i?)?b?", text.lower())
     if found is None:
         raise build_value_error("a size such as 512M", text)
-    return int(float(found[1]) * 1024 ** " kmgt".index(found[2] or " "))
+    return int(float(found[1]) * 1024 ** " kmgtpe".index(found[2] or " "))
 
 
 def parse_megabytes(text: str) -> int:

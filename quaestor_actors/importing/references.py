@@ -1,9 +1,7 @@
-"""Creates and replaces the placeholders that stand for environment variables and ports in imported text.
+"""Creates and replaces the placeholders that stand for variables and a member's own values in imported text.
 
 These values are known only at run time. A placeholder is enclosed in NUL characters, which no imported file
-
 contains, so a user's own braces are never mistaken for one. It has no spaces or quotes, so it stays intact when a
-
 command is split into words.
 """
 
@@ -15,6 +13,8 @@ from collections.abc import Callable
 from typing import Final
 
 PORT_PLACEHOLDER: Final = "\0.\0"
+MEMBER_NUMBER_PLACEHOLDER: Final = "\0+\0"
+MEMBER_VALUE_PLACEHOLDER: Final = "\0=\0"
 
 _PLACEHOLDER_PATTERN: Final = re.compile("\0(\\w+)(?::([0-9a-f]*))?\0")
 
@@ -46,6 +46,19 @@ def replace_placeholders(text: str, look_up_value: Callable[[str, str | None], s
     )
 
 
+def list_variable_placeholders(text: str) -> dict[str, tuple[str, str | None]]:
+    """Return the name and the current value of each variable placeholder, or None for a value that is unset."""
+    return {
+        found[0]: (
+            found[1],
+            os.environ.get(found[1])
+            if found[2] is None
+            else os.environ.get(found[1]) or bytes.fromhex(found[2]).decode(),
+        )
+        for found in _PLACEHOLDER_PATTERN.finditer(text)
+    }
+
+
 def find_sole_variable(text: str) -> str | None:
     """Return the variable's name if the text is just one variable placeholder without a default, else None."""
     found = _PLACEHOLDER_PATTERN.fullmatch(text)
@@ -75,6 +88,7 @@ def resolve_placeholders(text: str) -> str:
 def to_quaestor_placeholder_syntax(text: str) -> str:
     """Convert the placeholders in a text to quaestor's syntax, such as `{env:NAME}` and `{Port}`."""
     text = re.sub(r"(?i)(?<!\$)\{env:[^{}]*\}", r"{\g<0>}", text).replace(PORT_PLACEHOLDER, "{Port}")
+    text = text.replace(MEMBER_NUMBER_PLACEHOLDER, "{MemberNumber}").replace(MEMBER_VALUE_PLACEHOLDER, "{MemberValue}")
     return replace_placeholders(
         text, lambda name, default: f"{{env:{name}}}" if default is None else f"{{env:{name}:-{default}}}"
     )

@@ -20,7 +20,8 @@ T = TypeVar("T")
 WarningTextsBySettingPattern = Mapping[str, str]
 """A mapping from the names of settings that cannot be imported to the warning that the user gets for them.
 
-A key may list several names, separated by spaces, and a name may contain the wildcard `*`.
+A key may list several names, separated by spaces, and a name may contain the wildcard `*`. Of several
+names that fit a setting, the one that spells out most of it counts.
 """
 
 LOG_SETTING_IGNORED_REASON: Final = "all output goes to quaestor's own file; `quaestor logs` shows it"
@@ -156,6 +157,14 @@ class SourceSettings:
         node = self.consume_setting_node(name)
         return [] if node is None else node.value if isinstance(node.value, list) else [node]
 
+    def consume_parsed_list(self, name: str, parse: Callable[[str], T]) -> list[T]:
+        """Mark a setting as used, and parse its items, with their variables replaced by their current values."""
+        values = []
+        for item in self.consume_list(name):
+            with self.catch_translation_errors(name, item.origin):
+                values.append(parse(resolve_placeholders(self.expand_node_to_text(item))))
+        return values
+
     def catch_translation_errors(self, name: str, origin: SourceLine) -> _TranslationErrorCatcher:
         """Return a context manager that reports errors in the translation of a setting at its source line."""
         return _TranslationErrorCatcher(self.target_agent_or_result, self._dotted_section_path + name, origin)
@@ -212,8 +221,13 @@ class SourceSettings:
         """Record a warning for each setting that was not used."""
         for name in list(self._unused_nodes):
             path = self._dotted_section_path + name
-            found = (why for names, why in reasons.items() if any(fnmatchcase(path, one) for one in names.split()))
-            self.add_warning(name, next(found, otherwise))
+            fitting = [
+                (len(re.sub(r"\*|\[.*?\]", "", pattern)), why)
+                for patterns, why in reasons.items()
+                for pattern in patterns.split()
+                if fnmatchcase(path, pattern)
+            ]
+            self.add_warning(name, max(fitting)[1] if fitting else otherwise)
         for section in self._subsections:
             section.warn_about_unused(reasons, otherwise)
 

@@ -2,37 +2,54 @@
 
 from __future__ import annotations
 
-import io
+import os
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from dotenv.parser import parse_stream
-
-from quaestor_actors.importing.agents import ImportedValue
+from quaestor_actors.core.keys.value_types import EnvFileFormat
+from quaestor_actors.core.secrets.variable_files import parse_variable_file
+from quaestor_actors.importing.agents import ImportedValue, ImportResult
 from quaestor_actors.importing.references import UntranslatableSettingError, has_placeholders, make_variable_placeholder
 from quaestor_actors.importing.settings import SourceSettings
 from quaestor_actors.importing.source import SourceFiles, SourceLine
 from quaestor_actors.util.paths import is_file
 
 _VARIABLE_PATTERN: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)((?:[^{}]|\{[^{}]*\})*)\})", re.ASCII)
+_DISPUTED_DOTENV_LINE_PATTERN: Final = re.compile(
+    r"""^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*=[ \t]*+(?:.*\\[^n]|(?!["'])(?:.*#|.*\\n))""", re.MULTILINE
+)
+"""The pattern of a line that libraries for dotenv read in different ways: with a backslash, or a `#` without quotes."""
+_NAME_DELIMITER: Final = "\ue000"
+"""A character for private use, which encloses the name of a variable while a file is parsed."""
 
 
-def read_dotenv_file(sources: SourceFiles, file: Path) -> dict[str, str]:
-    """Read the variables of a dotenv file, or return an empty dict if the file is missing.
+def read_variable_file(sources: SourceFiles, file: Path, file_format: EnvFileFormat) -> dict[str, str]:
+    """Read the variables of a file as a member gets them from `envFile`, or none if the file is missing.
 
-    References to other variables become placeholders.
+    Where a file of Compose refers to a variable of the current environment, the value has its placeholder.
     """
-    variables: dict[str, str] = {}
-    for line in parse_stream(io.StringIO(sources.read(file).text)) if is_file(file) else ():
-        if line.key is not None and line.value is not None:
-            variables[line.key] = line.value
-            if not re.match(r"[^=]*=\s*'", line.original.string):
-                with suppress(UntranslatableSettingError):
-                    variables[line.key] = interpolate_variables(line.value, variables, only_braces=True)
-    return variables
+    if not is_file(file):
+        return {}
+    names = (name for name in os.environ if re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII))
+    stand_ins = {name: f"{_NAME_DELIMITER}{name}{_NAME_DELIMITER}" for name in names}
+    parsed = parse_variable_file(sources.read(file).text, file_format, earlier=stand_ins)
+    pattern = re.compile(rf"{_NAME_DELIMITER}([A-Za-z_]\w*){_NAME_DELIMITER}", re.ASCII)
+    return {
+        name: pattern.sub(lambda found: make_variable_placeholder(found[1]), value)
+        for name, value in parsed.variables.items()
+    }
+
+
+def read_dotenv_file(result: ImportResult, file: Path) -> dict[str, str]:
+    """Read the `.env` of a tool whose own rules `envFile` lacks, and warn about the lines where they may differ."""
+    if is_file(file):
+        source = result.sources.read(file)
+        for found in _DISPUTED_DOTENV_LINE_PATTERN.finditer(source.text):
+            reason = "has a backslash or a #, which tools read differently; check the value that the program gets"
+            result.add_warning(source.find_line_at_offset(found.start()), found[1], reason)
+    return read_variable_file(result.sources, file, EnvFileFormat.DOTENV)
 
 
 def interpolate_variables(text: str, dotenv_values: Mapping[str, str], *, only_braces: bool = False) -> str:

@@ -15,6 +15,7 @@ from typing import Final
 from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.config.yaml.values import BOOLEAN_WORDS
+from quaestor_actors.core.keys.value_types import EnvFileItem
 from quaestor_actors.importing.agents import ConfigValue, ImportedAgent, ImportedValue, ImportResult, TranslationWarning
 from quaestor_actors.importing.references import has_placeholders, to_quaestor_placeholder_syntax
 from quaestor_actors.importing.source import SourceLine
@@ -29,7 +30,6 @@ _KEYS_WRITTEN_FIRST: Final = (
     "envFile",
     "schedule",
 )
-_COMMAND_KEYS: Final = frozenset({"commandLineArguments", "probeCommand"})
 _PATH_KEYS: Final = frozenset({"executablePath", "workingDirectory", "envFile"})
 _KEYS_MOVABLE_TO_AGENT_DEFAULTS: Final = (
     "workingDirectory",
@@ -42,6 +42,7 @@ _KEYS_MOVABLE_TO_AGENT_DEFAULTS: Final = (
     "backoffFactor",
     "backoffMaxSeconds",
     "stopSignal",
+    "stopSignalTarget",
     "maxShutdownTimeSeconds",
     "clusterShutdownAction",
     "logMaxMegabytes",
@@ -162,14 +163,15 @@ def _compute_agent_defaults(agents: list[ImportedAgent]) -> dict[str, ConfigValu
 def _find_shared_variables(agents: list[ImportedAgent], comments: _SourceComments) -> dict[str, ConfigValue]:
     """Return the environment variables that all agents set to the same value, which go to `agentDefaults`.
 
-    A variable that has a comment in the source is left out, so that it stays next to its comment.
+    A variable that has a comment in the source is left out, so that it stays next to its comment. Nothing is
+    shared if an agent has an `envFile`, so that it is plain which value wins.
     """
 
     def is_shared(key: str, entry: ImportedValue) -> bool:
         entries = [agent.environment_variables.get(key) for agent in agents]
         return all(each and each.value == entry.value and not comments.has_comments(each.origin) for each in entries)
 
-    if len(agents) == 1:
+    if len(agents) == 1 or any("envFile" in agent.config_keys for agent in agents):
         return {}
     return {key: entry.value for key, entry in agents[0].environment_variables.items() if is_shared(key, entry)}
 
@@ -177,15 +179,22 @@ def _find_shared_variables(agents: list[ImportedAgent], comments: _SourceComment
 def _format_key_line(key: str, value: ConfigValue, directory: Path, indent: str) -> str:
     if isinstance(value, dict):
         text = "{" + ", ".join(f"{_format_yaml_flow_item(name)}: {each}" for name, each in value.items()) + "}"
-    elif isinstance(value, list) and key in _COMMAND_KEYS:
-        text = _format_yaml_scalar(" ".join(map(_quote_argument, value)))
     elif isinstance(value, list):
-        text = "[" + ", ".join(_format_yaml_flow_item(_make_relative(each, directory)) for each in value) + "]"
+        text = _format_yaml_scalar(" ".join(map(_quote_argument, value)))
+    elif isinstance(value, tuple):
+        text = "[" + ", ".join(_format_list_item(each, directory) for each in value) + "]"
     else:
         text = _format_yaml_scalar(
             _make_relative(value, directory) if key in _PATH_KEYS and isinstance(value, str) else value
         )
     return f"{indent}{key}: {text}"
+
+
+def _format_list_item(item: str | int | EnvFileItem, directory: Path) -> str:
+    if isinstance(item, EnvFileItem):
+        path = _format_yaml_flow_item(_make_relative(item.path, directory))
+        return path if item.format is None else f"{{path: {path}, format: {item.format}}}"
+    return _format_yaml_scalar(item)
 
 
 def _make_relative(path: str, directory: Path) -> str:

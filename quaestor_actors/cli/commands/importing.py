@@ -55,7 +55,7 @@ def import_(
     absolute_directory = file.parent
     found = import_configuration(files, kind=kind, profile=profile)
     name = name or sanitize_name(found.name) or "cluster"
-    is_private = not found.sources.are_world_readable
+    is_private = found.is_private
     _write_configuration(
         file, render_configuration(found, name=name, directory=absolute_directory), is_private=is_private
     )

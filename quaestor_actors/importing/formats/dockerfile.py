@@ -20,6 +20,7 @@ class DockerImage:
     directory: str = ""
     environment_variables: dict[str, tuple[str | None, SourceLine]] = field(default_factory=dict)
     """The value and source line of each ENV variable. The value is None if only the build knows it."""
+    stop_signal: str = ""
     base_image: str = ""
     """The name of the base image from which the first build stage starts."""
 
@@ -39,6 +40,8 @@ def read_dockerfile(source: SourceFile, target: str = "") -> DockerImage:
                 image.command = _parse_command_instruction(rest)
             case "WORKDIR":
                 image.directory = rest if rest.startswith("/") else f"{image.directory}/{rest}"
+            case "STOPSIGNAL":
+                image.stop_signal = rest
             case "ENV":
                 origin = source.find_line_at_offset(found.start(1))
                 image.environment_variables = image.environment_variables | {

@@ -11,6 +11,7 @@ import re
 from collections import ChainMap
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
 import tree_sitter
@@ -58,7 +59,7 @@ class _JavaScriptClosure:
     scope: JavaScriptVariableScope
 
 
-def read_javascript(source: SourceFile, *, is_expression: bool = False) -> JavaScriptModule:
+def read_javascript(source: SourceFile, current_directory: Path, *, is_expression: bool = False) -> JavaScriptModule:
     """Statically evaluate a JavaScript file, and return what it exports.
 
     Set `is_expression` if the file holds only a single value, as a JSON file with comments does.
@@ -81,7 +82,7 @@ def read_javascript(source: SourceFile, *, is_expression: bool = False) -> JavaS
             comments.append((offset, offset + len(_get_source_text(each))))
     source.extract_and_store_comments(comments)
     try:
-        return _StaticEvaluator(source).evaluate_module(root)
+        return _StaticEvaluator(source, current_directory).evaluate_module(root)
     except (RecursionError, OverflowError):
         remedy = "write its result with `node -p 'JSON.stringify(require(\"./FILE\"), null, 2)'`, and import that"
         raise SourceLine(source.file).build_error(f"computes too much; {remedy}") from None
@@ -106,8 +107,9 @@ def _list_children(syntax: SyntaxNode | None) -> list[SyntaxNode]:
 
 
 class _StaticEvaluator:
-    def __init__(self, source: SourceFile) -> None:
+    def __init__(self, source: SourceFile, current_directory: Path) -> None:
         self._file = source.file
+        self._current_directory = current_directory
         self._evaluation_step_count = 0
         self._skipped_statements: list[SourceLine] = []
         self._dotenv_file = ""
@@ -393,7 +395,7 @@ class _StaticEvaluator:
 
     def _evaluate_function_with_arguments(self, function: Any, arguments: list[Any]) -> Any:
         if not isinstance(function, _JavaScriptClosure):
-            return call_builtin(function, arguments, self._file)
+            return call_builtin(function, arguments, self._current_directory)
         scope, syntax = function.scope.new_child(), function.function_syntax_node
         single = syntax.child_by_field_name("parameter")
         for at, parameter in enumerate(

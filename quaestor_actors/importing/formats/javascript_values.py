@@ -128,8 +128,8 @@ def look_up_property(owner: Any, name: str, file: Path) -> Any:
     return known.get(f"{owner.name}.{name}", NodeJsBuiltin(f"{owner.name}.{name}"))
 
 
-def call_builtin(function: Any, arguments: list[Any], file: Path) -> Any:
-    """Evaluate a call of a Node.js built-in function in the given file."""
+def call_builtin(function: Any, arguments: list[Any], current_directory: Path) -> Any:
+    """Evaluate a call of a Node.js built-in function."""
     name = function.name if isinstance(function, NodeJsBuiltin) else ""
     if name == "Object.assign" and arguments and all(isinstance(each, dict) for each in arguments):
         for each in arguments[1:]:
@@ -140,7 +140,7 @@ def call_builtin(function: Any, arguments: list[Any], file: Path) -> Any:
     if name in {"String", "Boolean", "Number", "parseInt", "Object.freeze", "url.fileURLToPath"} and arguments:
         return _call_type_conversion(name, arguments[0])
     return (
-        _call_path_function(name, arguments, str(file.parent))
+        _call_path_function(name, arguments, str(current_directory))
         if all(isinstance(each, str) for each in arguments)
         else UNKNOWN_JS_VALUE
     )

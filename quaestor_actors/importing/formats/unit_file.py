@@ -10,7 +10,8 @@ from quaestor_actors.importing.settings import SettingNode
 from quaestor_actors.importing.source import SourceFile, SourceLine
 
 _LIST_SETTINGS_PATTERN: Final = re.compile(
-    r"Exec\w+|Environment(?:File)?|After|Before|Requires|Wants|On(?:Calendar|\w+Sec)|\w+By"
+    r"Exec\w+|Environment(?:File)?|After|Before|Requires|Wants|On(?:Calendar|\w+Sec)|\w+By|\w+ExitStatus|"
+    r"(?:Runtime|State|Cache|Logs|Configuration)Directory"
 )
 """The pattern of the systemd settings whose repeated lines add up to a list.
 
@@ -18,6 +19,10 @@ An empty value clears the earlier ones.
 """
 
 _WORD_PATTERN: Final = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.|[^\s"'\\])+|(\S)""")
+_VALUE_PART_PATTERN: Final = re.compile(
+    r""" "((?:\\.?|[^"\\])*)"? | '((?:\\.?|[^'\\])*)'? | ((?:\\.?|[^ \t\n\r"'\\])+) """, re.VERBOSE | re.DOTALL
+)
+_VALUE_WORD_PATTERN: Final = re.compile(f"(?:{_VALUE_PART_PATTERN.pattern})+", re.VERBOSE | re.DOTALL)
 _ESCAPE_OR_CHARACTER_PATTERN: Final = re.compile(r"""\\(?:x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|.)|.""")
 _BACKSLASH_ESCAPES: Final = dict(zip("abfnrtvs\\\"';", "\a\b\f\n\r\t\v \\\"';", strict=True))
 
@@ -80,6 +85,17 @@ def split_raw_words(text: str) -> list[str]:
     if any(word[1] for word in words):
         raise ValueError("a quote is not closed; close it, or write a backslash before it")
     return [word[0] for word in words]
+
+
+def split_variable_value(value: str) -> list[str]:
+    """Split the value of a variable into arguments, as systemd does for `$NAME` in a command.
+
+    A quote need not be closed, and a backslash only protects the next character.
+    """
+    return [
+        re.sub(r"(?s)\\(.?)", r"\1", "".join("".join(part) for part in _VALUE_PART_PATTERN.findall(word[0])))
+        for word in _VALUE_WORD_PATTERN.finditer(value)
+    ]
 
 
 def unquote_word(word: str) -> str:

@@ -8,15 +8,23 @@ from functools import partial
 from pathlib import Path, PurePath
 from typing import Final
 
+from quaestor_actors.config.keys.value_rules import RLIMIT_NAMES
+from quaestor_actors.core.keys.value_types import EnvFileFormat, EnvFileItem
+from quaestor_actors.core.spec import UNLIMITED
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import convert_shell_command_to_argv, set_agent_command_keys, split_command
+from quaestor_actors.importing.commands import (
+    convert_shell_command_to_argv,
+    set_agent_command_keys,
+    split_after_expansion,
+)
 from quaestor_actors.importing.formats.dockerfile import DockerImage, read_dockerfile
 from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_setting_trees, read_yaml
-from quaestor_actors.importing.references import has_placeholders, resolve_path_in_directory
+from quaestor_actors.importing.limits import set_rlimit
+from quaestor_actors.importing.references import UntranslatableSettingError, has_placeholders, resolve_path_in_directory
 from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings
 from quaestor_actors.importing.source import SourceLine, make_absolute_keeping_symlinks
-from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_dotenv_file
+from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_variable_file
 from quaestor_actors.util.paths import is_file
 
 _KEYS_CONCATENATED_ON_MERGE: Final = frozenset({"environment", "env_file", "depends_on", "ports", "volumes"})
@@ -46,6 +54,7 @@ _WARNING_REASONS_BY_SETTING: Final = {
     "develop": "quaestor does not watch the files of a program; use `quaestor restart` after a change",
     "deploy.restart_policy.*": _NO_TOTAL_RESTART_LIMIT_WARNING,
     "deploy.resources.reservations mem_reservation cpu_shares": "quaestor limits resources, and reserves none",
+    "pre_stop post_start": "this command does not run; `stopCommand` can replace the stop signal",
     "version": "concerns docker-compose itself",
 }
 _CONTAINER_ONLY_WARNING: Final = "concerns containers, and the program runs without one"
@@ -56,7 +65,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
 
     Each file overrides those before it.
     """
-    dotenv_values = read_dotenv_file(result.sources, files[0].with_name(".env"))
+    dotenv_values = read_variable_file(result.sources, files[0].with_name(".env"), EnvFileFormat.COMPOSE)
     services: dict[str, SettingNode] = {}
     for file in add_override_file(files):
         for name, node in _read_services(file, result, dotenv_values, ()).items():
@@ -139,13 +148,13 @@ def _resolve_extends(
     return SettingNode(whole.value, node.origin)
 
 
-def _consume_command_words(settings: SourceSettings, name: str) -> list[str] | None:
+def _consume_command_words(agent: ImportedAgent, settings: SourceSettings, name: str) -> list[str] | None:
     """Return a service's command or entrypoint as a list of words, or None if it is not set."""
-    if node := settings.consume_setting_node(name):
-        with settings.catch_translation_errors(name, node.origin):
-            if isinstance(node.value, list):
-                return [settings.expand_node_to_text(item) for item in node.value]
-            return split_command(settings.expand_node_to_text(node))
+    node = settings.consume_setting_node(name)
+    if node is None or not isinstance(node.value, list):
+        return split_after_expansion(agent, settings, name)
+    with settings.catch_translation_errors(name, node.origin):
+        return [settings.expand_node_to_text(item) for item in node.value]
     return None
 
 
@@ -233,6 +242,9 @@ def _translate_command(
     """
     image, context = _read_service_dockerfile(agent, settings, working_directory, result)
     agent.image = image.base_image or _consume_image_name(settings)
+    if image.stop_signal and "stop_signal" not in settings:
+        with settings.catch_translation_errors("build", settings.locate_setting("build")):
+            agent.set_key("stopSignal", _parse_image_stop_signal(image.stop_signal))
     # A Dockerfile usually copies the directory from which it is built to its WORKDIR.
     mounts = {image.directory: context} | _consume_bind_mounts(settings, working_directory)
     directory = _find_host_path(settings.consume_setting_text("working_dir") or image.directory, mounts)
@@ -244,8 +256,8 @@ def _translate_command(
         for item in settings.consume_list("env_file")
         if (file := _resolve_env_file(item, settings, working_directory))
     ]:
-        agent.set_key("envFile", files, settings.find_origin("env_file"))
-    entrypoint, command = _consume_command_words(settings, "entrypoint"), _consume_command_words(settings, "command")
+        agent.set_key("envFile", tuple(files), settings.find_origin("env_file"))
+    entrypoint, command = (_consume_command_words(agent, settings, name) for name in ("entrypoint", "command"))
     if entrypoint is None:
         entrypoint, command = image.entrypoint, image.command if command is None else command
     words = _map_paths_to_host([*entrypoint, *(command or [])], mounts)
@@ -259,7 +271,13 @@ def _translate_command(
     return mounts
 
 
-def _resolve_env_file(item: SettingNode, settings: SourceSettings, directory: Path) -> str | None:
+def _parse_image_stop_signal(text: str) -> str:
+    if "$" in text:
+        raise UntranslatableSettingError("only the build knows its STOPSIGNAL, so the member gets SIGTERM")
+    return quantities.parse_signal_name(text)
+
+
+def _resolve_env_file(item: SettingNode, settings: SourceSettings, directory: Path) -> EnvFileItem | None:
     fields = item.value if isinstance(item.value, dict) else {"path": item}
     with settings.catch_translation_errors("env_file", item.origin):
         file = resolve_path_in_directory(str(directory), settings.expand_node_to_text(fields.get("path", item)))
@@ -268,7 +286,8 @@ def _resolve_env_file(item: SettingNode, settings: SourceSettings, directory: Pa
             or quantities.parse_boolean(str(fields["required"].value))
             or (not has_placeholders(file) and is_file(file))
         ):
-            return file
+            is_raw = "format" in fields and fields["format"].value == "raw"
+            return EnvFileItem(file, EnvFileFormat.RAW if is_raw else EnvFileFormat.COMPOSE)
         settings.target_agent_or_result.add_warning(item.origin, "env_file", "is optional, and missing on this machine")
     return None
 
@@ -286,11 +305,11 @@ def _translate_dependencies(agent: ImportedAgent, settings: SourceSettings) -> N
         link.warn_about_unused({}, "an agent always waits for the others at its start, and does not restart with them")
 
 
-def _consume_health_check_command(check: SourceSettings) -> list[str]:
+def _consume_health_check_command(agent: ImportedAgent, check: SourceSettings) -> list[str]:
     """Return the `test` of a service's health check as a list of words that begins with CMD or NONE."""
     node = check.consume_setting_node("test")
     if node is not None and isinstance(node.value, list):
-        words = _consume_command_words(check, "test") or []
+        words = _consume_command_words(agent, check, "test") or []
     else:
         words = ["CMD-SHELL", check.consume_setting_text("test") or ""]
     script = " ".join(words[1:]) if words[:1] == ["CMD-SHELL"] else None
@@ -299,7 +318,7 @@ def _consume_health_check_command(check: SourceSettings) -> list[str]:
 
 def _translate_health_check(agent: ImportedAgent, settings: SourceSettings, mounts: Mapping[str, str]) -> None:
     check = settings.consume_section("healthcheck")
-    words = _consume_health_check_command(check)
+    words = _consume_health_check_command(agent, check)
     interval, timeout = (
         check.consume_resolved_value(name, quantities.parse_duration_s, 0.0) or 30 for name in ("interval", "timeout")
     )
@@ -338,6 +357,8 @@ def _translate_restart_and_limit_keys(agent: ImportedAgent, settings: SourceSett
         policy.translate_setting_to_agent_key("condition", "restart", _parse_restart_policy, "permanent")
     if delay := policy.consume_resolved_value("delay", quantities.parse_duration_s, 0.0):
         agent.set_backoff(delay, policy.find_origin("delay"))
+    # Docker signals the first process of a container. The others are killed when it ends.
+    agent.set_key("stopSignalTarget", "main")
     settings.translate_setting_to_agent_key("stop_signal", "stopSignal", quantities.parse_signal_name)
     settings.translate_setting_to_agent_key(
         "stop_grace_period", "maxShutdownTimeSeconds", quantities.parse_duration_s, 10
@@ -345,27 +366,25 @@ def _translate_restart_and_limit_keys(agent: ImportedAgent, settings: SourceSett
     settings.translate_setting_to_agent_key("scale", "processCount", quantities.parse_process_count)
     deploy.translate_setting_to_agent_key("replicas", "processCount", quantities.parse_process_count)
     for part, memory in ((settings, "mem_limit"), (limits, "memory")):
-        # 0 means no limit.
-        if megabytes := part.consume_resolved_value(memory, quantities.parse_megabytes, 0):
+        # 0 and -1 mean no limit.
+        if megabytes := part.consume_resolved_value(
+            memory, lambda text: 0 if text == "-1" else quantities.parse_megabytes(text), 0
+        ):
             agent.set_key("memoryLimitMegabytes", megabytes, part.find_origin(memory))
         if cpus := part.consume_resolved_value("cpus", quantities.parse_number, 0.0):
             agent.set_key("cpuLimit", cpus, part.find_origin("cpus"))
-    if rlimits := _translate_ulimits(settings.consume_section("ulimits")):
-        agent.set_key("rlimits", rlimits, settings.find_origin("ulimits"))
+    _translate_ulimits(agent, settings.consume_section("ulimits"))
     if settings.consume_list("profiles"):
         agent.disable_autostart(settings.locate_setting("profiles"), "profiles")
 
 
-def _translate_ulimits(limits: SourceSettings) -> dict[str, str]:
-    rlimits = {}
-    for name in limits:
+def _translate_ulimits(agent: ImportedAgent, limits: SourceSettings) -> None:
+    for name in (name for name in limits if name in RLIMIT_NAMES):
         node = limits.consume_setting_node(name)
         if node and isinstance(node.value, dict):
             both = limits.consume_section(name)
-            value = both.consume_resolved_value("soft", quantities.parse_integer, -1)
-            if both.consume_resolved_value("hard", quantities.parse_integer, value) != value:
-                both.add_warning("hard", "the soft and the hard limit are the same here; both are the soft one")
+            soft = both.consume_resolved_value("soft", quantities.parse_integer, UNLIMITED)
+            hard = both.consume_resolved_value("hard", quantities.parse_integer, soft)
         else:
-            value = limits.consume_resolved_value(name, quantities.parse_integer, -1)
-        rlimits[name] = "unlimited" if value < 0 else str(value)
-    return rlimits
+            soft = hard = limits.consume_resolved_value(name, quantities.parse_integer, UNLIMITED)
+        set_rlimit(agent, name, soft, hard, f"ulimits.{name}", limits.locate_setting(name))

@@ -6,26 +6,35 @@ import json
 import os
 import re
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path, PurePath
 from typing import Final
 
+from quaestor_actors.config.keys.value_rules import MAX_PORT
+from quaestor_actors.core.spec import MAX_MEMBERS
 from quaestor_actors.errors import OperationError
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import convert_shell_command_to_argv, set_agent_command_keys
+from quaestor_actors.importing.commands import (
+    convert_shell_command_to_argv,
+    set_agent_command_keys,
+    split_after_expansion,
+)
+from quaestor_actors.importing.directories import StartDirectory, find_start_directory, list_program_paths
 from quaestor_actors.importing.formats.yaml_file import read_yaml
+from quaestor_actors.importing.members import add_numbered_program
 from quaestor_actors.importing.references import (
+    PORT_PLACEHOLDER,
     find_sole_variable,
     has_placeholders,
     make_variable_placeholder,
     replace_placeholders,
-    resolve_path_in_directory,
 )
 from quaestor_actors.importing.schedules import convert_cron_to_schedule
 from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings, UnknownValue
-from quaestor_actors.importing.source import SourceFile, SourceLine, make_absolute_keeping_symlinks
+from quaestor_actors.importing.source import SourceFile, SourceFiles, SourceLine, make_absolute_keeping_symlinks
 from quaestor_actors.importing.variables import read_dotenv_file
 
 _INTERPRETERS_BY_SUFFIX: Final = {
@@ -38,6 +47,8 @@ _INTERPRETERS_BY_SUFFIX: Final = {
     ".pl": "perl",
     ".coffee": "coffee",
 }
+_INTERPRETER_STAND_INS: Final = {"python": "python3", "bun": "node"}
+"""The interpreters that pm2 takes where the usual one is not installed."""
 _SETTING_ALIASES: Final = {
     **dict.fromkeys(("exec", "cmd", "command"), "script"),
     **dict.fromkeys(("interpreter_args", "interpreterArgs"), "node_args"),
@@ -64,57 +75,96 @@ _UNSUPPORTED_SETTING_REASONS: Final = {
     "a member is ready",
     "pid pid_file": "quaestor writes no pid files; `quaestor status` shows the pids",
     "gid": "a member gets the groups of its user",
-    "stop_exit_codes": "only 0 can be a normal end here, with restart: transient",
+    "filter_env": "members inherit all variables of the launcher, these too",
     "cron_restart": "quaestor restarts no running program by the clock; `recyclingIntervalHours` does it by age",
     "deploy": "quaestor copies no code to hosts",
 }
 
 
+@dataclass(frozen=True, slots=True)
+class _Ecosystem:
+    """The content of an ecosystem file."""
+
+    root: SettingNode
+    dotenv_file: Path | None = None
+    skipped_statements: Sequence[SourceLine] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _AppContext:
+    """What all apps of one file share."""
+
+    start: StartDirectory
+    expand: Callable[[str, SourceLine], str]
+    deploy_variables: SettingNode | None
+    """The `env` in the part of `deploy` that `--env` names."""
+
+
 def translate(files: Sequence[Path], result: ImportResult) -> None:
     """Translate the apps in pm2's ecosystem files to agents, and add them to `result`."""
-    has_profile = False
+    has_profile, profile = False, result.pm2_environment_name
     for file in files:
-        root, env_file = _read_ecosystem_file(result.sources.read(file), result)
-        expand = partial(_apply_dotenv_defaults, read_dotenv_file(result.sources, env_file) if env_file else {})
-        for node in _list_apps(root, result):
+        source = result.sources.read(file)
+        start = find_start_directory(file, partial(_list_paths, source))
+        ecosystem = _read_ecosystem_file(source, Path(start.path))
+        for origin in ecosystem.skipped_statements:
+            result.add_warning(
+                origin, "a statement", "only running the JavaScript could tell what it does; check the agents"
+            )
+        env_file = ecosystem.dotenv_file
+        context = _AppContext(
+            start,
+            partial(_apply_dotenv_defaults, read_dotenv_file(result, env_file) if env_file else {}),
+            _find_node(ecosystem.root, "deploy", profile, "env"),
+        )
+        has_profile |= context.deploy_variables is not None
+        for node in _list_apps(ecosystem.root, result):
             result.program_count += 1
             if isinstance(node.value, dict):
-                has_profile |= f"env_{result.pm2_environment_name}" in node.value
-                for agent in _translate_app(node, expand, result):
+                has_profile |= f"env_{profile}" in node.value
+                for agent in _translate_app(node, context, result):
                     if env_file and env_file.is_file():
                         agent.set_key("envFile", str(env_file))
             elif isinstance(node.value, UnknownValue):
                 result.add_warning(node.origin, "an app", _DYNAMIC_VALUE_WARNING)
             else:
                 raise node.origin.build_error("expected an app, a mapping with name and script")
-    if result.pm2_environment_name and not has_profile:
-        raise SourceLine(files[0]).build_error(
-            f"no app has env_{result.pm2_environment_name}; correct --env, or leave it out"
-        )
-    result.behaviour_differences.append(
-        "A program that keeps failing is not given up: it is tried again after a backoff."
-    )
+    if profile and not has_profile:
+        raise SourceLine(files[0]).build_error(f"no app has env_{profile}; correct --env, or leave it out")
+    result.behaviour_differences += [
+        "A program that keeps failing is not given up: it is tried again after a backoff.",
+        "Programs get none of pm2's own variables, such as pm_id and name, and no channel for process.send().",
+    ]
 
 
-def _read_ecosystem_file(source: SourceFile, result: ImportResult) -> tuple[SettingNode, Path | None]:
-    """Return the parsed settings of an ecosystem file, and the path of the dotenv file that it loads."""
+def _find_node(node: SettingNode, *names: str) -> SettingNode | None:
+    """Return the node at a path of keys, or None."""
+    for name in names:
+        if not isinstance(node.value, dict) or name not in node.value:
+            return None
+        node = node.value[name]
+    return node
+
+
+def _list_paths(source: SourceFile, start: Path) -> Iterator[str]:
+    """Return the directories and scripts of a file's apps, if pm2 starts in `start`."""
+    apps = _list_apps(_read_ecosystem_file(source, start).root, ImportResult(SourceFiles()))
+    return list_program_paths(apps, "cwd", "script", start)
+
+
+def _read_ecosystem_file(source: SourceFile, start: Path) -> _Ecosystem:
     is_expression = re.match(r"(?:\s|//.*|/\*(?s:.*?)\*/)*+[\[{]", source.text) is not None
     is_script = source.file.suffix.lower() in {".js", ".cjs", ".mjs"} or re.search(r"\bexports?\b.*[={]", source.text)
     if source.file.suffix.lower() in {".yml", ".yaml"} or _is_json(source.text) or not (is_expression or is_script):
-        return read_yaml(source), None
+        return _Ecosystem(read_yaml(source))
     try:
         from quaestor_actors.importing.formats.javascript import read_javascript  # noqa: PLC0415 - of an extra
     except ImportError:
         remedy = "run: pip install 'quaestor-actors[import]'"
         raise OperationError(f"{SourceLine(source.file)} is JavaScript, and needs a parser; {remedy}") from None
-    module = read_javascript(source, is_expression=is_expression)
-    for origin in module.skipped_statements:
-        result.add_warning(
-            origin, "a statement", "only running the JavaScript could tell what it does; check the agents"
-        )
-    return module.exported_value, make_absolute_keeping_symlinks(
-        source.file.parent / module.dotenv_file
-    ) if module.dotenv_file else None
+    module = read_javascript(source, start, is_expression=is_expression)
+    dotenv_file = make_absolute_keeping_symlinks(start / module.dotenv_file) if module.dotenv_file else None
+    return _Ecosystem(module.exported_value, dotenv_file, module.skipped_statements)
 
 
 def _is_json(text: str) -> bool:
@@ -143,68 +193,82 @@ def _list_apps(root: SettingNode, result: ImportResult) -> list[SettingNode]:
     return root.value if isinstance(root.value, list) else [root] if root.value else []
 
 
-def _translate_app(
-    node: SettingNode, expand: Callable[[str, SourceLine], str], result: ImportResult
-) -> list[ImportedAgent]:
-    """Translate a pm2 app to one agent per instance, and add the agents to `result`.
-
-    Each instance needs its own agent, because it gets its number in an environment variable.
-    """
+def _translate_app(node: SettingNode, context: _AppContext, result: ImportResult) -> list[ImportedAgent]:
+    """Translate a pm2 app, add its agents to `result`, and return them."""
     assert isinstance(node.value, dict)  # noqa: S101 - for the type checker
     node = SettingNode({_SETTING_ALIASES.get(name, name): each for name, each in node.value.items()}, node.origin)
-    scratch = ImportedAgent("", node.origin)
-    first = SourceSettings(node, scratch, expand=expand)
+    template = ImportedAgent("", node.origin)
+    first = SourceSettings(node, template, expand=context.expand)
     if "script" not in first and not any(name.startswith("... (") for name in first):
         raise node.origin.build_error("an app has no script; add script, or leave the app out")
     script = first.consume_setting_text("script") or ""
-    name = first.consume_resolved_value("name", str, PurePath(script).stem)
-    count = _count_instances(
-        first,
-        is_node=(first.consume_setting_text("interpreter") or _choose_interpreter(script)).endswith(("node", "bun")),
-    )
-    agents = []
-    for number in range(count):
-        agent = result.add_agent(f"{name}-{number}" if count > 1 else name, node.origin)
-        agent.warnings += scratch.warnings
-        settings = SourceSettings(node, agent, expand=expand)
+    template.name = template.program = first.consume_resolved_value("name", str, PurePath(script).stem)
+    interpreter = first.consume_setting_text("interpreter") or _choose_interpreter(script)
+    if count := _count_instances(first, is_node=interpreter.endswith(("node", "bun"))):
+        template.set_key("processCount", count, first.find_origin("instances"))
+
+    def translate_instance(agent: ImportedAgent, number: int) -> None:
+        settings = SourceSettings(node, agent, expand=context.expand)
         settings.mark_settings_as_used("name", "instances", "exec_mode")
-        _translate_variables(agent, settings, number, result.pm2_environment_name)
-        _translate_command(agent, settings)
+        _translate_variables(agent, settings, number, result.pm2_environment_name, context)
+        _translate_command(agent, settings, context.start)
         _translate_restarts(agent, settings)
         settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
-        agents.append(agent)
-    return agents
+
+    return add_numbered_program(result, template, "instances", translate_instance)
 
 
-def _count_instances(settings: SourceSettings, *, is_node: bool) -> int:
+def _count_instances(settings: SourceSettings, *, is_node: bool) -> int | None:
+    """Return the number of an app's instances in fork mode, or None for an app that has a single process here."""
     given = settings.consume_resolved_value(
-        "instances", lambda text: 0 if text.lower() == "max" else quantities.parse_integer(text), 1
+        "instances", lambda text: 0 if text.lower() == "max" else min(quantities.parse_integer(text), MAX_MEMBERS), 1
     )
     mode = settings.consume_resolved_value("exec_mode", str, "cluster" if is_node else "fork")
     if given != 1 and mode.startswith("cluster"):
         reason = "became one process: in cluster mode all share a port. For more, set processCount and PORT: '{Port}'"
         settings.add_warning("instances", reason)
-        return 1
+    if mode.startswith("cluster") or "instances" not in settings:
+        return None
     return given if given > 0 else max(1, len(os.sched_getaffinity(0)) + given)
 
 
-def _translate_variables(agent: ImportedAgent, settings: SourceSettings, number: int, profile: str) -> None:
-    for name in ("env", f"env_{profile}") if profile else ("env",):
-        part = settings.consume_section(name)
-        for key in part:
-            if (text := _consume_env_variable_value(part, key)) is not None:
-                agent.environment_variables[key] = ImportedValue(text, part.find_origin(key))
+def _add_variables(agent: ImportedAgent, part: SourceSettings) -> None:
+    for key in part:
+        if (text := _consume_env_variable_value(part, key)) is not None:
+            agent.environment_variables[key] = ImportedValue(text, part.find_origin(key))
+
+
+def _translate_variables(
+    agent: ImportedAgent, settings: SourceSettings, number: int, profile: str, context: _AppContext
+) -> None:
+    _add_variables(agent, settings.consume_section("env"))
     if port := settings.consume_setting_text("port"):
         agent.environment_variables["PORT"] = ImportedValue(port, settings.find_origin("port"))
-    counted = settings.consume_resolved_value("increment_var", str, "")
-    if counted in agent.environment_variables and number:
-        entry = agent.environment_variables[counted]
-        if str(entry.value).isdecimal():
-            agent.environment_variables[counted] = ImportedValue(str(int(str(entry.value)) + number), entry.origin)
-        else:
-            settings.add_warning("increment_var", f"{counted} is no fixed number; give each agent its own value")
+    if context.deploy_variables:
+        _add_variables(agent, SourceSettings(context.deploy_variables, agent, expand=context.expand, path="deploy."))
+    if profile:
+        _add_variables(agent, settings.consume_section(f"env_{profile}"))
+    if counted := settings.consume_resolved_value("increment_var", str, ""):
+        _translate_counted_variable(agent, settings, counted, number)
     instance = settings.consume_resolved_value("instance_var", str, "NODE_APP_INSTANCE")
     agent.environment_variables[instance] = ImportedValue(str(number), settings.find_origin("instance_var"))
+
+
+def _translate_counted_variable(agent: ImportedAgent, settings: SourceSettings, name: str, number: int) -> None:
+    """Add an instance's number to the variable that `increment_var` names. A port becomes the member's port."""
+    entry = agent.environment_variables.get(name, ImportedValue("0"))
+    has_several = "processCount" in agent.config_keys
+    if not re.fullmatch("[0-9]{1,15}", str(entry.value)):
+        if has_several:
+            settings.add_warning("increment_var", f"{name} is no fixed number, so all members get the same value")
+        return
+    first = int(str(entry.value))
+    is_port = has_several and name.upper().endswith("PORT") and first > 0 and first + number <= MAX_PORT
+    if is_port:
+        agent.set_key("ports", first + number, entry.origin)
+    agent.environment_variables[name] = ImportedValue(
+        PORT_PLACEHOLDER if is_port else str(first + number), entry.origin
+    )
 
 
 def _consume_env_variable_value(settings: SourceSettings, name: str) -> str | None:
@@ -219,25 +283,26 @@ def _consume_env_variable_value(settings: SourceSettings, name: str) -> str | No
 def _choose_interpreter(script: str) -> str:
     """Return the interpreter for a script, or "none" if the script is run directly."""
     interpreter = "none" if " " in script else _INTERPRETERS_BY_SUFFIX.get(PurePath(script).suffix, "none")
-    return "python3" if interpreter == "python" and not shutil.which("python") else interpreter
+    stand_in = _INTERPRETER_STAND_INS.get(interpreter)
+    return stand_in if stand_in and not shutil.which(interpreter) else interpreter
 
 
-def _consume_argument_list_setting(settings: SourceSettings, name: str) -> list[str]:
+def _split_arguments(text: str) -> list[str]:
+    words = (found[found.lastindex or 0] for found in _ARGUMENT_PATTERN.finditer(text))
+    return [word for word in words if word.strip()]
+
+
+def _consume_argument_list_setting(agent: ImportedAgent, settings: SourceSettings, name: str) -> list[str]:
     node = settings.consume_setting_node(name)
-    if node is not None:
-        with settings.catch_translation_errors(name, node.origin):
-            if isinstance(node.value, list):
-                return [settings.expand_node_to_text(item) for item in node.value]
-            words = (
-                found[found.lastindex or 0] for found in _ARGUMENT_PATTERN.finditer(settings.expand_node_to_text(node))
-            )
-            return [word for word in words if word.strip()]
+    if node is None or not isinstance(node.value, list):
+        return split_after_expansion(agent, settings, name, _split_arguments) or []
+    with settings.catch_translation_errors(name, node.origin):
+        return [settings.expand_node_to_text(item) for item in node.value]
     return []
 
 
-def _translate_command(agent: ImportedAgent, settings: SourceSettings) -> None:
-    directory = resolve_path_in_directory(str(agent.origin.file.parent), settings.consume_setting_text("cwd") or ".")
-    agent.set_key("workingDirectory", directory, settings.find_origin("cwd"))
+def _translate_command(agent: ImportedAgent, settings: SourceSettings, start: StartDirectory) -> None:
+    directory = start.set_working_directory(agent, settings, "cwd")
     script = settings.consume_setting_text("script") or ""
     interpreter = settings.consume_setting_text("interpreter") or _choose_interpreter(script)
     if interpreter.startswith("node@"):
@@ -252,8 +317,8 @@ def _translate_command(agent: ImportedAgent, settings: SourceSettings) -> None:
         )
     elif script:
         words = [
-            *_build_script_command(settings, script, interpreter, directory),
-            *_consume_argument_list_setting(settings, "args"),
+            *_build_script_command(agent, settings, script, interpreter, directory),
+            *_consume_argument_list_setting(agent, settings, "args"),
         ]
         set_agent_command_keys(agent, words, settings.find_origin("script"))
     if user := settings.consume_setting_text("user"):
@@ -262,18 +327,25 @@ def _translate_command(agent: ImportedAgent, settings: SourceSettings) -> None:
         settings.add_warning("watch", _UNSUPPORTED_SETTING_REASONS["watch* ignore_watch"])
 
 
-def _build_script_command(settings: SourceSettings, script: str, interpreter: str, directory: str) -> list[str]:
+def _build_script_command(
+    agent: ImportedAgent, settings: SourceSettings, script: str, interpreter: str, directory: str
+) -> list[str]:
     """Return the command line that runs an app's script.
 
     pm2 looks for the script in the working directory, then in PATH.
     """
     is_here = not has_placeholders(directory + script) and Path(directory, script).is_file()
-    options = _consume_argument_list_setting(settings, "node_args")
+    options = _consume_argument_list_setting(agent, settings, "node_args")
     if interpreter == "none" and ("node_modules/" in script or (is_here and _is_node_script(Path(directory, script)))):
         # pm2 runs any text file with node, whatever its shebang line says.
         interpreter = "none" if "interpreter" in settings or ".bin/" in script else "node"
     if interpreter != "none":
-        in_path = None if is_here or PurePath(script).suffix or has_placeholders(script) else shutil.which(script)
+        in_path = None if is_here or "/" in script or has_placeholders(script) else shutil.which(script)
+        if not (is_here or in_path or has_placeholders(directory + script)):
+            settings.add_warning(
+                "script",
+                f"is not in {directory}, so the member fails until it is; build it, or correct workingDirectory",
+            )
         return [interpreter, *options, in_path or script]
     if options:
         settings.add_warning(
@@ -299,11 +371,12 @@ def _parse_milliseconds(text: str) -> float:
 def _translate_restarts(agent: ImportedAgent, settings: SourceSettings) -> None:
     restarts = settings.consume_resolved_value("autorestart", quantities.parse_boolean, default=True)
     agent.set_key("restart", "permanent" if restarts else "temporary", settings.find_origin("autorestart"))
-    codes = [str(item.value).removesuffix(".0") for item in settings.consume_list("stop_exit_codes")]
-    if restarts and "0" in codes:
+    codes = settings.consume_parsed_list("stop_exit_codes", quantities.parse_exit_code)
+    if restarts and 0 in codes:
         agent.set_key("restart", "transient", settings.find_origin("stop_exit_codes"))
-    if set(codes) - {"0"}:
-        settings.add_warning("stop_exit_codes", _UNSUPPORTED_SETTING_REASONS["stop_exit_codes"])
+        agent.set_normal_exit_codes(codes, settings.find_origin("stop_exit_codes"))
+    elif restarts and codes:
+        settings.add_warning("stop_exit_codes", "a member that restarts after 0 restarts after these codes too")
     settings.translate_setting_to_agent_key("min_uptime", "stableSeconds", _parse_milliseconds, 1)
     growing, fixed = (
         settings.consume_resolved_value(name, _parse_milliseconds, 0.0)
@@ -317,6 +390,8 @@ def _translate_restarts(agent: ImportedAgent, settings: SourceSettings) -> None:
         "max_memory_restart", "recyclingMemoryMegabytes", quantities.parse_megabytes
     )
     agent.set_key("stopSignal", "SIGINT")
+    if not settings.consume_resolved_value("treekill", quantities.parse_boolean, default=True):
+        agent.set_key("stopSignalTarget", "main", settings.find_origin("treekill"))
     settings.translate_setting_to_agent_key("kill_timeout", "maxShutdownTimeSeconds", _parse_milliseconds, 1.6)
     if not restarts and (schedule := settings.consume_resolved_value("cron_restart", _parse_cron_restart, "")):
         agent.convert_to_scheduled_job(schedule, settings.locate_setting("cron_restart"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -9,11 +10,14 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from quaestor_actors.core.keys.value_types import EnvFileFormat, EnvFileItem
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
 from quaestor_actors.importing.commands import convert_shell_command_to_argv, set_agent_command_keys
+from quaestor_actors.importing.directories import StartDirectory, find_start_directory, list_program_paths
 from quaestor_actors.importing.formats.yaml_file import add_override_file, merge_setting_trees, read_yaml
-from quaestor_actors.importing.references import UntranslatableSettingError, resolve_path_in_directory
+from quaestor_actors.importing.members import add_numbered_program
+from quaestor_actors.importing.references import UntranslatableSettingError, has_placeholders, resolve_path_in_directory
 from quaestor_actors.importing.schedules import convert_cron_to_schedule, convert_interval_to_cron
 from quaestor_actors.importing.settings import (
     LOG_SETTING_IGNORED_REASON,
@@ -22,7 +26,7 @@ from quaestor_actors.importing.settings import (
     format_setting_as_text,
 )
 from quaestor_actors.importing.source import SourceLine, make_absolute_keeping_symlinks
-from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_dotenv_file
+from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_variable_file
 
 _MERGED_LIST_KEYS: Final = frozenset({"environment"})
 _RESTART_TYPES: Final = {
@@ -46,14 +50,12 @@ _UNSUPPORTED_SETTING_REASONS: Final = {
     "is_tty is_interactive": "members have no terminal",
     "is_elevated": "run the cluster as root, and give the other agents a `user`",
     "ready_log_line": "quaestor reads no output for readiness, so the member serves at once; give it a `probe`",
-    "shutdown.command shutdown.send_keys": "a member is stopped by a signal only",
-    "shutdown.parent_only": "signals always go to the whole process group",
+    "shutdown.send_keys": "members have no terminal, so the program gets the stop signal",
     "availability.max_restarts": "restarts have no total limit; `intensity` limits them within a period",
     "availability.exit_on_*": "`essential`, or `significant` with `autoShutdown`, lets an agent stop the cluster",
     "liveness_probe": "an agent has one health check; readiness_probe became that",
     "env_cmds": "an import runs no commands; write the values",
     "watch": "quaestor does not watch the files of a program; use `quaestor restart` after a change",
-    "success_exit_codes": "only 0 is a normal end here",
 }
 
 
@@ -61,7 +63,7 @@ _UNSUPPORTED_SETTING_REASONS: Final = {
 class _ProjectSettings:
     """The top-level settings of process-compose.yaml, which apply to all of its processes."""
 
-    directory: Path
+    start: StartDirectory
     dotenv_values: Mapping[str, str]
     expands_variables: bool
     shell_command: tuple[str, str] = ("bash", "-c")
@@ -90,9 +92,12 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     expands_variables = not plain.consume_resolved_value(
         "disable_env_expansion", quantities.parse_boolean, default=False
     )
+    listed = plain.consume_section("processes").node.value
+    programs = list(listed.values()) if isinstance(listed, dict) else []
+    start = find_start_directory(files[0], partial(list_program_paths, programs, "working_dir", "command"))
     base = _ProjectSettings(
-        directory=files[0].parent,
-        dotenv_values=read_dotenv_file(result.sources, files[0].with_name(".env")),
+        start=start,
+        dotenv_values=read_variable_file(result.sources, Path(start.path, ".env"), EnvFileFormat.COMPOSE),
         expands_variables=expands_variables,
         template_variables={},
         environment_variables={},
@@ -120,6 +125,9 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     # Agents always stop in the reverse order.
     top.mark_settings_as_used("disable_env_expansion", "extends", "ordered_shutdown", "x-*")
     top.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
+    result.behaviour_differences.append(
+        "Without shutdown.timeout_seconds, a program is killed 10 s after its stop signal; process-compose waits."
+    )
 
 
 def _read_file_with_extends(file: Path, result: ImportResult, visited_chain: tuple[Path, ...]) -> SettingNode:
@@ -171,36 +179,49 @@ def _render_template(text: str, names: Mapping[str, str]) -> str:
 
 
 def _translate_process(name: str, node: SettingNode, project: _ProjectSettings, result: ImportResult) -> None:
-    scratch = ImportedAgent(name, node.origin)
+    template = ImportedAgent(name, node.origin, name)
     first = SourceSettings(
-        node, scratch, expand=partial(project.expand_text, None), path="" if isinstance(node.value, dict) else name
+        node, template, expand=partial(project.expand_text, None), path="" if isinstance(node.value, dict) else name
     )
-    count, own = (
-        first.consume_resolved_value("replicas", quantities.parse_process_count, 1) or 1,
-        _read_template_vars(first),
-    )
+    if count := first.consume_resolved_value("replicas", quantities.parse_process_count, 0):
+        template.set_key("processCount", count, first.find_origin("replicas"))
+    own = _read_template_vars(first)
     has_templates = not first.consume_resolved_value("is_template_disabled", quantities.parse_boolean, default=False)
-    written = repr(node.value)
-    are_alike = count == 1 or "PC_REPLICA_NUM" not in written
-    for number in range(1 if are_alike else count):
-        agent = result.add_agent(name if are_alike else f"{name}-{number}", node.origin, program=name)
-        agent.warnings += scratch.warnings
+
+    def translate_replica(agent: ImportedAgent, number: int) -> None:
         automatic = {"PC_PROC_NAME": name, "PC_REPLICA_NUM": str(number)}
         names = {**project.template_variables, **own, **automatic} if has_templates else None
         settings = SourceSettings(node, agent, expand=partial(project.expand_text, names))
-        agent.environment_variables = {
-            **project.environment_variables,
-            **consume_environment_variables(settings, "environment", {}),
-        }
-        agent.environment_variables |= {key: ImportedValue(value) for key, value in automatic.items() if key in written}
-        if are_alike and count > 1:
-            agent.set_key("processCount", count, settings.find_origin("replicas"))
-            settings.add_warning("replicas", "the members get no PC_REPLICA_NUM")
+        project.start.set_working_directory(agent, settings, "working_dir")
+        agent.environment_variables = {key: ImportedValue(value) for key, value in automatic.items()}
+        _translate_variables(agent, settings, project, result)
         _translate_startup_settings(agent, settings, project, names)
         _translate_probe(agent, settings, project, names)
-        _translate_lifecycle(agent, settings)
+        if words := _read_command(shutdown := settings.consume_section("shutdown"), project, names):
+            agent.set_key("stopCommand", words, shutdown.find_origin("command"))
+        _translate_lifecycle(agent, settings, shutdown)
         settings.mark_settings_as_used("replicas", "vars", "is_template_disabled", "extends", "x-*")
         settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
+
+    add_numbered_program(result, template, "replicas", translate_replica)
+
+
+def _translate_variables(
+    agent: ImportedAgent, settings: SourceSettings, project: _ProjectSettings, result: ImportResult
+) -> None:
+    """Set an agent's variables, from the weakest source: .env, the project's, `env_file`, and the process's own."""
+    has_dotenv = not settings.consume_resolved_value("is_dotenv_disabled", quantities.parse_boolean, default=False)
+    files = [str(Path(project.start.path, ".env"))] if has_dotenv and project.dotenv_values else []
+    agent.environment_variables |= project.environment_variables
+    if own := settings.consume_setting_text("env_file"):
+        files.append(file := resolve_path_in_directory(str(agent.get_key_value("workingDirectory")), own))
+        if not has_placeholders(file) and os.access(file, os.R_OK):
+            for name in read_variable_file(result.sources, Path(file), EnvFileFormat.COMPOSE):
+                agent.environment_variables.pop(name, None)
+    if files:
+        items = tuple(EnvFileItem(file, EnvFileFormat.COMPOSE) for file in files)
+        agent.set_key("envFile", items, settings.find_origin("env_file"))
+    agent.environment_variables |= consume_environment_variables(settings, "environment", {})
 
 
 def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None) -> list[str]:
@@ -228,17 +249,6 @@ def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Ma
 def _translate_startup_settings(
     agent: ImportedAgent, settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None
 ) -> None:
-    directory = resolve_path_in_directory(str(project.directory), settings.consume_setting_text("working_dir") or ".")
-    agent.set_key("workingDirectory", directory, settings.find_origin("working_dir"))
-    has_dotenv = (
-        not settings.consume_resolved_value("is_dotenv_disabled", quantities.parse_boolean, default=False)
-        and project.dotenv_values
-    )
-    files = [str(project.directory / ".env")] if has_dotenv else []
-    if own := settings.consume_setting_text("env_file"):
-        files.append(resolve_path_in_directory(directory, own))
-    if files:
-        agent.set_key("envFile", files, settings.find_origin("env_file"))
     if not any((node := settings.consume_setting_node(name)) and node.value for name in ("command", "entrypoint")):
         raise agent.origin.build_error(
             f"{agent.program} has no command; add one, or name the file that this one overrides"
@@ -292,7 +302,10 @@ def _translate_http_probe(agent: ImportedAgent, request: SourceSettings) -> None
         "port", quantities.parse_integer, None if "port" in request else 443 if is_secure else 80
     )
     host, path = request.consume_setting_text("host") or "127.0.0.1", request.consume_setting_text("path") or "/"
-    if port is None or agent.get_key_value("processCount"):
+    is_shared = agent.get_key_value("processCount") not in {None, 1} and "PC_REPLICA_NUM" not in repr(
+        request.consume_setting_node("port")
+    )
+    if port is None or is_shared:
         raise UntranslatableSettingError("a probe by HTTP needs a known port for each member; add `probe` and `ports`")
     agent.set_key("probe", "http", request.node.origin)
     agent.set_key("probePath", path if path.startswith("/") else f"/{path}", request.find_origin("path"))
@@ -302,8 +315,8 @@ def _translate_http_probe(agent: ImportedAgent, request: SourceSettings) -> None
         agent.set_key("useTLS", value=True)
 
 
-def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None:
-    availability, shutdown = settings.consume_section("availability"), settings.consume_section("shutdown")
+def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings, shutdown: SourceSettings) -> None:
+    availability = settings.consume_section("availability")
     availability.translate_setting_to_agent_key(
         "restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary"
     )
@@ -314,6 +327,12 @@ def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None
         availability.add_warning("restart", "a failure of this program does not stop the cluster")
     shutdown.translate_setting_to_agent_key("signal", "stopSignal", quantities.parse_signal_name)
     shutdown.translate_setting_to_agent_key("timeout_seconds", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
+    if shutdown.consume_resolved_value("parent_only", quantities.parse_boolean, default=False):
+        agent.set_key("stopSignalTarget", "main", shutdown.find_origin("parent_only"))
+    agent.set_normal_exit_codes(
+        settings.consume_parsed_list("success_exit_codes", quantities.parse_exit_code),
+        settings.find_origin("success_exit_codes"),
+    )
     timing = settings.consume_section("schedule")
     if "schedule" in settings:
         by_clock = timing.consume_resolved_value("cron", convert_cron_to_schedule, "")

@@ -32,7 +32,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
                 result.add_warning(processes[name][1], name, "a later line has the same name, and replaces this one")
             processes[name] = command, origin
     env_file = files[0].with_name(".env")
-    variables = read_dotenv_file(result.sources, env_file)
+    variables = read_dotenv_file(result, env_file)
     first_port = int(variables["PORT"]) if re.fullmatch("[0-9]{1,5}", variables.get("PORT", "")) else _FIRST_PORT
     result.program_count = len(processes)
     by_port = sorted(processes, key=lambda name: (name != "web", name == _RELEASE_PROCESS))

@@ -14,10 +14,11 @@ from typing import Final
 
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import set_agent_command_keys, split_command
+from quaestor_actors.importing.commands import set_agent_command_keys, split_after_expansion
+from quaestor_actors.importing.directories import StartDirectory, find_start_directory, list_program_paths
 from quaestor_actors.importing.formats.ini_file import read_ini
+from quaestor_actors.importing.members import add_numbered_program
 from quaestor_actors.importing.references import (
-    find_sole_variable,
     make_variable_placeholder,
     resolve_path_in_directory,
 )
@@ -25,6 +26,7 @@ from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, Setti
 from quaestor_actors.importing.source import SourceLine
 
 _DEFAULT_PRIORITY: Final = 999
+_NAME_VARIABLE: Final = "SUPERVISOR_PROCESS_NAME"
 _MAX_DEPENDENCY_PAIRS: Final = 2500
 """The most `dependsOn` entries that the import generates between two supervisord priority levels.
 
@@ -44,8 +46,8 @@ _SUPERVISORD_ONLY_SETTING_WARNING: Final = (
 _UNSUPPORTED_DAEMON_SETTINGS: Final = {
     "nodaemon silent pidfile identifier": _SUPERVISORD_ONLY_SETTING_WARNING,
     "log* childlogdir nocleanup strip_ansi": "quaestor keeps its own logs; QUAESTOR_LOG_DIR names the log directory",
-    "user": "start the cluster as this user",
-    "minfds minprocs": "raise the limit for the cluster, or give an agent `rlimits`",
+    "user": "start the cluster as this user, or the programs run as another one",
+    "minfds minprocs": "the programs get the limit of the launcher, which may be lower; give an agent `rlimits`",
 }
 _UNKNOWN_SETTING_WARNING: Final = "supervisord has no such setting, and ignores it"
 _UNSUPPORTED_SECTIONS: Final = {
@@ -58,9 +60,9 @@ _UNSUPPORTED_SECTIONS: Final = {
     "fcgi-program": "not imported: quaestor opens no socket for a program; start it with spawn-fcgi -n",
 }
 _BEHAVIOUR_DIFFERENCES: Final = (
-    "The stop signal goes to the whole process group of a program, as with stopasgroup=true.",
+    "When the main process of a program has ended, the rest of it is killed; supervisord may leave it running.",
     "A program that keeps failing is never FATAL: it is tried again, with a backoff of up to 30 s.",
-    "Programs get no SUPERVISOR_* variables.",
+    "Programs get no SUPERVISOR_ENABLED and SUPERVISOR_SERVER_URL, because there is no supervisord to talk to.",
 )
 
 
@@ -68,7 +70,7 @@ _BEHAVIOUR_DIFFERENCES: Final = (
 class _SupervisordDefaults:
     """The settings of [supervisord] that apply to all programs."""
 
-    directory: str
+    directory: StartDirectory
     umask: ImportedValue | None = None
     variables: dict[str, ImportedValue] = field(default_factory=dict)
 
@@ -77,8 +79,13 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     """Translate the programs in supervisord's configuration files to agents, and add them to `result`."""
     sections = _read_sections(files, result)
     shared = sections.pop("DEFAULT", None)
+    # A distribution's service starts supervisord in /.
+    usual = Path("/") if files[0].is_relative_to("/etc") else None
+    start = find_start_directory(
+        files[0], partial(list_program_paths, sections.values(), "directory", "command"), usual=usual
+    )
     daemon = _read_supervisord_section(
-        sections.pop("supervisord", SettingNode(None, SourceLine(files[0]))), files[0].parent, result
+        sections.pop("supervisord", SettingNode(None, SourceLine(files[0]))), start, result
     )
     groups = _read_program_groups(sections, result)
     tiers: dict[tuple[int, int], list[tuple[ImportedAgent, SourceLine]]] = {}
@@ -176,14 +183,16 @@ def _to_env_placeholders(variables: Mapping[str, ImportedValue]) -> dict[str, ob
     return {f"ENV_{name}": entry.value for name, entry in variables.items()}
 
 
-def _read_supervisord_section(node: SettingNode, directory: Path, result: ImportResult) -> _SupervisordDefaults:
+def _read_supervisord_section(node: SettingNode, start: StartDirectory, result: ImportResult) -> _SupervisordDefaults:
     settings = SourceSettings(node, result, expand=partial(_expand_placeholders, {}))
-    daemon = _SupervisordDefaults(str(directory), variables=_read_environment_variables(settings))
+    daemon = _SupervisordDefaults(start, variables=_read_environment_variables(settings))
     if settings.consume_resolved_value("nodaemon", quantities.parse_boolean, default=False):
         for name in ("directory", "umask"):
             settings.add_warning(name, "supervisord ignores it with nodaemon=true")
     else:
-        daemon.directory = resolve_path_in_directory(str(directory), settings.consume_setting_text("directory") or ".")
+        if directory := settings.consume_setting_text("directory"):
+            is_guess = start.is_guess and not directory.startswith(("/", "\0"))
+            daemon.directory = StartDirectory(resolve_path_in_directory(start.path, directory), is_guess)
         if mask := settings.consume_resolved_value("umask", quantities.parse_umask, ""):
             daemon.umask = ImportedValue(mask, settings.find_origin("umask"))
     settings.add_warning("nodaemon", _SUPERVISORD_ONLY_SETTING_WARNING)
@@ -219,62 +228,43 @@ def _translate_program(
     Return each agent with its priority and the line that sets the priority.
     """
     names = {"program_name": name, "group_name": group, **_to_env_placeholders(daemon.variables)}
-    scratch = ImportedAgent(name, node.origin)
-    first = SourceSettings(node, scratch, expand=partial(_expand_placeholders, names))
-    count, start = (
-        first.consume_resolved_value("numprocs", quantities.parse_process_count, 1),
-        first.consume_resolved_value("numprocs_start", quantities.parse_integer, 0),
-    )
+    template = ImportedAgent(name, node.origin, name)
+    first = SourceSettings(node, template, expand=partial(_expand_placeholders, names))
+    count = first.consume_resolved_value("numprocs", quantities.parse_process_count, 1)
+    start = first.consume_resolved_value("numprocs_start", quantities.parse_integer, 0)
+    priority = first.consume_resolved_value("priority", quantities.parse_integer, _DEFAULT_PRIORITY)
     if "command" not in first:
         raise node.origin.build_error(f"[program:{name}] has no command; add command=")
-    texts = [
-        str(each.value) for key in ("command", "environment", "directory") if (each := first.consume_setting_node(key))
-    ]
-    are_alike = count <= 1 or not any("%(process_num)" in text for text in texts)
-    agents = []
-    for number in range(start, start + (1 if are_alike else count)):
-        own = {**names, "process_num": number, "numprocs": count}
-        title = SourceSettings(node, scratch, expand=partial(_expand_placeholders, own)).consume_resolved_value(
-            "process_name", str, name
-        )
-        if are_alike:
-            title = name
-        elif name not in title:
-            title = f"{name}-{title}"
-        agent = result.add_agent(title, node.origin, program=f"{name}:{number}")
-        agent.warnings += scratch.warnings
+    if "numprocs" in first:
+        template.set_key("processCount", count, first.find_origin("numprocs"))
+
+    def translate_process(agent: ImportedAgent, index: int) -> None:
+        own = {**names, "process_num": start + index, "numprocs": count}
         settings = SourceSettings(node, agent, expand=partial(_expand_placeholders, own))
-        agent.environment_variables = daemon.variables | _read_environment_variables(settings)
-        own.update(_to_env_placeholders(agent.environment_variables))
-        if are_alike and count != 1:
-            agent.set_key("processCount", count, settings.find_origin("numprocs"))
+        variables = daemon.variables | _read_environment_variables(settings)
+        own.update(_to_env_placeholders(variables))
+        agent.environment_variables = {
+            _NAME_VARIABLE: ImportedValue(settings.consume_setting_text("process_name") or name),
+            "SUPERVISOR_GROUP_NAME": ImportedValue(group),
+            **variables,
+        }
         _translate_startup_settings(agent, settings, daemon)
         _translate_lifecycle(agent, settings)
         _translate_log_settings(settings)
-        agents.append(
-            (
-                agent,
-                settings.consume_resolved_value("priority", quantities.parse_integer, _DEFAULT_PRIORITY),
-                settings.locate_setting("priority"),
-            )
-        )
-        settings.mark_settings_as_used("numprocs", "numprocs_start", "process_name")
+        settings.mark_settings_as_used("numprocs", "numprocs_start", "priority")
         settings.warn_about_unused(_UNSUPPORTED_PROGRAM_SETTINGS, _UNKNOWN_SETTING_WARNING)
-    return agents
+
+    agents = add_numbered_program(result, template, "numprocs", translate_process, label_variable=_NAME_VARIABLE)
+    return [(agent, priority, first.locate_setting("priority")) for agent in agents]
 
 
 def _translate_startup_settings(agent: ImportedAgent, settings: SourceSettings, daemon: _SupervisordDefaults) -> None:
-    directory = resolve_path_in_directory(daemon.directory, settings.consume_setting_text("directory") or ".")
-    agent.set_key("workingDirectory", directory, settings.find_origin("directory"))
-    words = settings.consume_and_parse("command", split_command)
+    daemon.directory.set_working_directory(agent, settings, "directory")
+    words = split_after_expansion(agent, settings, "command")
     if words == []:
         raise settings.locate_setting("command").build_error("command is empty; name the program")
     if words:
         set_agent_command_keys(agent, words, settings.find_origin("command"))
-        if any(map(find_sole_variable, words)):
-            settings.add_warning(
-                "command", "the value of a variable stays one argument, even if it has spaces or is empty"
-            )
     if user := settings.consume_setting_text("user"):
         agent.set_key("user", user, settings.find_origin("user"))
     if daemon.umask:
@@ -298,11 +288,16 @@ def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None
     settings.translate_setting_to_agent_key("startsecs", "stableSeconds", quantities.parse_integer, 1)
     settings.translate_setting_to_agent_key("stopsignal", "stopSignal", quantities.parse_signal_name)
     settings.translate_setting_to_agent_key("stopwaitsecs", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
-    if settings.consume_resolved_value("exitcodes", str, "0") != "0" and agent.get_key_value("restart") == "transient":
-        settings.add_warning("exitcodes", "only 0 is a normal end here; after any other code the program restarts")
-    for name in ("stopasgroup", "killasgroup"):
-        if not settings.consume_resolved_value(name, quantities.parse_boolean, default=True):
-            settings.add_warning(name, "signals always go to the whole process group")
+    codes = settings.consume_resolved_value(
+        "exitcodes", lambda text: [quantities.parse_exit_code(code.strip()) for code in text.split(",")], [0]
+    )
+    agent.set_normal_exit_codes(codes, settings.find_origin("exitcodes"))
+    if 0 not in codes and agent.get_key_value("restart") == "transient":
+        settings.add_warning("exitcodes", "0 is always a normal end here, so the program does not restart after it")
+    is_group = settings.consume_resolved_value("stopasgroup", quantities.parse_boolean, default=False)
+    agent.set_key("stopSignalTarget", "group" if is_group else "main", settings.find_origin("stopasgroup"))
+    if not settings.consume_resolved_value("killasgroup", quantities.parse_boolean, default=True):
+        settings.add_warning("killasgroup", "no process outlives a member here: SIGKILL also ends its children")
 
 
 def _translate_log_settings(settings: SourceSettings) -> None:

@@ -2,25 +2,30 @@
 
 from __future__ import annotations
 
+import math
 import os
-import re
-import shlex
+import signal
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from quaestor_actors.config.keys.value_rules import RLIMIT_NAMES
+from quaestor_actors.core.spec import UNLIMITED
 from quaestor_actors.importing import quantities
-from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportedValue, ImportResult
-from quaestor_actors.importing.commands import set_agent_command_keys
-from quaestor_actors.importing.formats.unit_file import split_raw_words, unquote_word
+from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportResult
+from quaestor_actors.importing.limits import set_rlimit
 from quaestor_actors.importing.references import UntranslatableSettingError
 from quaestor_actors.importing.schedules import convert_interval_to_cron, convert_on_calendar_to_schedule
-from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings
+from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SourceSettings
 from quaestor_actors.importing.source import SourceLine
-from quaestor_actors.importing.tools.systemd_units import SystemdUnit, find_timer_service, read_units
-from quaestor_actors.importing.variables import read_dotenv_file
+from quaestor_actors.importing.tools.systemd_commands import ServiceCommands
+from quaestor_actors.importing.tools.systemd_units import (
+    DIRECTORY_SETTINGS,
+    SystemdUnit,
+    find_timer_service,
+    read_units,
+)
 
 _RESTART_TYPES: Final = {
     "no": "temporary",
@@ -34,32 +39,50 @@ _INFINITY_SECONDS: Final = 2_000_000.0
 
 Our configuration keys accept no larger value.
 """
-_VARIABLE_PATTERN: Final = re.compile(r"(\$\$|\$\{[A-Za-z_]\w*\})", re.ASCII)
+_DEFAULT_TIMEOUT_S: Final = 90
+_NOTIFY_TYPES: Final = frozenset({"notify", "notify-reload"})
+_SIGNAL_TARGETS: Final = {"control-group": "group", "mixed": "main", "process": "main", "none": "main"}
+_NAMED_EXIT_CODES: Final = {
+    **{name: code for code, name in enumerate(("SUCCESS", "FAILURE", "INVALIDARGUMENT", "NOTIMPLEMENTED"))},
+    **{name: code for code, name in enumerate(("NOPERMISSION", "NOTINSTALLED", "NOTCONFIGURED", "NOTRUNNING"), 4)},
+    **{name.removeprefix("EX_"): getattr(os, name) for name in dir(os) if name.startswith("EX_")},
+    **{name: 128 + each.value for each in signal.Signals for name in (each.name, each.name.removeprefix("SIG"))},
+}
+"""The exit codes that have a name in systemd. The death by a signal counts as 128 and the signal's number."""
 
 _EXTERNAL_DEPENDENCY_WARNING: Final = "agents wait only for agents; give the cluster's own unit this setting"
+_STOP_PROPAGATION_WARNING: Final = "an agent does not stop when another one does"
 _UNSUPPORTED_SERVICE_TYPES: Final = {
     "forking": "a member must stay in the foreground; take away the option with which the program detaches",
-    "notify": "quaestor does not hear sd_notify, so the member serves at once; give it a `probe`",
-    "notify-reload": "quaestor does not hear sd_notify, so the member serves at once; give it a `probe`",
     "dbus": "quaestor does not watch D-Bus, so the member serves at once; give it a `probe`",
 }
 _UNSUPPORTED_SETTING_REASONS: Final = {
     "Documentation": "agents have names only",
-    "Standard* Syslog* Log[LRNEF]*": LOG_SETTING_IGNORED_REASON,
-    "ExecReload": "members are not reloaded; `quaestor restart` replaces them",
-    "ExecStop* ExecStartPost ExecCondition": "no command runs after the start or at the stop; the member gets a signal",
-    "Protect* Private* Restrict* NoNew* System[C]* Capab* Ambient* Read[OW]* Inaccessible* Lock* MemoryDeny* Device* "
-    "IPAddress* Bind* Root* Dynamic* RemoveIPC Proc* SecureBits NoExec* ExecPaths Temporary*": "members run WITHOUT "
+    "StandardInput*": "a member reads nothing: its input is /dev/null",
+    "StandardOutput StandardError Syslog* Log[LRNEF]*": LOG_SETTING_IGNORED_REASON,
+    "ExecReload ReloadSignal": "nothing reloads a member; send its signal with `quaestor signal`, or run the command "
+    "with `quaestor exec`",
+    "ExecStartPost ExecStopPost ExecCondition": "this command does not run; chain it to the member's own",
+    "ExecStop": "does not run, because the member has ended before anybody stops it",
+    "Protect* Private* Restrict* NoNew* SystemCall* Capab* Ambient* ReadOnly* ReadWrite* Inaccessible* Lock* "
+    "MemoryDeny* Device* IPAddress* BindPaths BindReadOnlyPaths Root* Dynamic* RemoveIPC ProcSubset SecureBits "
+    "NoExec* ExecPaths Temporary* SocketBind* AppArmor* SELinux* *NamespacePath": "members run WITHOUT "
     "this sandbox and these capabilities; the cluster's own unit can have them for all",
-    "Group SupplementaryGroups": "a member gets the groups of its user",
-    "*Directory *DirectoryMode *DirectoryPreserve": "quaestor creates no directories for a member; create this one",
+    "Group SupplementaryGroups": "a member gets the groups of its user, and may lack access to this group's files",
+    " ".join(f"{name}*" for name in DIRECTORY_SETTINGS): "quaestor creates no directories; create this one",
+    "SetCred* LoadCred* ImportCred*": "the program gets no credential; put it into `envFile`, or a file of its own",
+    "PassEnvironment UnsetEnvironment": "members inherit all variables of the launcher",
+    "PermissionsStartOnly": "ExecStartPre runs as the agent's user too, and fails if it needs root",
+    "ExecSearchPath": "the program is looked for in the launcher's PATH; write its full path",
     "PIDFile": "quaestor needs no pid file",
-    "Kill* SendSIG*": "signals always go to the whole process group",
-    "Watchdog* Notify*": "quaestor does not hear sd_notify; a `probe` finds a member that hangs",
-    "*ExitStatus": "only 0 is a normal end here",
-    "Nice IOSched* CPUSched* OOM* CPUAffinity": "put nice, ionice, chrt, choom or taskset before the command",
+    "SendSIGKILL FinalKillSignal": "a member that outlasts maxShutdownTimeSeconds gets SIGKILL; give it enough time",
+    "SendSIGHUP RestartKillSignal WatchdogSignal": "the program does not get this signal; every stop sends stopSignal",
+    "WatchdogSec": "needs Type=notify here, so a member that hangs is not found; give it a `probe`",
+    "RestartPreventExitStatus": "the member restarts after these ends too; `normalExitCodes` can call them normal",
+    "Nice IOSched* CPUSched* OOMScoreAdjust CPUAffinity": "put nice, ionice, chrt, choom or taskset before the command",
     "Condition* Assert*": "an agent starts without conditions",
-    "BindsTo PartOf Conflicts Requisite RequiresMountsFor": _EXTERNAL_DEPENDENCY_WARNING,
+    "BindsTo PartOf": _STOP_PROPAGATION_WARNING,
+    "Conflicts Requisite RequiresMountsFor": _EXTERNAL_DEPENDENCY_WARNING,
     "OnFailure": "`notify` of clusterConfig tells of failures",
     "TimeoutStartSec": "a member without a `probe` serves as soon as it runs",
     "Randomized* Accuracy*": "a job runs at the minute of its schedule",
@@ -87,9 +110,10 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     oneshots = {name for name, unit in services.items() if any(unit.iter_values("Service", "Type", "oneshot"))}
     for name, unit in services.items():
         _translate_dependencies(agents[name], unit, agents, oneshots)
-    result.behaviour_differences.append(
-        "Members inherit the variables of the launcher; systemd gives a service only a few."
-    )
+    result.behaviour_differences += [
+        "Members inherit the variables and limits of the launcher; systemd gives a service its own few.",
+        "SIGPIPE ends a member that does not handle it; systemd has a service ignore it.",
+    ]
 
 
 def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: ImportResult) -> ImportedAgent:
@@ -107,10 +131,18 @@ def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: Imp
     kind = service.consume_resolved_value("Type", str, "simple")
     if kind in _UNSUPPORTED_SERVICE_TYPES:
         service.add_warning("Type", _UNSUPPORTED_SERVICE_TYPES[kind])
-    _translate_environment(agent, service, unit, result)
-    _translate_command(agent, service, unit)
+    _translate_user_and_directory(agent, service, unit)
+    commands = ServiceCommands(agent, service, unit)
+    commands.translate_variables(result)
+    commands.translate_start()
     _translate_limits(agent, service)
-    _translate_lifecycle(agent, service, unit_settings)
+    _translate_restarts(agent, service, unit_settings)
+    _translate_exit_codes(agent, service)
+    kill_mode = _translate_stop_signal(service)
+    if kind != "oneshot":
+        commands.translate_stop(sends_signal=kill_mode != "none")
+    if kind in _NOTIFY_TYPES:
+        _translate_notifications(agent, service)
     if timer:
         _translate_timer(agent, service, timer, is_oneshot=kind == "oneshot")
     elif kind == "oneshot" and "Install" not in unit.sections and agent.get_key_value("restart") == "temporary":
@@ -122,6 +154,8 @@ def _translate_service(unit: SystemdUnit, timer: SystemdUnit | None, result: Imp
     _keep_description_as_comment(agent, unit_settings, result)
     unit_settings.mark_settings_as_used(*_DEPENDENCY_SETTINGS)
     service.mark_settings_as_used("RemainAfterExit")
+    if service.consume_resolved_value("IgnoreSIGPIPE", quantities.parse_boolean, default=False):
+        service.add_warning("IgnoreSIGPIPE", "SIGPIPE ends a member that does not handle it")
     for settings in (unit_settings, service):
         settings.warn_about_unused(_UNSUPPORTED_SETTING_REASONS)
     _warn_about_other_sections(agent, unit, ("Unit", "Service"))
@@ -146,9 +180,14 @@ def _warn_about_other_sections(agent: ImportedAgent, unit: SystemdUnit, known_se
             agent.add_warning(section.origin, f"[{name}]", "systemd ignores such a section")
 
 
-def _translate_environment(
-    agent: ImportedAgent, service: SourceSettings, unit: SystemdUnit, result: ImportResult
-) -> None:
+def _translate_user_and_directory(agent: ImportedAgent, service: SourceSettings, unit: SystemdUnit) -> None:
+    if unit.is_guessed_user_unit:
+        agent.add_warning(
+            unit.get_section("Install").origin,
+            "WantedBy",
+            "counts as a unit of `systemd --user`, with its directories; if it is the system's, import it from a "
+            "directory named system",
+        )
     user = service.consume_setting_text("User")
     if user:
         agent.set_key("user", user, service.find_origin("User"))
@@ -158,130 +197,9 @@ def _translate_environment(
     if directory == "~":
         directory = os.path.expanduser(f"~{user or ('' if unit.is_user_unit else 'root')}")  # noqa: PTH111 - never raises
     agent.set_key("workingDirectory", directory, service.find_origin("WorkingDirectory"))
-    service.translate_setting_to_agent_key("UMask", "umask", quantities.parse_umask)
-    for item in service.consume_list("Environment"):
-        with service.catch_translation_errors("Environment", item.origin):
-            for word in split_raw_words(str(item.value)):
-                name, is_assignment, value = unit.expand_specifiers(unquote_word(word)).partition("=")
-                if is_assignment:
-                    agent.environment_variables[name] = ImportedValue(value, item.origin)
-                else:
-                    agent.add_warning(
-                        item.origin, "Environment", "systemd ignores a word without =; quote the whole pair"
-                    )
-    files = [
-        file
-        for item in service.consume_list("EnvironmentFile")
-        if (file := _translate_env_file(agent, service, item, result))
-    ]
-    if files:
-        agent.set_key("envFile", files, service.find_origin("EnvironmentFile"))
-
-
-def _translate_env_file(
-    agent: ImportedAgent, service: SourceSettings, item: SettingNode, result: ImportResult
-) -> str | None:
-    """Translate systemd's EnvironmentFile= setting to a path for the agent's `envFile` key.
-
-    Variables that the file sets are removed from the agent's own variables, because systemd prefers the file's values
-    to those of Environment=.
-    """
-    with service.catch_translation_errors("EnvironmentFile", item.origin):
-        text = service.expand_node_to_text(item)
-        file = text.removeprefix("-")
-        if text != file and not os.path.exists(file):  # noqa: PTH110 - Path's raises in a closed directory
-            raise UntranslatableSettingError("is optional, and missing on this machine; add `envFile` when it exists")
-        if agent.environment_variables and not os.access(file, os.R_OK):
-            agent.add_warning(
-                item.origin, "EnvironmentFile", "environmentVariables wins over it here; remove names that both have"
-            )
-        elif agent.environment_variables:
-            for name in read_dotenv_file(result.sources, Path(file)).keys() & agent.environment_variables.keys():
-                del agent.environment_variables[name]
-        return file
-    return None
-
-
-def _translate_command(agent: ImportedAgent, service: SourceSettings, unit: SystemdUnit) -> None:
-    """Set the agent's command from the unit's ExecStartPre= and ExecStart=.
-
-    A shell runs the commands if there are several, or if they need variables from `envFile`.
-    """
-    commands: list[tuple[str, list[str]]] = []
-    for name in ("ExecStartPre", "ExecStart"):
-        before = len(commands)
-        for item in service.consume_list(name):
-            with service.catch_translation_errors(name, item.origin):
-                for words in _split_commands(split_raw_words(str(item.value))):
-                    commands.append(
-                        _split_exec_prefixes([unit.expand_specifiers(unquote_word(word)) for word in words])
-                    )
-                    if set(commands[-1][0]) & set("+!") and agent.get_key_value("user"):
-                        agent.add_warning(item.origin, name, "runs as the agent's user, not as root")
-    if len(commands) == before:
-        return
-    origin = service.find_origin("ExecStart")
-    if "-" in commands[-1][0]:
-        service.add_warning("ExecStart", "an exit code other than 0 is a failure here, in spite of the -")
-    known = {name: str(entry.value) for name, entry in agent.environment_variables.items()}
-    lines = [_expand_variables(words, known, is_literal=":" in prefixes) for prefixes, words in commands]
-    if len(lines) == 1 and not any(needs_shell for _, needs_shell in lines[0]):
-        set_agent_command_keys(agent, [word for word, _ in lines[0]], origin)
-        return
-    texts = [" ".join(word if needs_shell else shlex.quote(word) for word, needs_shell in line) for line in lines]
-    steps = [
-        f"{{ {text} || true; }}" if "-" in prefixes else text
-        for text, (prefixes, _) in zip(texts, commands, strict=True)
-    ]
-    set_agent_command_keys(agent, ["sh", "-c", " && ".join([*steps[:-1], f"exec {texts[-1]}"])], origin)
-
-
-def _split_commands(words: list[str]) -> list[list[str]]:
-    """Split the words of an Exec line into commands at each lone semicolon."""
-    commands: list[list[str]] = [[]]
-    for word in words:
-        if word == ";":
-            commands.append([])
-        else:
-            commands[-1].append(word)
-    return [command for command in commands if command]
-
-
-def _split_exec_prefixes(words: list[str]) -> tuple[str, list[str]]:
-    """Split an Exec command into its prefix characters, such as `-` or `@`, and the command itself."""
-    program = words[0].lstrip("@-:+!")
-    prefixes = words[0].removesuffix(program)
-    # With @ the second word is only the name that the process shows.
-    return prefixes, [program, *words[2 if "@" in prefixes else 1 :]]
-
-
-def _expand_variables(words: list[str], variables: dict[str, str], *, is_literal: bool) -> list[tuple[str, bool]]:
-    """Expand the environment variables in the words of a command.
-
-    Return each word with whether a shell must still expand it.
-    """
-    filled = [(words[0], False)]
-    for word in words[1:]:
-        if is_literal:
-            filled.append((word, False))
-        elif not re.fullmatch(r"\$[A-Za-z_]\w*", word, re.ASCII):
-            filled.append(_expand_variables_in_word(word, variables))
-        elif word[1:] in variables:
-            filled += [(unquote_word(each), False) for each in split_raw_words(variables[word[1:]])]
-        else:
-            filled.append((word, True))
-    return filled
-
-
-def _expand_variables_in_word(word: str, variables: dict[str, str]) -> tuple[str, bool]:
-    values = {"$$": "$", **{f"${{{name}}}": value for name, value in variables.items()}}
-    pieces = [
-        (values.get(piece, piece), bool(at % 2) and piece not in values)
-        for at, piece in enumerate(_VARIABLE_PATTERN.split(word))
-    ]
-    if not any(needs_shell for _, needs_shell in pieces):
-        return "".join(piece for piece, _ in pieces), False
-    return "".join(f'"{piece}"' if needs_shell else shlex.quote(piece) for piece, needs_shell in pieces if piece), True
+    service.translate_setting_to_agent_key(
+        "UMask", "umask", quantities.parse_umask, None if unit.is_user_unit else "022"
+    )
 
 
 def _parse_memory_limit(text: str) -> int:
@@ -291,17 +209,10 @@ def _parse_memory_limit(text: str) -> int:
 
 
 def _translate_limits(agent: ImportedAgent, service: SourceSettings) -> None:
-    rlimits = {}
     for limit in RLIMIT_NAMES:
         name = f"Limit{limit.upper()}"
-        soft, _, hard = service.consume_resolved_value(name, str, "").partition(":")
-        if soft:
-            with service.catch_translation_errors(name, service.locate_setting(name)):
-                rlimits[limit] = _parse_rlimit(limit, soft)
-        if hard not in {"", soft}:
-            service.add_warning(name, "the soft and the hard limit are the same here; both are the soft one")
-    if rlimits:
-        agent.set_key("rlimits", rlimits, service.find_origin(f"Limit{next(iter(rlimits)).upper()}"))
+        if values := service.consume_resolved_value(name, partial(_parse_rlimits, limit), None):
+            set_rlimit(agent, limit, values[0], values[-1], name, service.locate_setting(name))
     for name in ("MemoryLimit", "MemoryMax"):
         if megabytes := service.consume_resolved_value(name, _parse_memory_limit, 0):
             agent.set_key("memoryLimitMegabytes", megabytes, service.find_origin(name))
@@ -310,12 +221,21 @@ def _translate_limits(agent: ImportedAgent, service: SourceSettings) -> None:
     )
 
 
-def _parse_rlimit(limit: str, text: str) -> str:
+def _parse_rlimits(limit: str, text: str) -> list[int]:
+    """Parse `soft:hard`, or one value for both."""
+    return [_parse_rlimit(limit, each) for each in text.split(":", 1)]
+
+
+def _parse_rlimit(limit: str, text: str) -> int:
     if text == "infinity":
-        return "unlimited"
-    if limit in {"cpu", "rttime", "nice"} and not text.isdecimal():
-        raise UntranslatableSettingError("`rlimits` takes the plain number of getrlimit(2); write that")
-    return str(quantities.parse_size(text))
+        return UNLIMITED
+    if limit == "nice" and text.startswith(("+", "-")):
+        return 20 - quantities.parse_integer(text)
+    if text.isdecimal():
+        return quantities.parse_integer(text)
+    if limit == "cpu":
+        return math.ceil(quantities.parse_duration_s(text))
+    return round(quantities.parse_duration_s(text) * 1_000_000) if limit == "rttime" else quantities.parse_size(text)
 
 
 def _parse_timeout(text: str) -> float:
@@ -323,7 +243,7 @@ def _parse_timeout(text: str) -> float:
     return (0 if text == "infinity" else quantities.parse_duration_s(text)) or _INFINITY_SECONDS
 
 
-def _translate_lifecycle(agent: ImportedAgent, service: SourceSettings, unit_settings: SourceSettings) -> None:
+def _translate_restarts(agent: ImportedAgent, service: SourceSettings, unit_settings: SourceSettings) -> None:
     service.translate_setting_to_agent_key(
         "Restart", "restart", partial(quantities.parse_choice, _RESTART_TYPES), "temporary"
     )
@@ -346,9 +266,58 @@ def _translate_lifecycle(agent: ImportedAgent, service: SourceSettings, unit_set
         if burst and burst * delay < period:
             agent.set_key("intensity", burst, unit_settings.find_origin("StartLimitBurst"))
             agent.set_key("periodSeconds", period, unit_settings.find_origin("StartLimitIntervalSec"))
+
+
+def _parse_exit_codes(text: str) -> list[int]:
+    return [
+        _NAMED_EXIT_CODES[word] if word in _NAMED_EXIT_CODES else quantities.parse_exit_code(word)
+        for word in text.split()
+    ]
+
+
+def _translate_exit_codes(agent: ImportedAgent, service: SourceSettings) -> None:
+    normal, forced = (
+        set[int]().union(*service.consume_parsed_list(name, _parse_exit_codes))
+        for name in ("SuccessExitStatus", "RestartForceExitStatus")
+    )
+    restart = agent.get_key_value("restart")
+    # Only an abnormal end restarts a transient member.
+    agent.set_normal_exit_codes(
+        normal - forced if restart == "transient" else normal, service.find_origin("SuccessExitStatus")
+    )
+    if (forced and restart == "temporary") or (0 in forced and restart == "transient"):
+        service.add_warning("RestartForceExitStatus", "the member does not restart after these ends; change `restart`")
+
+
+def _translate_stop_signal(service: SourceSettings) -> str:
+    """Set the signal that stops a member, its target, and the time until SIGKILL. Return the unit's KillMode=."""
     service.translate_setting_to_agent_key("KillSignal", "stopSignal", quantities.parse_signal_name)
-    service.translate_setting_to_agent_key("TimeoutSec", "maxShutdownTimeSeconds", _parse_timeout, 90)
+    service.translate_setting_to_agent_key(
+        "KillMode", "stopSignalTarget", partial(quantities.parse_choice, _SIGNAL_TARGETS)
+    )
+    service.translate_setting_to_agent_key("TimeoutSec", "maxShutdownTimeSeconds", _parse_timeout, _DEFAULT_TIMEOUT_S)
     service.translate_setting_to_agent_key("TimeoutStopSec", "maxShutdownTimeSeconds", _parse_timeout)
+    mode = service.consume_resolved_value("KillMode", str, "")
+    if mode in {"process", "none"}:
+        service.add_warning(
+            "KillMode", "no process outlives a member here: a stop also kills its children, such as sessions and jobs"
+        )
+    return mode
+
+
+def _translate_notifications(agent: ImportedAgent, service: SourceSettings) -> None:
+    agent.set_key("probe", "notify", service.find_origin("Type"))
+    # As in systemd, the old process stops first: the program's own port or lock would make a successor fail.
+    agent.set_key("maxSurge", 0)
+    service.translate_setting_to_agent_key("TimeoutSec", "startupWaitSeconds", _parse_timeout, _DEFAULT_TIMEOUT_S)
+    service.translate_setting_to_agent_key("TimeoutStartSec", "startupWaitSeconds", _parse_timeout)
+    if (
+        seconds := service.consume_resolved_value("WatchdogSec", _parse_timeout, _INFINITY_SECONDS)
+    ) < _INFINITY_SECONDS:
+        agent.set_key("watchdogSeconds", seconds, service.find_origin("WatchdogSec"))
+    service.mark_settings_as_used("NotifyAccess")
+    if "notify-reload" in service.consume_resolved_value("Type", str, ""):
+        service.add_warning("Type", "nothing reloads a member; send its signal with `quaestor signal`")
 
 
 def _translate_timer(agent: ImportedAgent, service: SourceSettings, timer: SystemdUnit, *, is_oneshot: bool) -> None:
@@ -399,7 +368,8 @@ def _translate_dependencies(
                         agent.add_warning(item.origin, f"{name}={other}", _EXTERNAL_DEPENDENCY_WARNING)
                     elif name in {"After", "Before"}:
                         first, then = (agents[other], agent) if name == "After" else (agent, agents[other])
-                        condition = "completed" if first.program in oneshots else "started"
+                        condition = "serving" if first.get_key_value("probe") == "notify" else "started"
+                        condition = "completed" if first.program in oneshots else condition
                         then.dependencies.append(ImportedDependency(first.program, condition, name, item.origin))
                     elif name == "Requires":
-                        agent.add_warning(item.origin, name, "an agent does not stop when another one does")
+                        agent.add_warning(item.origin, name, _STOP_PROPAGATION_WARNING)

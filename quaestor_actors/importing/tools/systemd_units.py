@@ -19,6 +19,15 @@ from quaestor_actors.importing.source import SourceLine
 
 UNIT_SUFFIXES: Final = (".service", ".timer", ".socket", ".target", ".path", ".mount", ".slice")
 
+DIRECTORY_SETTINGS: Final = {
+    "RuntimeDirectory": ("RUNTIME_DIRECTORY", "t"),
+    "StateDirectory": ("STATE_DIRECTORY", "S"),
+    "CacheDirectory": ("CACHE_DIRECTORY", "C"),
+    "LogsDirectory": ("LOGS_DIRECTORY", "L"),
+    "ConfigurationDirectory": ("CONFIGURATION_DIRECTORY", "E"),
+}
+"""For each setting that names directories: the variable with their paths, and the specifier of their base."""
+
 _SYSTEM_DIRECTORY_SPECIFIERS: Final = {"t": "/run", "S": "/var/lib", "C": "/var/cache", "L": "/var/log", "E": "/etc"}
 _USER_DIRECTORY_SPECIFIERS: Final = {"S": ".local/state", "C": ".cache", "L": ".local/state/log", "E": ".config"}
 
@@ -40,7 +49,20 @@ class SystemdUnit:
     @property
     def is_user_unit(self) -> bool:
         """Whether the unit belongs to `systemd --user`."""
-        return self.file.parent.name == "user" or any(self.iter_values("Install", "WantedBy", "default.target"))
+        return self.is_guessed_user_unit or self._find_manager_by_evidence() == "user"
+
+    @property
+    def is_guessed_user_unit(self) -> bool:
+        """Whether only its target suggests `systemd --user`. Units of the system may name that target too."""
+        targets = self.iter_values("Install", "WantedBy", r"default\.target|graphical-session\.target")
+        return self._find_manager_by_evidence() is None and any(targets)
+
+    def _find_manager_by_evidence(self) -> str | None:
+        """Return `system` or `user` if the unit's directory or its settings tell, else None."""
+        if (directory := self.file.parent.name.partition(".")[0]) in {"system", "user"}:
+            return directory
+        has_user = any(any(self.iter_values("Service", name)) for name in ("User", "Group", "DynamicUser"))
+        return "system" if has_user or any(self.iter_values("Install", "WantedBy", r"multi-user\.target")) else None
 
     def get_section(self, name: str) -> SettingNode:
         """Return a section of the unit file by name, or an empty section if it is missing."""
@@ -70,6 +92,7 @@ class SystemdUnit:
             "j": prefix.rpartition("-")[2],
         }
         known |= {"H": platform.node(), "l": platform.node().partition(".")[0], "h": str(home), "u": user, "T": "/tmp"}  # noqa: S108 - its meaning
+        known |= {"U": str(os.getuid() if self.is_user_unit else 0), "V": "/var/tmp"}  # noqa: S108 - its meaning
         known |= _SYSTEM_DIRECTORY_SPECIFIERS
         if self.is_user_unit:
             known |= {

@@ -30,6 +30,7 @@ def test_a_service_runs_what_its_dockerfile_says_in_the_folders_of_this_machine(
                 FROM base AS live
                 ENTRYPOINT ["python3"]
                 CMD ["unused"]
+                STOPSIGNAL SIGQUIT
                 FROM base
                 ENTRYPOINT ["other"]
                 """,
@@ -37,6 +38,7 @@ def test_a_service_runs_what_its_dockerfile_says_in_the_folders_of_this_machine(
     )
     assert result.command("web") == ["python3", f"--config={folder}/web.conf", f"{folder}/web/main.py"]
     assert result.keys("web", "workingDirectory", "environmentVariables") == ["./web", {"MODE": "own", "NAME": "a b"}]
+    assert result.keys("web", "stopSignal", "stopSignalTarget") == ["SIGQUIT", "main"]
     assert sorted(result.notes) == [f"{FILE}:3 build", f"{FILE}:5 volumes", "web/Dockerfile:3 ENV PATH"]
 
 
@@ -62,16 +64,27 @@ def test_anchors_extends_includes_and_the_override_add_up() -> None:
     )
     assert result.command("web") == ["web", "$HOME", "{env:PORT:-80}"]
     assert result.keys("web", "restart", "maxShutdownTimeSeconds", "rlimits") == ["temporary", 90, {"nofile": 100}]
-    assert result.agents["web"]["environmentVariables"] == {"A": "1", "B": "2", "KEY": "{env:FIRST:-k}2"}
+    assert result.agents["web"]["environmentVariables"] == {"A": "1", "B": "2", "KEY": "{env:KEY:-k2}"}
     assert result.keys("worker", "restart", "processCount", "dependsOn") == ["permanent", 3, {"db": "serving"}]
     assert result.keys("db", "probe", "probeCommand", "startupWaitSeconds") == ["exec", "ready", 66]
 
 
 def test_limits_are_converted() -> None:
     service = "{command: a, deploy: {resources: {limits: {cpus: '0.5', memory: 1G}}}}"
-    result = translated({FILE: f"services: {{a: {service}, b: {{command: b, cpus: 0}}}}"})
+    result = translated({FILE: f"services: {{a: {service}, b: {{command: b, cpus: 0, ulimits: {{nofile: -1}}}}}}"})
     assert result.keys("a", "cpuLimit", "memoryLimitMegabytes") == [0.5, 1074]
     assert result.keys("b", "cpuLimit") == [None]
+    assert isinstance(result.agents["b"]["rlimits"]["nofile"], int)
+
+
+def test_each_file_of_variables_has_its_format_and_a_variable_may_hold_several_arguments() -> None:
+    service = "{command: 'a ${FLAGS}', env_file: [a.env, {path: b.env, format: raw}]}"
+    result = translated({FILE: f"services: {{a: {service}}}", ".env": "FLAGS=-a -b # c\n", "a.env": "", "b.env": ""})
+    assert result.command("a") == ["a", "-a", "-b"]
+    assert result.agents["a"]["envFile"] == [
+        {"path": "./a.env", "format": "compose"},
+        {"path": "./b.env", "format": "raw"},
+    ]
 
 
 def test_check_asks_for_the_program_that_only_an_image_knows() -> None:

@@ -38,7 +38,7 @@ FILE = "ecosystem.config.js"
     ],
 )
 def test_each_form_gives_the_same_agent(name: str, text: str) -> None:
-    result = translated({name: text})
+    result = translated({name: text, "a.js": ""})
     assert result.command("a") == ["node", "a.js", "-p", "1"]
     assert result.keys("a", "restart", "stopSignal", "maxShutdownTimeSeconds") == ["permanent", "SIGINT", 1.6]
     assert result.notes == {}
@@ -58,6 +58,7 @@ def test_paths_and_variables_are_followed(folder: Path) -> None:
                 }]};
                 """,
             "app/own.env": "KEY=k\n",
+            "work/.keep": "",
         },
         profile="live",
     )
@@ -83,7 +84,8 @@ def test_what_only_a_run_could_tell_is_listed_and_does_not_run() -> None:
                 module.exports = {apps: [require('./other'), {script: 'a.js',
                   kill_timeout: process.env.LIVE ? 1 : 2,
                   env: {MODE: mode, NEXT: Number(process.env.PORT) + 1, ...require('./env')}}]};
-                """
+                """,
+            "a.js": "",
         }
     )
     places = ["1 a statement", "3 a statement", "4 an app", "5 kill_timeout", "6 env.... (line 6)", "6 env.MODE"]
@@ -101,17 +103,42 @@ def test_instances_restarts_and_schedules() -> None:
                   {name: 'shared', script: 'a.js', instances: 'max', exp_backoff_restart_delay: 100},
                   {name: 'own', script: 'a.js', instances: 2, exec_mode: 'fork', increment_var: 'N', env: {N: 7}},
                   {name: 'job', script: 'a.sh', cron_restart: '0 */5 * * * *', autorestart: false},
-                  {name: 'shell', script: 'npm start | cat', max_memory_restart: '1G', stop_exit_codes: [0]},
+                  {name: 'shell', script: 'npm start | cat', max_memory_restart: '1G', stop_exit_codes: [0, 2]},
+                  {name: 'web', script: 'a.sh', instances: 6, increment_var: 'PORT', port: 3005, treekill: false},
                 ]};
                 """
         }
     )
     assert result.keys("shared", "processCount", "backoffInitialSeconds", "backoffFactor") == [None, 0.1, 1.5]
     assert "share a port" in result.notes[f"{FILE}:2 instances"]
-    assert result.agents["own-1"]["environmentVariables"] == {"N": "8", "NODE_APP_INSTANCE": "1"}
+    assert [result.agents[f"own-{number}"]["environmentVariables"] for number in (1, 2)] == [
+        {"N": "7", "NODE_APP_INSTANCE": "0"},
+        {"N": "8", "NODE_APP_INSTANCE": "1"},
+    ]
+    assert result.keys("web", "processCount", "ports", "environmentVariables", "stopSignalTarget") == [
+        6,
+        [*range(3005, 3011)],
+        {"PORT": "{Port}", "NODE_APP_INSTANCE": "{MemberValue}"},
+        "main",
+    ]
     assert (result.command("job"), result.keys("job", "schedule")) == (["bash", "a.sh"], ["*/5 * * * *"])
     assert result.command("shell") == ["bash", "-c", "npm start | cat"]
-    assert result.keys("shell", "recyclingMemoryMegabytes", "restart") == [1074, "transient"]
+    assert result.keys("shell", "recyclingMemoryMegabytes", "restart", "normalExitCodes") == [1074, "transient", [2]]
+
+
+@pytest.mark.parametrize(
+    ("script", "directory", "notes"),
+    [
+        ("app.sh", ".", []),
+        ("shop/app.sh", "./shop", []),
+        ("shop/config/app.sh", "./shop/config", []),
+        ("other.sh", "./shop/config", ["cwd", "script"]),
+    ],
+)
+def test_relative_paths_begin_where_the_script_is_found(script: str, directory: str, notes: list[str]) -> None:
+    result = translated({"shop/config/pm2.yaml": "apps: [{script: ./app.sh}]", script: ""})
+    assert result.keys("app", "workingDirectory") == [directory]
+    assert sorted(result.notes) == [f"shop/config/pm2.yaml:1 {name}" for name in notes]
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ def test_probes_order_and_restarts() -> None:
                     command: db
                     readiness_probe: {exec: {command: ready || exit 1}, initial_delay_seconds: 5, period_seconds: 2}
                     liveness_probe: {exec: {command: alive}}
-                    shutdown: {signal: 2, command: stop}
+                    shutdown: {signal: 2, command: stop, parent_only: true}
                   web:
                     entrypoint: [./web, a b]
                     working_dir: site
@@ -24,7 +24,8 @@ def test_probes_order_and_restarts() -> None:
                     availability: {restart: on_failure, backoff_seconds: 40}
                     depends_on: {db: {condition: process_healthy}, tool: {condition: process_started}}
                   tool: {command: tool, disabled: true}
-                  job: {command: job, schedule: {interval: 2h, timezone: UTC}}
+                  job: {command: job, success_exit_codes: [3],
+                    shutdown: {command: stop}, schedule: {interval: 2h, timezone: UTC}}
                 """
         }
     )
@@ -42,8 +43,9 @@ def test_probes_order_and_restarts() -> None:
         {"db": "serving"},
     ]
     assert result.keys("web", "restart", "backoffInitialSeconds", "backoffMaxSeconds") == ["transient", 40, 40]
-    assert result.keys("job", "schedule", "timeZone") == ["0 */2 * * *", "UTC"]
-    places = ["12 depends_on", "13 disabled", "5 liveness_probe", "6 shutdown.command"]
+    assert result.keys("job", "schedule", "timeZone", "normalExitCodes") == ["0 */2 * * *", "UTC", [3]]
+    places = ["12 depends_on", "13 disabled", "5 liveness_probe"]
+    assert result.keys("db", "stopCommand", "stopSignalTarget") == ["stop", "main"]
     assert sorted(result.notes) == [f"{FILE}:{place}" for place in places]
 
 
@@ -64,11 +66,22 @@ def test_variables_templates_replicas_and_the_override() -> None:
             ".env": "TOKEN=t\n",
         }
     )
-    assert result.command("w-1") == ["bash", "-c", "exec work fast 1 ${TOKEN} $B"]
+    assert result.command("w") == ["bash", "-c", "exec work fast {MemberValue} ${TOKEN} $B"]
     assert result.command("quoted") == ["bash", "-c", "exec echo '{env:TOKEN:-t}' $HOME"]
-    variables = {"A": "1", "B": "2", "C": "{env:TOKEN:-t}-{env:OTHER:-x}", "PC_REPLICA_NUM": "1"}
-    assert result.keys("w-1", "environmentVariables", "envFile") == [variables, ["./.env"]]
+    variables = {
+        "A": "1",
+        "B": "2",
+        "C": "{env:TOKEN:-t}-{env:OTHER:-x}",
+    }
+    variables |= {"PC_PROC_NAME": "w", "PC_REPLICA_NUM": "{MemberValue}"}
+    assert result.keys("w", "environmentVariables", "envFile") == [variables, [{"path": "./.env", "format": "compose"}]]
     assert "computes nothing" in result.notes[f"{FILE}:7 environment"]
+
+
+def test_a_file_of_variables_wins_over_the_project_and_loses_to_the_process() -> None:
+    text = "environment: [A=1, B=1]\nprocesses: {a: {command: a, env_file: a.env, environment: [B=3]}}"
+    variables = translated({FILE: text, "a.env": "A=2\nB=2\n"}).agents["a"]["environmentVariables"]
+    assert (variables.get("A"), variables["B"]) == (None, "3")
 
 
 def test_the_content_tells_whose_compose_yaml_it_is() -> None:

@@ -12,8 +12,10 @@ from unit.importing.imports import refusal, translated
         ("bin/web --name 'a $b'", ["./bin/web", "--name", "a $b"]),
         ('web --port "$PORT"', ["sh", "-c", 'exec web --port "$PORT"']),
         ("web ~/x *.txt", ["sh", "-c", "exec web ~/x *.txt"]),
-        ("cd x && web", ["sh", "-c", "cd x && web"]),
-        ("A=1 web", ["sh", "-c", "A=1 web"]),
+        ("cd x && web", ["sh", "-c", "cd x && exec web"]),
+        ("A='1 && 2' B=$A web $B", ["sh", "-c", "A='1 && 2' B=$A exec web $B"]),
+        ("trap stop TERM && web", ["sh", "-c", "trap stop TERM && web"]),
+        ("web && exit", ["sh", "-c", "web && exit"]),
         ("web # the shop", ["sh", "-c", "web # the shop"]),
     ],
 )
@@ -27,6 +29,11 @@ def test_ports_release_and_dotenv() -> None:
     assert result.keys("web", "environmentVariables", "envFile") == [{"PORT": "{Port}"}, "./.env"]
     assert result.keys("worker", "dependsOn", "restart") == [{"release": "completed"}, "permanent"]
     assert result.keys("release", "dependsOn", "restart") == [None, "temporary"]
+
+
+def test_a_line_of_dotenv_that_the_runners_read_differently_is_listed() -> None:
+    result = translated({"Procfile": "web: w\n", ".env": 'A=a#b\nB="a#b\\n"\n'})
+    assert list(result.notes) == [".env:1 A"]
 
 
 def test_a_line_that_is_no_process_is_refused() -> None:

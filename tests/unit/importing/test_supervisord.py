@@ -22,7 +22,8 @@ def test_the_defaults_of_supervisord_are_written_out() -> None:
         "maxShutdownTimeSeconds": 10,
         "logMaxMegabytes": 53,
         "logFiles": 10,
-        "environmentVariables": {},
+        "stopSignalTarget": "main",
+        "environmentVariables": {"SUPERVISOR_PROCESS_NAME": "a", "SUPERVISOR_GROUP_NAME": "a"},
     }
     assert result.notes == {}
 
@@ -47,17 +48,48 @@ def test_includes_have_their_own_here_and_override_the_first_file(folder: Path) 
     assert result.notes == {"supervisord.conf:4 files": "no file matches none/*.conf on this machine"}
 
 
-def test_processes_that_differ_by_their_number_become_agents_of_their_own() -> None:
-    program = "command=run {}\nnumprocs=2\nprocess_name=%(process_num)02d\n"
+@pytest.mark.parametrize(
+    ("settings", "arguments", "values"),
+    [
+        ("command=run x\nnumprocs_start=1", ["x"], None),
+        ("command=run n%(process_num)s0\nnumprocs_start=1", ["n{MemberNumber}0"], None),
+        ("command=run %(process_num)s", ["{MemberValue}"], [str(number) for number in range(10)]),
+        ("command=run 80%(process_num)02d", ["800{MemberValue}"], [str(number) for number in range(10)]),
+        ("command=run %(process_num)02d\nnumprocs_start=1", ["{MemberValue}"], [f"{n:02}" for n in range(1, 11)]),
+    ],
+)
+def test_numbered_processes_become_one_agent(settings: str, arguments: list[str], values: list[str] | None) -> None:
+    result = translated({"a.conf": f"[program:a]\nnumprocs=2\nprocess_name=a%(process_num)d\n{settings}\n"})
+    assert (result.command("a")[1:], result.keys("a", "processCount", "memberValues")) == (arguments, [2, values])
+    assert ("a.conf:2 numprocs" in result.notes) == (values is not None)
+
+
+def test_the_name_of_a_process_alone_does_not_split_an_agent() -> None:
     result = translated(
-        {"a.conf": f"[program:a]\n{program.format('%(process_num)s')}[program:b]\n{program.format('x')}"}
+        {"a.conf": "[program:a]\ncommand=x %(process_num)s\nnumprocs=11\nprocess_name=%(process_num)02d"}
     )
-    assert [result.command(name) for name in result.agents] == [["run", "0"], ["run", "1"], ["run", "x"]]
-    assert {name: agent.get("processCount") for name, agent in result.agents.items()} == {
-        "a-00": None,
-        "a-01": None,
-        "b": 2,
-    }
+    assert result.keys("a", "memberValues") == [[str(number) for number in range(22)]]
+    assert "get no SUPERVISOR_PROCESS_NAME" in result.text
+
+
+def test_processes_in_different_directories_become_agents_of_their_own() -> None:
+    result = translated({"a.conf": "[program:a]\ncommand=x\nnumprocs=2\ndirectory=/srv/%(process_num)s\n"})
+    assert [result.keys(name, "workingDirectory", "processCount") for name in ("a-1", "a-2")] == [
+        ["/srv/0", None],
+        ["/srv/1", None],
+    ]
+    assert "one agent for each process" in result.notes["a.conf:3 numprocs"]
+
+
+def test_a_variable_is_expanded_before_the_command_is_split(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"OPTIONS": "-a 'b c'", "EMPTY": "", "TITLE": "a b"}.items():
+        monkeypatch.setenv(name, value)
+    command = 'run %(ENV_OPTIONS)s %(ENV_EMPTY)s "%(ENV_TITLE)s"'
+    result = translated({"a.conf": f"[program:a]\ncommand={command}\n"})
+    assert result.command("a") == ["run", "-a", "b c", "{env:TITLE}"]
+    assert "OPTIONS has now" in result.text
+    unset = translated({"a.conf": "[program:a]\ncommand=run %(ENV_UNSET)s\n"}, is_checked=False)
+    assert "stays one argument" in unset.notes["a.conf:2 command"]
 
 
 def test_variables_come_from_the_daemon_the_program_and_the_launcher(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -75,7 +107,8 @@ def test_variables_come_from_the_daemon_the_program_and_the_launcher(monkeypatch
                 """
         }
     )
-    assert result.agents["a"]["environmentVariables"] == {"A": "2", "B": "x,y", "C": "z", "PATH": "/opt/bin:{env:PATH}"}
+    variables = {"A": "2", "B": "x,y", "C": "z", "PATH": "/opt/bin:{env:PATH}"}
+    assert result.agents["a"]["environmentVariables"].items() > variables.items()
     assert result.command("a") == ["env", "run", "x,yz"]
     assert result.agents["a"]["processCount"] == 4
     assert "current value" in result.notes["a.conf:7 numprocs"]
@@ -100,25 +133,25 @@ def test_each_setting_without_a_counterpart_is_listed_with_its_line() -> None:
                 command=memmon
                 [program:a]
                 command=x
-                exitcodes=0,2
+                exitcodes=2
                 stdout_logfile=/dev/stdout
                 stdout_logfile_maxbytes=0
                 depends_on=b
-                stopasgroup=false
+                killasgroup=false
                 """
         }
     )
     assert sorted(result.notes) == [
         "a.conf:1 [inet_http_server]",
         "a.conf:10 depends_on",
-        "a.conf:11 stopasgroup",
+        "a.conf:11 killasgroup",
         "a.conf:3 [eventlistener:memory]",
         "a.conf:7 exitcodes",
         "a.conf:8 stdout_logfile",
         "a.conf:9 stdout_logfile_maxbytes",
     ]
-    assert "# NOTE a.conf:7 exitcodes: only 0 is a normal end" in result.text
-    assert result.keys("a", "logMaxMegabytes") == [None]
+    assert "# NOTE a.conf:7 exitcodes: 0 is always a normal end" in result.text
+    assert result.keys("a", "logMaxMegabytes", "normalExitCodes") == [None, [2]]
     assert "secret" not in result.text
 
 

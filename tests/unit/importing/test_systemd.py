@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 import subprocess
 from pathlib import Path
 
@@ -49,7 +50,7 @@ def test_a_service_with_its_drop_in() -> None:
     assert list(result.notes) == ["web.service:10 PrivateTmp"]
 
 
-def test_several_commands_and_the_variables_of_a_file_get_a_shell(folder: Path) -> None:
+def test_the_variables_of_a_file_are_split_by_the_import_and_inserted_by_a_shell(folder: Path) -> None:
     result = translated(
         {
             "a.service": f"""
@@ -59,15 +60,84 @@ def test_several_commands_and_the_variables_of_a_file_get_a_shell(folder: Path) 
                 EnvironmentFile=-{folder}/none.env
                 ExecStartPre=-/bin/false
                 ExecStartPre=/bin/echo "it's; first"
-                ExecStart=/usr/bin/printf <%%s> $OPTIONS x${{OPTIONS}}
+                ExecStart=/usr/bin/printf <%%s> $OPTIONS $NONE $KEY x${{ROOM}}
+                RuntimeDirectory=a b
                 """,
-            "a.env": "OPTIONS=-a -b\n",
+            "a.env": "OPTIONS=-a 'b c' *\nKEY=secret\nROOM=room #12\n",
         }
     )
-    assert result.keys("a", "envFile", "environmentVariables", "restart") == [["./a.env"], {"KEPT": "1"}, "temporary"]
-    run = subprocess.run(result.command("a"), env={"OPTIONS": "-a -b"}, capture_output=True, text=True, check=True)
-    assert run.stdout == "it's; first\n<-a><-b><x-a -b>"
+    assert result.keys("a", "envFile", "environmentVariables") == [
+        [{"path": "./a.env", "format": "systemd"}],
+        {"KEPT": "1", "RUNTIME_DIRECTORY": "/run/a:/run/b"},
+    ]
+    run = subprocess.run(
+        result.command("a"), env={"KEY": "k", "ROOM": "* *"}, capture_output=True, text=True, check=True
+    )
+    assert run.stdout == "it's; first\n<-a><b c><*><k><x* *>"
+    assert "secret" not in result.text
     assert "optional" in result.notes["a.service:4 EnvironmentFile"]
+    assert "no longer reaches" in result.notes["a.service:7 ExecStart $OPTIONS"]
+
+
+def test_readiness_exit_codes_and_the_stop() -> None:
+    result = translated(
+        {
+            "db.service": """
+                [Unit]
+                BindsTo=other.service
+                [Service]
+                Type=notify
+                WatchdogSec=20
+                TimeoutStartSec=5min
+                Restart=on-failure
+                SuccessExitStatus=TEMPFAIL 3
+                SuccessExitStatus=SIGUSR1
+                RestartForceExitStatus=3
+                KillMode=process
+                KillSignal=INT
+                ExecStart=/bin/db
+                ExecStop=/bin/ask $MAINPID
+                ExecReload=/bin/kill -HUP $MAINPID
+                """,
+            "web.service": "[Unit]\nAfter=db.service\n[Service]\nExecStart=/bin/web\n",
+        },
+        "db.service",
+        "web.service",
+    )
+    assert result.keys("db", "probe", "watchdogSeconds", "startupWaitSeconds", "maxSurge") == ["notify", 20, 300, 0]
+    assert result.keys("db", "normalExitCodes", "stopSignalTarget", "stopCommand") == [
+        [75, 138],
+        "main",
+        """sh -c '/bin/ask "${MAINPID}"; kill -INT $MAINPID 2>/dev/null || true'""",
+    ]
+    assert result.keys("web", "dependsOn", "stopSignalTarget") == [{"db": "serving"}, None]
+    assert sorted(result.notes) == ["db.service:11 KillMode", "db.service:15 ExecReload", "db.service:2 BindsTo"]
+    assert "does not stop when another" in result.notes["db.service:2 BindsTo"]
+    assert "`quaestor signal`" in result.notes["db.service:15 ExecReload"]
+
+
+def test_no_limit_of_open_files_becomes_one_that_a_process_can_have() -> None:
+    result = translated({"a.service": "[Service]\nExecStart=/bin/a\nLimitNOFILE=infinity\n"})
+    limit = result.agents["a"]["rlimits"]["nofile"]
+    assert limit >= resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    subprocess.run(["sh", "-c", f"ulimit -n {limit}"], check=True)
+    assert f"became {limit}" in result.notes["a.service:3 LimitNOFILE"]
+
+
+@pytest.mark.parametrize(
+    ("name", "setting", "is_of_system", "is_guess"),
+    [
+        ("system/a", "", True, False),
+        ("a", "Group=x", True, False),
+        ("user/a", "", False, False),
+        ("a", "", False, True),
+    ],
+)
+def test_evidence_tells_whose_unit_it_is(name: str, setting: str, *, is_of_system: bool, is_guess: bool) -> None:
+    unit = f"[Service]\nExecStart=/bin/a %t\n{setting}\n[Install]\nWantedBy=default.target\n"
+    result = translated({f"{name}.service": unit})
+    assert (result.command("a") == ["/bin/a", "/run"]) == is_of_system
+    assert ("systemd --user" in result.text) == is_guess
 
 
 def test_a_folder_has_instances_timers_and_an_order() -> None:

@@ -49,7 +49,7 @@ def test_ten_programs_run_as_under_supervisord(tmp_path: Path) -> None:
 
     answer = cluster.run("import", str(shop / "supervisord.conf"), "-c", str(tmp_path), "--name", "test")
     assert answer.returncode == 0, answer.stderr
-    assert "11 agents from 10 programs" in answer.stdout
+    assert "10 agents from 10 programs" in answer.stdout
     try:
         cluster.launch(wait_for=None)
         wait_until(lambda: written() == starts, what="all programs to start")
