@@ -211,6 +211,13 @@ def _import_signal_command() -> click.Command:
     return signal
 
 
+@_declare_command("exec", "Run a command with an agent's user, directory and variables.")
+def _import_exec_command() -> click.Command:
+    from quaestor_actors.cli.commands.execute import execute
+
+    return execute
+
+
 @_declare_command("scale", "Change the number of members of an agent.", HelpSection.CHANGE)
 def _import_scale_command() -> click.Command:
     from quaestor_actors.cli.commands.scale import scale

@@ -96,6 +96,17 @@ def complete_agent_names(context: click.Context, _parameter: click.Parameter, in
     return _filter_by_prefix((agent.agent for agent in tree.agents), incomplete)
 
 
+def complete_local_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return shell completions for the agents and members of the running cluster on this host."""
+    from quaestor_actors.operations.queries.hosts import fetch_local_status_by_cluster_name
+
+    try:
+        tree = fetch_local_status_by_cluster_name(context.params.get("name")).tree
+    except QuaestorError:
+        return []
+    return _filter_by_prefix((*(each.agent for each in tree.agents), *(m.member for m in tree.members)), incomplete)
+
+
 def complete_service_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return shell completions for the services that the running cluster's balancers know."""
     from quaestor_actors.operations.queries.hosts import find_running_cluster

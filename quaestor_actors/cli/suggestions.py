@@ -15,7 +15,7 @@ import click
 
 _MUTATING_COMMANDS = frozenset(
     {"apply", "chaos", "cluster", "down", "drain", "install-service", "load-balancer", "reload", "restart", "scale"}
-    | {"run-now", "shutdown", "signal", "start", "stop", "up"}
+    | {"exec", "run-now", "shutdown", "signal", "start", "stop", "up"}
 )
 """The commands that change a cluster. They are suggested only for a word with one typo, not with two."""
 
@@ -68,8 +68,11 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
     ),
     "`quaestor scale AGENT N` changes the number of members": "replicas resize incr decr autoscale instances",
     "`quaestor signal HUP MEMBER` sends a signal to a member": "sendsignal send-signal hup sighup usr1 usr2",
+    "`quaestor exec AGENT -- sh` runs a shell with the user, the directory and the variables of an agent": (
+        "ssh shell sh bash enter console ipython nsenter execute"
+    ),
     "members are plain processes of this machine: `quaestor status` shows their pids": (
-        "exec attach fg ssh shell sh enter console ipython debugger cp send port-forward nsenter"
+        "attach fg debugger cp send port-forward"
     ),
     "`quaestor plan` shows what the configuration would change": "diff dry-run preview reread",
     "`quaestor check` names the configuration files, and checks them": (
@@ -166,6 +169,12 @@ _EXTRA_ARGUMENT_HINTS = {
 }
 """The hint to print when a command that takes no arguments is given one, by command."""
 
+_UNKNOWN_OPTION_HINTS = {
+    "signal": "the signal comes first, without a dash, such as `quaestor signal HUP MEMBER`",
+    "exec": "the command follows `--`, and always gets the terminal, such as `quaestor exec AGENT -- ls -l`",
+}
+"""The hint to print when a command is given an option that resembles none of its own, by command."""
+
 _SUGGESTIONS_BY_WORD_AFTER_CLUSTER = {
     "start": "cluster",
     "run": "cluster",
@@ -251,8 +260,7 @@ def with_hint(error: click.UsageError) -> click.UsageError:
         known = [option for each in parameters if isinstance(each, click.Option) for option in each.opts]
         what = f"there is no option {error.option_name!r}"
         found = suggest_option(error.option_name, [*known, "all"] if takes_selectors else known)
-        if not found and error.ctx.info_name == "signal":
-            found = "the signal comes first, without a dash, such as `quaestor signal HUP MEMBER`"
+        found = found or _UNKNOWN_OPTION_HINTS.get(str(error.ctx.info_name), "")
         if not found and error.ctx.parent is None:
             found = "options follow the command, such as `quaestor status --cluster NAME`"
     elif isinstance(error, click.MissingParameter):

@@ -21,6 +21,7 @@ from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.agent.adoption import TaggedMemberProcess
 from quaestor_actors.core.agent.launch import LaunchSpec, are_all_members_launched_alike, build_launch_spec
 from quaestor_actors.core.agent.state import AgentState, MemberEventReported
+from quaestor_actors.core.agent.xds_variables import add_xds_bootstrap
 from quaestor_actors.core.member.limits import CgroupLimits
 from quaestor_actors.core.member.state import (
     CpuWaitMeasured,
@@ -180,21 +181,7 @@ class MemberProcesses:
 
     def _build_environment(self, member: str, launch: LaunchSpec) -> Mapping[str, str]:
         """Return the environment variables that a member inherits, adding the xDS bootstrap if it is missing."""
-        if (control_plane := self._agent_specs.plan.xds_control_plane) is None:
-            return self._environment
-        from quaestor_actors.core.xds.bootstrap import (  # noqa: PLC0415
-            BOOTSTRAP_FILE_VARIABLE,
-            BOOTSTRAP_VARIABLE,
-            build_bootstrap_variable,
-        )
-
-        if {BOOTSTRAP_FILE_VARIABLE, BOOTSTRAP_VARIABLE} & {
-            *self._environment,
-            *dict(launch.environment),
-            *dict(launch.secrets),
-        }:
-            return self._environment
-        return {**self._environment, **build_bootstrap_variable(control_plane, member)}
+        return add_xds_bootstrap(self._environment, launch, self._agent_specs.plan.xds_control_plane, member)
 
     def _can_share_port(self, other: str, launch: LaunchSpec, spec: AgentSpec, port: int) -> bool:
         """Return whether a member's old and new processes can listen on the same port.

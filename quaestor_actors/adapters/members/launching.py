@@ -72,7 +72,7 @@ def start_process(
     try:
         spec = pin_paths_to_original_link_targets(spec)
         account = look_up_account(spec)
-        variables = _build_environment(
+        variables = build_environment(
             spec, account, environment_tag=environment_tag, port=port, environment=environment
         )
         command = build_command_line(spec, port)
@@ -92,7 +92,7 @@ def start_process(
     except OSError as error:
         raise SpawnError(_explain_start_error(spec, error)) from error
     except subprocess.SubprocessError as error:
-        raise SpawnError(_explain_preexec_error(spec)) from error
+        raise SpawnError(explain_preexec_error(spec)) from error
     except ValueError as error:
         # An unclosed quote, a NUL, or `=` in a variable's name; a specification from Python may have them.
         raise SpawnError(f"{error}; check the arguments and the environment of agent {spec.agent_type}") from error
@@ -193,7 +193,7 @@ def remove_pwd_variables_that_may_hang(environment: Mapping[str, str], directory
     return {name: value for name, value in environment.items() if name not in hazards} if hazards else environment
 
 
-def _build_environment(
+def build_environment(
     spec: LaunchSpec,
     account: UserAccount | None,
     *,
@@ -400,7 +400,7 @@ def require_responsive_paths(spec: LaunchSpec) -> None:
 @functools.cache
 def _prepare_process_for_spawning() -> tuple[int, ...]:
     """Prepare this process once for starting members, and return the signals whose handling they reset."""
-    _make_fds_non_inheritable()
+    make_fds_non_inheritable()
     # A pidfd tells the end of each member. Thespian's handler would connect to this process first, for each of them.
     if callable(signal.getsignal(signal.SIGCHLD)):
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -410,7 +410,7 @@ def _prepare_process_for_spawning() -> tuple[int, ...]:
     return (signal.SIGPIPE, signal.SIGXFSZ, *handled)
 
 
-def _make_fds_non_inheritable() -> None:
+def make_fds_non_inheritable() -> None:
     """Prevent members from inheriting the descriptors that this process has inherited.
 
     Descriptors that Python opens are private from the start (PEP 446).
@@ -464,22 +464,23 @@ def _build_preexec_function(spec: LaunchSpec, account: UserAccount | None) -> Ca
     """
     if not spec.rlimits and spec.control_group is None:
         return None
-    limits = tuple((_get_rlimit_constant(name), value) for name, value in spec.rlimits)
-
-    def apply_limits_and_switch_user() -> None:
-        if spec.control_group is not None:
-            member_groups.join_cgroup(Path(spec.control_group))
-        for number, value in limits:
-            resource.setrlimit(number, (value, value))
-        if account is not None and not account.is_current_user:
-            os.setgroups(account.groups)
-            os.setresgid(account.gid, account.gid, account.gid)
-            os.setresuid(account.uid, account.uid, account.uid)
-
-    return apply_limits_and_switch_user
+    return functools.partial(apply_limits_and_switch_user, spec, account)
 
 
-def _get_rlimit_constant(name: str) -> int:
+def apply_limits_and_switch_user(spec: LaunchSpec, account: UserAccount | None) -> None:
+    """Give this process a member's control group, limits and user, just before it becomes another program."""
+    if spec.control_group is not None:
+        member_groups.join_cgroup(Path(spec.control_group))
+    for name, value in spec.rlimits:
+        resource.setrlimit(get_rlimit_constant(name), (value, value))
+    if account is not None and not account.is_current_user:
+        os.setgroups(account.groups)
+        os.setresgid(account.gid, account.gid, account.gid)
+        os.setresuid(account.uid, account.uid, account.uid)
+
+
+def get_rlimit_constant(name: str) -> int:
+    """Return the number of a resource limit such as `nofile`."""
     number: int = getattr(resource, f"RLIMIT_{name.upper()}")
     return number
 
@@ -491,7 +492,7 @@ def _explain_start_error(spec: LaunchSpec, error: OSError) -> str:
     """Return why the system did not start a process; the cause comes first, and the remedy last."""
     resources = {errno.EAGAIN, errno.ENOMEM}
     if error.filename in {None, spec.working_directory} and error.errno not in resources:
-        return _explain_preexec_error(spec)
+        return explain_preexec_error(spec)
     path = str(error.filename or spec.executable)
     if error.errno == errno.ENOENT and os.path.exists(path):  # noqa: PTH110 - Path's raises where a directory may not be entered
         return _explain_missing_loader(path)
@@ -506,7 +507,7 @@ def _explain_missing_loader(path: str) -> str:
     return f"{path} was built for another system, and its loader does not exist here; build it for this one"
 
 
-def _explain_preexec_error(spec: LaunchSpec) -> str:
+def explain_preexec_error(spec: LaunchSpec) -> str:
     """Return a message that says why a new process failed before exec.
 
     The cause is its directory, a limit, or the change of user.
@@ -515,7 +516,7 @@ def _explain_preexec_error(spec: LaunchSpec) -> str:
     if directory is not None and not (os.path.isdir(directory) and os.access(directory, os.X_OK)):  # noqa: PTH112 - raises not
         return f"cannot enter the working directory {directory}; create it, or correct workingDirectory"
     for name, value in spec.rlimits:
-        _, highest = resource.getrlimit(_get_rlimit_constant(name))
+        _, highest = resource.getrlimit(get_rlimit_constant(name))
         if highest != resource.RLIM_INFINITY and (value == UNLIMITED or value > highest):
             return (
                 f"its limit {name}: {_format_limit(value)} is above the hard limit {highest} of the cluster; lower it, "

@@ -17,21 +17,6 @@ from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S
 from quaestor_actors.cli.terminal.keyboard import Keyboard
 from quaestor_actors.cli.terminal.output_options import OutputOptions
 from quaestor_actors.cli.terminal.screen import FullScreenDisplay
-from quaestor_actors.cli.terminal.top_screen import (
-    KeyPressEffect,
-    ScrollableContent,
-    TopPage,
-    TopState,
-    compute_members_page_size,
-    compute_text_page_size,
-    format_row_name,
-    handle_key,
-    move_advice_section_above_events,
-    render_help_page,
-    render_members_page,
-    render_text_page,
-    wrap_text_rows,
-)
 from quaestor_actors.core.states import (
     MemberState,
 )
@@ -59,6 +44,21 @@ from quaestor_actors.operations.views.text import (
     sanitize_for_terminal,
 )
 from quaestor_actors.operations.views.top import TopMeasurements, TopRow, build_top_listing
+from quaestor_actors.operations.views.top_screen import (
+    KeyPressEffect,
+    ScrollableContent,
+    TopPage,
+    TopState,
+    compute_members_page_size,
+    compute_text_page_size,
+    format_row_name,
+    handle_key,
+    move_advice_section_above_events,
+    render_help_page,
+    render_members_page,
+    render_text_page,
+    wrap_text_rows,
+)
 from quaestor_actors.operations.waiting.goals import GoalProgress, MemberGoal, build_goals, check_goals
 
 FAST_POLL_INTERVAL_S = 0.5

@@ -165,6 +165,11 @@ class ChildActorPlanner:
         self._one_off_steps |= frozenset(self.changes.still_running_one_off_steps)
 
     @property
+    def member_environment(self) -> tuple[tuple[str, str], ...]:
+        """The launcher's environment, which members inherit."""
+        return self._start_root_message.environment
+
+    @property
     def balancers(self) -> list[str]:
         """The names of the balancer actors, one for each balancer process.
 
@@ -512,7 +517,7 @@ class ChildActorPlanner:
             self.initial_agent_plans[name] = self._build_agent_plan_from_spec(self.agents.get(name, agent))
             return StartAgent(
                 plan=self.initial_agent_plans[name],
-                environment=self._start_root_message.environment,
+                environment=self.member_environment,
                 state_path=self._get_state_path(agent),
                 log_directory=self._start_root_message.log_directory,
                 are_dependencies_met=name in self.agents and self._are_agent_dependencies_met(agent.agent_type),

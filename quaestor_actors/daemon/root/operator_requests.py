@@ -20,6 +20,7 @@ from quaestor_actors.actors.messages.configuration import (
 from quaestor_actors.actors.messages.hosts import ForwardedRequest, HostsReply, HostsRequest
 from quaestor_actors.actors.messages.launcher import ReloadRequested
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
+from quaestor_actors.actors.messages.member_settings import MemberSettingsReply, MemberSettingsRequest
 from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
 from quaestor_actors.actors.messages.operator import (
     CommandReply,
@@ -46,6 +47,7 @@ from quaestor_actors.daemon.root.child_plans import (
     REGISTRY_ACTOR_NAME,
     ChildActorPlanner,
 )
+from quaestor_actors.daemon.root.member_settings import answer_member_settings_request
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.updates import TreeChangeSender
 
@@ -94,6 +96,10 @@ class OperatorRequestRouter:
             # If the agent's supervisor ends before it has carried out the command, its successor gets it.
             self._child_actors.send(name, self._pending_commands.add(name, command, self._member_views_by_name))
         return CommandReply(request_id=request.request_id, members=chosen.members, unknown=chosen.unknown_selectors)
+
+    def look_up_member_settings(self, request: MemberSettingsRequest) -> MemberSettingsReply:
+        """Return everything that a member of this host is started with."""
+        return answer_member_settings_request(request, self._child_actor_planner, self._member_views_by_name)
 
     def restart_etcd(self, reason: str) -> None:
         """Restart this host's etcd at the keeper's request, as if an operator had commanded it."""

@@ -22,6 +22,7 @@ from quaestor_actors.actors.messages.hosts import HostsChanged, HostsRequest
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
 from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, Ping, Pong, StartRoot, UpdateConfigurationView
 from quaestor_actors.actors.messages.loads import LoadsRequest
+from quaestor_actors.actors.messages.member_settings import MemberSettingsRequest
 from quaestor_actors.actors.messages.observer import ObservationRequest, UsageRequest
 from quaestor_actors.actors.messages.offers import CheckAgentOffersRequest, OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import (
@@ -102,6 +103,8 @@ class RootSupervisor(ProcessActor):
                 self.send(sender, self._operator_request_router.send_command_to_members(message))
             case SignalRequest() | SignalReply():
                 self._signal_router.handle_request_or_reply(message, sender)
+            case MemberSettingsRequest():
+                self.send(sender, self._operator_request_router.look_up_member_settings(message))
             case ReloadRequest() | ConfigurationRequest():
                 self._operator_request_router.forward_to_launcher(message, sender)
             case RegistryRequest():

@@ -58,6 +58,7 @@ def reading_verbs(cluster: Cluster) -> list[tuple[tuple[str, ...], str]]:
         (("wait", "--serving", "--timeout", "30"), ""),
         (("status",), "cluster test: 2/2 members serving"),
         (("status", "-o", "wide", "--color", "never"), "INCARNATION"),
+        (("exec", "Worker/1", "--", "echo", "{Port}"), str(cluster.worker_ports[0])),
         (("tree",), "agent/Worker"),
         (("top", "--once"), "this machine: load"),
         (("hosts",), "on this machine alone"),

@@ -51,6 +51,10 @@ class Tmux:
         """Press a key, by tmux's name for it."""
         self._tmux("send-keys", key)
 
+    def resize(self, *, columns: int, lines: int) -> None:
+        """Change the size of the window."""
+        self._tmux("resize-window", "-x", str(columns), "-y", str(lines))
+
     def end(self) -> int:
         """Wait for the command's end, and return its exit code."""
         try:

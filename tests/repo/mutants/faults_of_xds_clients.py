@@ -86,15 +86,9 @@ FAULTS_OF_XDS_CLIENTS = (
     ),
     Fault(
         name="xds bootstrap: members take the place of one that their agent names",
-        file="actors/agent/member_processes.py",
-        old=(
-            "if {BOOTSTRAP_FILE_VARIABLE, BOOTSTRAP_VARIABLE} & {\n"
-            "            *self._environment,\n"
-            "            *dict(launch.environment),\n"
-            "            *dict(launch.secrets),\n"
-            "        }:"
-        ),
-        new="if {BOOTSTRAP_FILE_VARIABLE, BOOTSTRAP_VARIABLE} & {*self._environment}:",
+        file="core/agent/xds_variables.py",
+        old="{*environment, *dict(spec.environment), *dict(spec.secrets)}",
+        new="{*environment}",
         tests=("tests/unit/actors/agent/test_bootstrap_of_members.py",),
     ),
 )

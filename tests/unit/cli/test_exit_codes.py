@@ -11,6 +11,7 @@ from support.grpc_servers import NOT_SERVING, TinyServer, load_response, reserve
 from testbed.cluster import ROOT, Cluster, make_cluster
 from testbed.command_line import quaestor
 
+from quaestor_actors.adapters.members.one_off_command import CANNOT_RUN_EXIT_CODE, NOT_FOUND_EXIT_CODE
 from quaestor_actors.cli.dispatch import COMMANDS
 from quaestor_actors.operations.exit_codes import ExitCode
 
@@ -28,9 +29,10 @@ def test__documentation__lists_every_verb_and_code() -> None:
     below = {"registry list", "registry watch", "registry remove", "peers hand-over"}
     verbs = set(COMMANDS) - {"registry"} | below
     assert set(table) == verbs
-    assert set().union(*table.values()) == {code.value for code in ExitCode}
+    codes = {*ExitCode, CANNOT_RUN_EXIT_CODE, NOT_FOUND_EXIT_CODE}
+    assert set().union(*table.values()) == codes
     explained = re.findall(r"^\| ([0-9]+) \| ", PAGE, re.MULTILINE)
-    assert [int(code) for code in explained] == [code.value for code in ExitCode]
+    assert [int(code) for code in explained] == sorted(codes)
 
 
 @pytest.fixture

@@ -9,7 +9,11 @@ import pytest
 from support.listings import EXPLAINED, MEASURED, NOW, TROUBLED, member
 
 from quaestor_actors.actors.messages.agent import MemberCommand
-from quaestor_actors.cli.terminal.top_screen import (
+from quaestor_actors.operations.views.explain import build_explain_listing
+from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
+from quaestor_actors.operations.views.text import measure_display_width
+from quaestor_actors.operations.views.top import TopRow, TopSortOrder, build_top_listing
+from quaestor_actors.operations.views.top_screen import (
     KeyPressEffect,
     ScrollableContent,
     TopPage,
@@ -22,10 +26,6 @@ from quaestor_actors.cli.terminal.top_screen import (
     render_text_page,
     wrap_text_rows,
 )
-from quaestor_actors.operations.views.explain import build_explain_listing
-from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
-from quaestor_actors.operations.views.text import measure_display_width
-from quaestor_actors.operations.views.top import TopRow, TopSortOrder, build_top_listing
 from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
 
 MEMBERS = ScrollableContent(member_names=("Worker/1", "Worker/2", "Worker/3"), visible_row_count=2)
