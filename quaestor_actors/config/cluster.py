@@ -41,6 +41,7 @@ from quaestor_actors.config.checks.process import (
     check_working_directory,
     locate_memory_and_cpu_limit_keys,
     warn_of_missing_interpreter,
+    warn_of_stop_that_cuts_off_tasks,
     warn_of_windows_paths,
 )
 from quaestor_actors.config.checks.registered_host import choose_registered_host, warn_of_loopback_registration
@@ -507,6 +508,7 @@ def _check_and_build_agent_spec(
     check_user(agent, report)
     check_rlimits(agent, report)
     warn_of_windows_paths(agent, report)
+    warn_of_stop_that_cuts_off_tasks(agent, report)
     warn_of_unknown_local_zone(agent, environ, report)
     spec = build_agent_spec(
         agent,

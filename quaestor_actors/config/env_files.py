@@ -14,6 +14,7 @@ from quaestor_actors.config.files import report_cached_copy_used
 from quaestor_actors.config.yaml.report import PlaceInFile
 from quaestor_actors.config.yaml.text import decode_with_detected_encoding, locate_end_of_text
 from quaestor_actors.core.keys.value_types import EnvFileFormat
+from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.secrets.variable_files import VariableFile, parse_variable_file
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import replace_symlinks_with_targets
@@ -94,7 +95,13 @@ class EnvFileReader:
         # Only in Compose's format do the values depend on the agent.
         if before is not None and file_format is not EnvFileFormat.COMPOSE:
             return before.variables
-        parsed = parse_variable_file(self._texts_by_path[path], file_format, earlier=earlier, overriding=overriding)
+        # No placeholder is replaced in the values of a file, so none may get into them.
+        plain = {
+            name: value
+            for name, value in overriding.items()
+            if fill_placeholders(value, host_name="", port=0, number=0, value="") == value
+        }
+        parsed = parse_variable_file(self._texts_by_path[path], file_format, earlier=earlier, overriding=plain)
         self._last_parsed[path, file_format] = parsed
         report = self._report.create_report_for_other_file(path)
         for problem in () if before is not None and before.problems == parsed.problems else parsed.problems:

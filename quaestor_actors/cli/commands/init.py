@@ -22,7 +22,13 @@ from quaestor_actors.cli.new_configuration import (
     format_config_option,
 )
 from quaestor_actors.core.agent.known_programs import detect_single_instance_program
-from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
+from quaestor_actors.core.agent.program_needs import detect_program_needs
+from quaestor_actors.core.placeholders import (
+    MEMBER_NUMBER_PLACEHOLDER,
+    MEMBER_VALUE_PLACEHOLDER,
+    PORT_PLACEHOLDER,
+    has_placeholder,
+)
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, MAX_MEMBERS, WORKER
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.views.starter import InitialConfig, render_initial_config
@@ -38,6 +44,7 @@ _INTERPRETER_PATTERN = re.compile(
 )
 """The pattern of interpreters and wrappers, such as `python` or `npx`, that precede a program's name."""
 
+_OPTION_OR_ADDRESS_PATTERN = re.compile(r"-.*|[\d.:\[\]]+", re.DOTALL)
 _SCRIPT_FILE_PATTERN = re.compile(r"(.+)\.(?:py|pyz|js|mjs|cjs|ts|rb|pl|php|java|go|jar|war|dll|sh|exe)", re.IGNORECASE)
 _VERSION_SUFFIX_PATTERN = re.compile(r"[-_]v?\d+(?:\.\d+)*(?:[-.]\w+)*$")
 _GENERIC_MODULE_NAMES = frozenset({"main", "__main__", "app", "application", "asgi", "wsgi"})
@@ -81,8 +88,9 @@ class _CommandWithTrailingProgram(click.Command):
 def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, directory: Path, force: bool) -> None:
     """Write a configuration that runs COMMAND, with comments on the keys that most services need.
 
-    {Port} in COMMAND stands for the port of each member. If the program reads its port from a variable, write: --
-    PORT={Port} node server.js. With --service, clients find the program through the balancer.
+    {Port} in COMMAND stands for the port of each member, and {MemberNumber} for its number. If the program reads its
+    port from a variable, write: -- PORT={Port} node server.js. With --service, clients find the program through the
+    balancer.
 
     Example: quaestor init --service Greeter --count 3 -- python server.py {Port}
     """
@@ -161,6 +169,7 @@ def build_initial_config(
         count=count,
         existing_balancer_config_file=balancer_file,
         known_stateful_program=detect_single_instance_program(words),
+        needs=detect_program_needs(words),
     )
     _validate_initial_config(starter)
     return starter
@@ -177,6 +186,11 @@ def _validate_initial_config(starter: InitialConfig) -> None:
     for word in (starter.program, *starter.arguments, *dict(starter.environment_variables).values(), *starter.services):
         if (found := find_variable_placeholder(word)) is not None:
             raise click.UsageError(f"{found} would not reach the program as it is; write it into the new file yourself")
+        if has_placeholder(MEMBER_VALUE_PLACEHOLDER, [word]):
+            raise click.UsageError(
+                f"{MEMBER_VALUE_PLACEHOLDER} needs the list memberValues; write both into the new file yourself, "
+                f"or use {MEMBER_NUMBER_PLACEHOLDER}"
+            )
     texts: list[tuple[Any, str]] = [
         (FileName, starter.program),
         (FileName, starter.working_directory),
@@ -247,7 +261,8 @@ def _derive_agent_name(words: Iterable[str], services: tuple[str, ...]) -> str:
     if services:
         name = _sanitize_name(services[0].rpartition(".")[2])
     else:
-        names = [word for word in words if not word.startswith("-") and PORT_PLACEHOLDER not in word]
+        shared = (word for word in words if PORT_PLACEHOLDER not in word and MEMBER_NUMBER_PLACEHOLDER not in word)
+        names = [word for word in shared if not _OPTION_OR_ADDRESS_PATTERN.fullmatch(word)]
         own = next(
             (name for name in names if not _INTERPRETER_PATTERN.fullmatch(PurePath(name).name)),
             names[0] if names else "",

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.config.checks.windows import find_windows_paths, to_linux_path
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.config.yaml.values import format_safe_excerpt
+from quaestor_actors.core.agent.program_needs import detect_program_needs
 from quaestor_actors.core.etcd.advice import format_installation_advice
 from quaestor_actors.core.member.limits import CgroupController
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
@@ -211,6 +212,20 @@ def warn_of_missing_interpreter(
         ):
             message = f"{escape_unprintable(problem)}; {suggest_interpreter_remedy(problem)}"
             report.warn(agent.parsed_section.locate_key("executablePath"), message)
+
+
+def warn_of_stop_that_cuts_off_tasks(agent: AgentSection, report: ConfigReport) -> None:
+    """Warn of a well-known pool of workers whose agent does not say how to stop it."""
+    section = agent.parsed_section
+    if section.keys.executable_path is None or section.entries.keys() & {"stopSignalTarget", "stopCommand"}:
+        return
+    needs = detect_program_needs([section.keys.executable_path, *shlex.split(section.keys.command_line_arguments)])
+    if needs is not None and needs.loses_tasks_to_group_signal:
+        report.warn(
+            section.locate_key("executablePath"),
+            f"the stop signal also reaches the worker processes of {needs.name}, and cuts off their tasks; "
+            "add stopSignalTarget: main",
+        )
 
 
 def warn_of_windows_paths(agent: AgentSection, report: ConfigReport) -> None:

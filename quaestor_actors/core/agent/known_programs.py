@@ -64,6 +64,8 @@ _COMMAND_WRAPPER_PATTERN: Final = re.compile(
     r"docker-entrypoint|python[\d.]*|uvx?|poetry|pipenv|pdm|run"
 )
 """The pattern of programs such as `env` or `nice`, which run the command in their arguments."""
+_WRAPPERS_THAT_STAY: Final = frozenset({"setsid", "runuser"})
+"""The wrappers that start their command as another process, and do not pass each signal on to it."""
 _WRAPPERS_WITH_USER_ARGUMENT: Final = frozenset({"gosu", "su-exec", "setuidgid", "s6-setuidgid"})
 _USER_AND_GROUP_OPTIONS: Final = frozenset({"-u", "--user", "-g", "--group"})
 _NON_PROGRAM_WORD_PATTERN: Final = re.compile(r"-.*|\w+=.*|[\d,-]+", re.DOTALL)
@@ -78,6 +80,24 @@ def detect_single_instance_program(words: Sequence[str]) -> str | None:
 
     The program is also recognised inside `sh -c` or after a wrapper such as `env` or `nice`.
     """
+    return _identify_product(*_skip_wrappers(words))
+
+
+def find_main_program(words: Sequence[str]) -> tuple[str, list[str]]:
+    """Return the name and the arguments of the program that gets the signals for a command's process.
+
+    It may follow a wrapper such as `env`, or the `exec` that ends the script of `sh -c`. Behind a wrapper that passes
+    no signals on, the name is empty.
+    """
+    program, arguments = _skip_wrappers(words)
+    if any(PurePath(word).name in _WRAPPERS_THAT_STAY for word in words[: len(words) - len(arguments)]):
+        return "", []
+    commands = _list_shell_commands(arguments) if program in _SHELLS else []
+    return find_main_program(commands[-1]) if commands and commands[-1][:1] == ["exec"] else (program, arguments)
+
+
+def _skip_wrappers(words: Sequence[str]) -> tuple[str, list[str]]:
+    """Return the name and the arguments of the first program of a command that is no wrapper, or an empty name."""
     rest, wrapper = iter(words), ""
     for word in rest:
         program = PurePath(word).name.lower().removesuffix(".sh")
@@ -88,8 +108,8 @@ def detect_single_instance_program(words: Sequence[str]) -> str | None:
         elif _COMMAND_WRAPPER_PATTERN.fullmatch(program):
             wrapper = program
         elif not _NON_PROGRAM_WORD_PATTERN.fullmatch(word):
-            return _identify_product(program, list(rest))
-    return None
+            return program, list(rest)
+    return "", []
 
 
 def detect_single_instance_image(image: str) -> str | None:
@@ -120,9 +140,7 @@ def describe_second_process_risk(agent: AgentSpec) -> tuple[str, str] | None:
 
 def _identify_product(program: str, arguments: list[str]) -> str | None:
     if program in _SHELLS:
-        at = next((at for at, word in enumerate(arguments, 1) if re.fullmatch("-[a-z]*c", word)), None)
-        commands = [arguments] if at is None else _split_shell_script(" ".join(arguments[at : at + 1]))
-        return next(filter(None, map(detect_single_instance_program, commands)), None)
+        return next(filter(None, map(detect_single_instance_program, _list_shell_commands(arguments))), None)
     if program in {"docker", "podman"} and "run" in arguments:
         return detect_single_instance_image(_find_docker_image(arguments[arguments.index("run") + 1 :]))
     if program == "java":
@@ -133,6 +151,12 @@ def _identify_product(program: str, arguments: list[str]) -> str | None:
     if program == "clickhouse" and arguments[:1] == ["server"]:
         return "ClickHouse"
     return _PRODUCT_BY_PROGRAM.get(program)
+
+
+def _list_shell_commands(arguments: list[str]) -> list[list[str]]:
+    """Return the simple commands that a shell with these arguments runs: those after `-c`, or else a script."""
+    at = next((at for at, word in enumerate(arguments, 1) if re.fullmatch("-[a-z]*c", word)), None)
+    return [arguments] if at is None else list(_split_shell_script(" ".join(arguments[at : at + 1])))
 
 
 def _split_shell_script(script: str) -> Iterator[list[str]]:

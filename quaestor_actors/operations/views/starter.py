@@ -8,6 +8,7 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from quaestor_actors.core.agent.program_needs import ProgramNeeds
 from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
 
 BALANCER_PORT = 5150
@@ -36,6 +37,13 @@ class InitialConfig:
     """The name of an existing file that configures the balancer, or an empty string if there is none."""
     known_stateful_program: str | None = None
     """The program's name if it is a well-known database or queue, or None otherwise."""
+    needs: ProgramNeeds | None = None
+    """What the program needs, if it is a well-known one."""
+
+    @property
+    def has_notify_probe(self) -> bool:
+        """Whether the program's own report of its readiness is the health check."""
+        return self.needs is not None and self.needs.notifies and not self.services
 
     @property
     def has_port_placeholder(self) -> bool:
@@ -66,10 +74,16 @@ def render_initial_config(starter: InitialConfig) -> str:
         f"    processCount: {starter.count}",
         *_render_probe_and_ports(starter),
         *_render_surge_setting(starter),
+        *([] if starter.needs is None else _render_stop_settings(starter.needs)),
         "    clusterShutdownAction: Kill  # members stop with the cluster; with None they keep running",
         *([] if starter.environment_variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
         "    # startupWaitSeconds: 8  # a new member must serve within this time",
-        "    # drainSeconds: 10  # time for open requests before a member gets its stop signal",
+        *(
+            ["    # drainSeconds: 10  # time for open requests before a member gets its stop signal"]
+            if starter.services
+            else []
+        ),
+        "    # maxShutdownTimeSeconds: 45  # time for running work after the stop signal; then SIGKILL follows",
         "    # restart: permanent  # transient: only after a failure; temporary: never",
         "",
         *_render_balancer_section(starter),
@@ -96,14 +110,17 @@ def _render_environment_variables(variables: Sequence[tuple[str, str]]) -> list[
 
 def _render_probe_and_ports(starter: InitialConfig) -> list[str]:
     """Return the YAML lines that configure the members' ports and health probe."""
+    notify = ["    probe: notify  # the program itself reports when it is ready"] if starter.has_notify_probe else []
     if not starter.has_port_placeholder:
-        return [
+        return notify or [
             "    probe: none  # a member is healthy as long as it runs. To check its port, write {Port} where the",
             "                 # program takes its port, and `probe: tcp`",
         ]
     last = FIRST_EXAMPLE_MEMBER_PORT + starter.count - 1
     ports = f"{FIRST_EXAMPLE_MEMBER_PORT}-{last}" if starter.count > 1 else f"[{last}]"
     fixed = f"    # ports: {ports}  # one for each member; by default each gets a free one"
+    if notify:
+        return [*notify, fixed]
     if starter.services:
         names = ", ".join(map(_format_yaml_scalar, starter.services))
         return [
@@ -123,9 +140,23 @@ def _render_surge_setting(starter: InitialConfig) -> list[str]:
     if starter.known_stateful_program is not None:
         key = "neverRunTwice: true" if starter.count == 1 else "maxSurge: 0"
         return [f"    {key}  # the old process of {starter.known_stateful_program} stops before the new one starts"]
+    if starter.has_notify_probe and not starter.has_port_placeholder:
+        return ["    maxSurge: 0  # without {Port}, the old process must free its address before the new one starts"]
     if starter.services or starter.count > 1:
         return []
     return ["    # neverRunTwice: true  # for a database or a queue: the old process stops before the new one starts"]
+
+
+def _render_stop_settings(needs: ProgramNeeds) -> list[str]:
+    """Return the YAML lines that stop a well-known program in its own way."""
+    lines = []
+    if needs.stop_signal is not None:
+        lines.append("    stopSignal: {}  # {}".format(*needs.stop_signal))
+    if needs.ends_own_workers:
+        lines.append(f"    stopSignalTarget: main  # {needs.name} ends its other processes itself")
+    if needs.exit_code_after_stop:
+        lines.append(f"    normalExitCodes: [{needs.exit_code_after_stop}]  # how {needs.name} exits after SIGTERM")
+    return lines
 
 
 def _render_balancer_section(starter: InitialConfig) -> list[str]:

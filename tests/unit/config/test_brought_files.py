@@ -304,6 +304,12 @@ def test__one_file_in_two_formats__is_read_by_the_rules_of_each__also_from_the_h
     assert load_cluster(tmp_path, environ={}, previous=loaded.configuration).spec == loaded.spec
 
 
+def test__reference_to_a_value_with_a_placeholder__is_a_warning(tmp_path):
+    text = f"{WEB}    envFile: {{path: a.env, format: compose}}\n    environmentVariables: {{B: '{{Port}}'}}\n"
+    (warning,) = load(tmp_path, text, {"a.env": "A=$B"}).warnings
+    assert "a.env:1:1: A: a $ refers to a variable that counts as unset" in warning
+
+
 @pytest.mark.parametrize(
     ("item", "message"),
     [

@@ -16,11 +16,12 @@ from testbed.command_line import Answer, quaestor
 
 from quaestor_actors.cli.commands.init import build_initial_config
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
+from quaestor_actors.core.agent.rules import compute_max_concurrent_successors
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.operations.views.starter import render_initial_config
 
-PROGRAMS = ("python", "python3", "pytho3", "node", "java", "uvicorn", "server", "redis-server")
+PROGRAMS = ("python", "python3", "pytho3", "node", "java", "uvicorn", "server", "redis-server", "gunicorn", "nginx")
 EXAMPLE = "quaestor init --service Greeter -- python server.py {Port}"
 
 
@@ -65,6 +66,51 @@ def test__database__gets_no_successor(count: str, keys: tuple[bool, int | None])
     assert (agent.never_run_twice, agent.recycling.max_surge) == keys
 
 
+@pytest.mark.parametrize(
+    ("command", "stop", "probe", "has_successors"),
+    [
+        ("python -m celery -A shop worker", "SIGTERM main", "none", False),
+        ("python -m celery -A shop flower --port={Port}", "SIGTERM group", "tcp", True),
+        ("sh -c 'cd /srv && exec env A=1 dramatiq shop'", "SIGTERM main", "none", False),
+        ("sh -c 'nginx; echo ended'", "SIGTERM group", "none", False),
+        ("env runuser -u www -- nginx", "SIGTERM group", "none", False),
+        ("nginx -g 'daemon off;'", "SIGQUIT main", "none", False),
+        ("gunicorn -b :{Port} shop:app", "SIGTERM main", "notify", True),
+        ("gunicorn -b :8000 shop:app", "SIGTERM main", "notify", False),
+        ("redis-server --port {Port}", "SIGTERM main", "tcp", False),
+        ("redis-server --supervised systemd", "SIGTERM main", "notify", False),
+        ("env postgres -D data -p {Port}", "SIGINT main", "tcp", False),
+        ("env huey_consumer shop.huey", "SIGINT main", "none", False),
+        ("env haproxy -Ws -f proxy.cfg", "SIGUSR1 main", "notify", False),
+    ],
+)
+def test__well_known_program__gets_its_stop_and_its_probe(
+    command: str, stop: str, probe: str, *, has_successors: bool
+) -> None:
+    agent = first_agent(quaestor("init", "--", *shlex.split(command)))
+    assert (f"{agent.stop.signal} {agent.stop.signal_target}", agent.probe.kind) == (stop, probe)
+    assert bool(compute_max_concurrent_successors(agent)) == has_successors
+
+
+def test__java__ends_normally_with_143() -> None:
+    assert first_agent(quaestor("init", "--", "java", "-jar", "shop.jar")).restart.normal_exit_codes == (143,)
+
+
+@pytest.mark.parametrize(("pool", "count"), [("", 1), ("-Pprefork", 1), ("-Psolo", 0), ("--pool=threads", 0)])
+def test__celery_without_its_stop__is_a_warning_if_its_pool_has_processes(pool: str, count: int) -> None:
+    written(quaestor("init", f"python -m celery worker {pool}"))
+    file = Path(CLUSTER_FILE)
+    file.write_text(file.read_text().replace("stopSignalTarget:", "#"))
+    answer = quaestor("check")
+    assert (answer.code, answer.err.count("cuts off their tasks; add stopSignalTarget: main")) == (0, count)
+
+
+def test__member_number__is_kept_and_names_no_agent() -> None:
+    agent = first_agent(quaestor("init", "--count", "2", "--", "python", "{MemberNumber}", "shard.py"))
+    assert (agent.agent_type, agent.arguments) == ("Shard", "{MemberNumber} shard.py")
+    assert refused("--force", "GPU={MemberValue}", "server").startswith("{MemberValue} needs the list memberValues")
+
+
 def test__service__is_balanced_on_free_ports(folder: Path) -> None:
     answer = quaestor("init", "--service", "shop.v1.Greeter", "--count", "3", "--", "python", "server.py", "{Port}")
     assert answer.out == f"wrote {CLUSTER_FILE}\n"
@@ -85,6 +131,7 @@ def test__service__is_balanced_on_free_ports(folder: Path) -> None:
         ("python -u server.py {Port}", "Server"),
         ("uvicorn main:app --port {Port}", "Main"),
         ("uvicorn shop.asgi:app --port {Port}", "Shop"),
+        ("uvicorn --workers 4 --host 127.0.0.1 shop:app --port {Port}", "Shop"),
         ("node dist/web.js {Port}", "Web"),
         ("java -Xmx1g -jar target/shop-1.0-SNAPSHOT.jar --port={Port}", "Shop"),
         ("java Main.java {Port}", "Main"),
