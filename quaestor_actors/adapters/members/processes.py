@@ -106,8 +106,10 @@ def watch_child(pid: int) -> WatchedProcess:
 
 def wait(watched: WatchedProcess, *, timeout_s: float) -> bool:
     """Wait for a process to end; return whether it did within the time."""
-    ready, _, _ = select.select([watched.pidfd], [], [], timeout_s)
-    return bool(ready)
+    # select(2) would take no descriptor above 1023.
+    poll = select.poll()
+    poll.register(watched.pidfd, select.POLLIN)
+    return bool(poll.poll(timeout_s * 1000))
 
 
 def kill(watched: WatchedProcess, number: int = signal.SIGKILL) -> None:

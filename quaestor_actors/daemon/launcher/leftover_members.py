@@ -5,6 +5,7 @@ Either the tree did not end them, or the configuration no longer has their agent
 
 from __future__ import annotations
 
+import os
 import resource
 import select
 import signal
@@ -17,12 +18,15 @@ from pathlib import Path
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.state_file import AgentStateFile
+from quaestor_actors.core.agent.stop_command import build_stop_command_launch
 from quaestor_actors.core.hosts.selector import build_member_sort_key
 from quaestor_actors.core.member.process_tags import parse_agent_and_member
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
 from quaestor_actors.daemon.launcher import stop_file
 from quaestor_actors.daemon.launcher.stop_file import StopRecord
+from quaestor_actors.errors import SpawnError
 from quaestor_actors.transport.running_clusters import is_cluster_alive
 
 LEFTOVER_MEMBER_SIGKILL_DELAY_S = 5.0
@@ -38,6 +42,8 @@ ORPHAN_STOP_TIMEOUT_S = 3.0
 
 POLL_INTERVAL_S = 0.25
 RESERVED_FILE_DESCRIPTORS = 100
+STOP_COMMANDS_LOG_NAME = "stop-commands.log"
+"""The file in the runtime directory for the output of stop commands that run without a cluster."""
 
 
 def stop_leftover_members(spec: ClusterSpec, agents_directory: Path, *, print_line: Callable[[str], None]) -> bool:
@@ -84,7 +90,7 @@ def end_unsupervised_members(
 ) -> dict[int, str]:
     """Stop members whose cluster is not running, with their child processes, and return the survivors.
 
-    Each agent is stopped before the agents that it depends on, with its configured stop signal and timeout.
+    Each agent is stopped before the agents that it depends on, with its stop command or signal, and its timeout.
 
     Args:
         directory: the runtime directory of their cluster.
@@ -104,23 +110,22 @@ def end_unsupervised_members(
             member = _LeftoverMember(name=name, watched_process=watched_process)
             left.setdefault(records.get(member.agent, StopRecord()).rank, []).append(member)
     living: list[_LeftoverMember] = []
+    has_commands = any(each.command for each in records.values())
+    tags = processes.find_tagged(f"{directory}/agents/") if has_commands else {}
     for rank in sorted(left):
-        due = {}
+        due, commands = {}, {}
         for each in left[rank]:
             record = records.get(each.agent, StopRecord())
             at_once = force or record.within_s <= 0
             if at_once:
                 processes.signal_group(each.watched_process, signal.SIGKILL)
+            elif (command := _start_stop_command(directory, each, record, tags)) is not None:
+                commands[command] = each, record
             else:
-                processes.send_stop_signal(each.watched_process, signal.Signals[record.signal], record.signal_target)
+                _send_stop_signal(each, record)
             due[each] = time.monotonic() + (0.0 if at_once else record.within_s)
-        living += _wait_and_kill_at_deadlines(due, on_waiting)
-    names = set(members.values())
-    if not find_live_members(directory / "agents") and not is_cluster_alive(directory):
-        # Jobs and completed members have no process, but may have left helpers.
-        files = (directory / "agents").glob("*.json")
-        names.update(name for file in files for name in AgentStateFile(file).load().members)
-    _end_orphans(directory / "agents", names)
+        living += _wait_and_kill_at_deadlines(due, commands, on_waiting)
+    _end_orphans(directory / "agents", {*members.values(), *_list_members_if_none_runs(directory)})
     if not living and not is_cluster_alive(directory):
         # With their supervisors' state files, the next cluster would take their ends for failures.
         for agent in {MemberName.parse(member).agent for member in members.values()}:
@@ -128,10 +133,47 @@ def end_unsupervised_members(
     return {each.watched_process.process.pid: each.name for each in living}
 
 
+def _list_members_if_none_runs(directory: Path) -> list[str]:
+    """Return all members of a cluster of which nothing runs. Jobs have no process, but may have left helpers."""
+    if is_cluster_alive(directory) or find_live_members(directory / "agents"):
+        return []
+    return [name for file in (directory / "agents").glob("*.json") for name in AgentStateFile(file).load().members]
+
+
+def _send_stop_signal(member: _LeftoverMember, record: StopRecord) -> None:
+    processes.send_stop_signal(member.watched_process, signal.Signals[record.signal], record.signal_target)
+
+
+def _start_stop_command(
+    directory: Path, member: _LeftoverMember, record: StopRecord, tags: Mapping[ProcessId, str]
+) -> WatchedProcess | None:
+    """Start a member's stop command, or return None if the member needs the signal."""
+    process = member.watched_process.process
+    if not record.command or process not in tags or processes.is_stopped(process.pid):
+        return None
+    port, number = int(tags[process].rpartition(" ")[2]), MemberName.parse(member.name).number
+    agent = record.build_agent_spec(member.agent)
+    try:
+        return processes.spawn(
+            build_stop_command_launch(record.command, agent, number, port=port, pid=process.pid),
+            member=f"{directory}/agents/{tags[process]}",
+            port=port,
+            environment=os.environ,
+            log_path=directory / STOP_COMMANDS_LOG_NAME,
+        )
+    except SpawnError:
+        return None
+
+
 def _wait_and_kill_at_deadlines(
-    due: Mapping[_LeftoverMember, float], on_waiting: Callable[[Sequence[str], float], None]
+    due: Mapping[_LeftoverMember, float],
+    commands: dict[WatchedProcess, tuple[_LeftoverMember, StopRecord]],
+    on_waiting: Callable[[Sequence[str], float], None],
 ) -> list[_LeftoverMember]:
-    """Wait for signalled members to exit, kill each one at its deadline, and return the survivors."""
+    """Wait for signalled members to exit, kill each one at its deadline, and return the survivors.
+
+    A member whose stop command fails gets the signal. Commands that outlive their members count as orphans.
+    """
     left, killed = dict(due), set[_LeftoverMember]()
     while left:
         now = time.monotonic()
@@ -151,6 +193,12 @@ def _wait_and_kill_at_deadlines(
             # Its group may still have processes that it has started.
             processes.reap(each.watched_process)
             del left[each]
+        for command in [each for each in commands if processes.wait(each, timeout_s=0)]:
+            member, record = commands.pop(command)
+            if not processes.reap(command).normal and member in left:
+                _send_stop_signal(member, record)
+    for command in commands:
+        processes.forget(command)
     return list(left)
 
 

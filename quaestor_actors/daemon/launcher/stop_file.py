@@ -5,14 +5,21 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from quaestor_actors.core.spec import AgentSpec
 
 STOP_FILE_NAME = "stops.json"
+
+_KEYS_AFTER_0_2_0 = ("signal_target", "command", "command_settings")
+"""The keys that a record has only if they differ from their defaults, because 0.2.0 reads no file with them."""
+_COMMAND_SETTINGS = (
+    *("environment", "secrets", "working_directory", "user", "umask", "rlimits", "host_name", "member_values"),
+    "links",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,11 +34,26 @@ class StopRecord:
     """The agent's position in the stop order, where lower ranks stop first."""
     ends_with_cluster: bool = False
     signal_target: str = "group"
-    """The value of a `StopSignalTarget`. The file has it only if it is another one: 0.2.0 reads no further keys."""
+    """The value of a `StopSignalTarget`."""
+    command: str = ""
+    """The agent's stop command, or empty."""
+    command_settings: Mapping[str, object] | None = None
+    """The fields of the agent's specification with which the stop command runs, or None without a command."""
+
+    def build_agent_spec(self, agent: str) -> AgentSpec:
+        """Return a specification with the settings of the stop command."""
+        from quaestor_actors.core.spec import AgentSpec  # noqa: PLC0415 - only few agents have such a command
+
+        settings = {name: _convert_lists_to_tuples(value) for name, value in (self.command_settings or {}).items()}
+        return AgentSpec(agent_type=agent, **settings)
+
+
+def _convert_lists_to_tuples(value: object) -> Any:
+    return tuple(map(_convert_lists_to_tuples, value)) if isinstance(value, list) else value
 
 
 def serialize_stop_records(agents: Iterable[AgentSpec], *, shutdown_deadline_s: float) -> bytes:
-    """Serialize the stop signal, deadline and stop order of each agent for the state file.
+    """Serialize the stop signal or command, the deadline and stop order of each agent for the state file.
 
     Args:
         agents: the agents of a cluster.
@@ -51,13 +73,18 @@ def serialize_stop_records(agents: Iterable[AgentSpec], *, shutdown_deadline_s: 
                 rank=ranks[agent.agent_type],
                 ends_with_cluster=agent.shutdown_action is ShutdownAction.KILL,
                 signal_target=agent.stop.signal_target,
+                command=agent.stop.command,
+                command_settings={name: getattr(agent, name) for name in _COMMAND_SETTINGS}
+                if agent.stop.command
+                else None,
             )
         )
         for agent in agents
     }
     for record in records.values():
-        if record["signal_target"] == StopRecord().signal_target:
-            del record["signal_target"]
+        for key in _KEYS_AFTER_0_2_0:
+            if record[key] == getattr(StopRecord(), key):
+                del record[key]
     return json.dumps(records).encode()
 
 

@@ -50,14 +50,39 @@ def test__values_of_members__reach_program_check_and_stop_command(cluster: Clust
 
 
 @pytest.mark.long
+def test__down_with_members__without_a_cluster__stops_each_in_its_way(cluster: Cluster) -> None:
+    write_script(cluster, "halt", 'echo "$1 $2 $WORD" > halted; kill "$MAINPID"')
+    task = "until test -e halted; do sleep 0.1; done; sleep 1; touch task"
+    write_script(cluster, "pool", f"({task}) & trap 'wait; exit' TERM; echo $$ > pool-pid; wait")
+    (cluster.directory / "secret.env").touch(0o600)
+    (cluster.directory / "secret.env").write_text("WORD=correct-horse")
+    common = "executablePath: sleep, commandLineArguments: '600', probe: none, workingDirectory: ."
+    cluster.write(f"""
+      - {{agentType: App, {common}, envFile: secret.env, stopCommand: "./halt {{Port}} {{MemberNumber}}"}}
+      - {{agentType: Broken, {common}, stopCommand: "false"}}
+      - {{agentType: Pool, executablePath: ./pool, probe: none, workingDirectory: ., stopSignalTarget: main}}
+    """)
+    cluster.launch()
+    port = cluster.member("App/1")["port"]
+    read_line(cluster.directory / "pool-pid")
+    cluster.stop()
+    assert (cluster.directory / "run" / cluster.name / "stops.json").stat().st_mode & 0o077 == 0
+    assert cluster.run_process("down", "--members", "--timeout", "20").returncode == 0
+    assert read_line(cluster.directory / "halted") == f"{port} 1 correct-horse"
+    assert (cluster.directory / "task").exists()
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("is_cluster_running", [True, False])
 def test__stop_for_good__ends_hidden_children_of_all_incarnations_and_of_jobs(
     cluster: Cluster, *, is_cluster_running: bool
 ) -> None:
-    hide = "env -i setsid sleep 600 & echo $! >> children"
+    # `cat` ends when the child has its session.
+    write_script(cluster, "child", "echo $$; exec sleep 600 > /dev/null")
+    hide = "env -i setsid --fork ./child | cat >> children"
     if os.geteuid() == 0 and shutil.which("su"):
         # It resets the limits, and makes a session.
-        hide += "; su -c 'setsid sleep 600 & echo $!' >> children"
+        hide += "; su -c 'setsid --fork ./child | cat' >> children"
     write_script(cluster, "app", f"{hide}; touch started-$$; exec sleep 600")
     write_script(cluster, "job", hide)
     cluster.write("""

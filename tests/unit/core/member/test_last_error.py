@@ -331,3 +331,9 @@ def test__anything__is_read_quickly(pieces: list[str], times: int) -> None:
     found = find_error_line(output.split("\n"))
     assert time.thread_time() - began < 0.5
     assert len(found) <= len(output)
+
+
+def test__link_between_two_tracebacks__is_no_error() -> None:
+    failed = ["Traceback (most recent call last):", '  File "a.py", line 1', "HaltServer: Worker failed to boot."]
+    link = "During handling of the above exception, another exception occurred:"
+    assert "During" not in find_error_line([*failed, "", link, "", *failed])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from dataclasses import replace
 from itertools import permutations
 
@@ -87,3 +88,9 @@ def test__brand__is_a_limit_that_the_kernel_takes(pid: int) -> None:
     brands = {compute_rlimit_tag(pid, mark) for mark in marks}
     assert len(brands) == len(marks)
     assert all(0 < each < 2**63 for each in brands)
+
+
+def test__rlimit_tag_of_0_2_0__still_tells_a_member_from_its_child() -> None:
+    old = replace(member(pid=20, ticks=2000), rlimit_tag=zlib.crc32(MARK.encode()) << 22 | 20)
+    # Both began within the same tick, and the pids have wrapped around.
+    assert select_member_processes([job(old, 5, command=COMMAND), old]) == [old]
