@@ -71,8 +71,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="fence: an older process's idleness counts",
         file="core/member/lifecycle.py",
-        old="    if fact.incarnation != member.incarnation:\n        return member, ()\n    if member.state is",
-        new="    if member.state is",
+        old="    if fact.incarnation != member.incarnation:\n        return member, ()\n    must_wait",
+        new="    must_wait",
         tests=_RECYCLING,
     ),
     Fault(
@@ -205,8 +205,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="back-off is reset by serving at all",
         file="core/member/lifecycle.py",
-        old="healthy = replace(member, failed_starts=failed_starts, failed_checks=0)",
-        new="healthy = replace(member, failed_starts=failed_starts, failed_checks=0, consecutive_failures=0)",
+        old="healthy = replace(member, failed_starts=failed_starts, failed_checks=0,",
+        new="healthy = replace(member, failed_starts=failed_starts, failed_checks=0, consecutive_failures=0,",
         tests=_MEMBERS,
     ),
     Fault(

@@ -18,8 +18,8 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="offers: the next member stops without an answer",
         file="core/agent/rolling.py",
-        old="slots -= len(unfinished)",
-        new="slots -= 0",
+        old="slots -= len(unfinished | recent_members)",
+        new="slots -= len(recent_members)",
         tests=_TREE,
     ),
     Fault(

@@ -109,8 +109,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="one more than maxUnavailable away",
         file="core/agent/rolling.py",
-        old="        if slots <= 0:",
-        new="        if slots < 0:",
+        old="        if slots + (name in recent_members) <= 0:",
+        new="        if slots + (name in recent_members) < 0:",
         tests=_ROLLING,
     ),
     Fault(

@@ -188,8 +188,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="agent: its own timeout of checks is ignored",
         file="core/agent/rules.py",
-        old="cluster.response_timeout_s if probe.timeout_s is None else probe.timeout_s,",
-        new="cluster.response_timeout_s,",
+        old="default_timeout_s if probe.timeout_s is None else probe.timeout_s,",
+        new="default_timeout_s,",
         tests=("tests/unit/core/agent/test_rules.py", "tests/unit/daemon/root/test_stories.py"),
     ),
 )

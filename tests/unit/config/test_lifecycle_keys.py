@@ -229,7 +229,7 @@ def test__limits__unlimited__has_its_own_value(tmp_path: Path, monkeypatch: pyte
         ("startConcurrency: 0", "5:23: agents[0].startConcurrency: expected a number not below 1, found 0"),
         (
             "probe: https",
-            "5:12: agents[0].probe: expected grpc, tcp, http, exec or none, found text 'https' (write http)",
+            "5:12: agents[0].probe: expected grpc, tcp, http, exec, notify or none, found text 'https' (write http)",
         ),
         (
             "probePath: /up",
