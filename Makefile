@@ -38,7 +38,7 @@ run: $(RUN_READY)  ## Run the sample cluster until Ctrl+C
 test: $(TEST_READY) $(GRPCURL)  ## Run the tests
 	PYTHONHASHSEED=0 $(BIN)/python -m $(PYTEST) -m "not long" $(TESTS)
 
-test-long: $(TEST_READY) $(RELEASE_READY) $(PROGRAMS_READY) $(CLIENTS_READY) $(NODE_READY)  ## Run the slow tests, and all with the lowest versions
+test-long: $(TEST_READY) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CLIENTS_READY) $(NODE_READY)  ## Run the slow tests, and all with the lowest versions
 	PYTHONHASHSEED=0 QUAESTOR_PROFILE=long $(BIN)/python -m $(PYTEST) -m "long or hypothesis"
 	$(MAKE) test-lowest
 

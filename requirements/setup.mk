@@ -15,6 +15,7 @@ KERNEL := $(VENV)/kernel
 DEBIAN_ETCD := $(VENV)/debian-etcd
 # The same for every VENV: tests look for it there.
 GRPCURL := .venv/grpcurl/bin/grpcurl
+NEW_NGINX := .venv/nginx/sbin/nginx
 NODE_BIN := $(VENV)/node/node_modules/.bin
 
 # The versions that everything is set up with. What the package accepts is in pyproject.toml.
@@ -73,6 +74,11 @@ $(DEBIAN_ETCD): | $(RUN_READY)
 $(GRPCURL): | $(RUN_READY)
 	@if command -v micromamba > /dev/null; then \
 	  micromamba create -qy -p $(abspath $(dir $@)..) --override-channels -c conda-forge grpcurl; fi
+
+# Debian 12's nginx reads no SRV records.
+$(NEW_NGINX): | $(RUN_READY)
+	@if command -v micromamba > /dev/null; then \
+	  micromamba create -qy -p $(abspath $(dir $@)..) --override-channels -c conda-forge 'nginx>=1.27.3'; fi
 
 CLIENTS := $(VENV)/clients
 
