@@ -19,11 +19,14 @@ class TreeChanges:
     def __init__(self, tree: SimpleTree) -> None:
         self._tree, self._number, self._new = tree, 1, tree.spec
 
-    def begin(self, *agents: AgentSpec, goes_back: bool = False) -> ChangePlan:
+    def begin(self, *agents: AgentSpec, goes_back: bool = False, stopped: tuple[str, ...] = ()) -> ChangePlan:
         """Put these agents on trial, and return the plan."""
         tree = self._tree
         self._number, self._new = self._number + 1, replace(tree.spec, agents=agents)
-        members = {each.member: RunningMember(has_completed=each.completed) for each in tree.status().members}
+        members = {
+            each.member: RunningMember(has_completed=each.completed, is_stopped=each.member in stopped)
+            for each in tree.status().members
+        }
         planned = plan_change(tree.spec, None, self._new, members, is_rollback=goes_back)
         tree.bystander.knows_gates(())
         tree.bystander.has_changed = True

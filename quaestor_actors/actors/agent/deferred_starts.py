@@ -42,7 +42,7 @@ ResultsBySpawnEffect = Mapping[SpawnProcess, MemberEventReported]
 class MemberStarter:
     """Starts the members of one agent, and defers the starts that have to wait.
 
-    A start may wait for a port, for the end of orphans, or for another host.
+    A start may wait for a port or a value, for the end of orphans, or for another host.
     """
 
     def __init__(
@@ -67,7 +67,9 @@ class MemberStarter:
     def start(self, effect: SpawnProcess, group: AgentState) -> MemberEventReported:
         """Start a member's process, unless it has to wait or is not needed."""
         spec = self._agent_specs.select_start_spec(effect.member_id, group)
-        fact: MemberEvent | None = self._defer_start_for_orphans(effect, spec)
+        fact: MemberEvent | None = self._defer_start_for_orphans(effect, spec) or self._defer_start_for_value(
+            effect, spec, group
+        )
         if fact is None and self._agent_specs.plan.spec.step_digest:
             fact = self._decide_floating_one_off_start(effect, spec)
             spec = (
@@ -111,6 +113,20 @@ class MemberStarter:
             return None
         waits = f"waits for the end of pid {orphan.pid}, which its previous process has left"
         return StartDeferred(incarnation=effect.incarnation, reason=waits, extra_time_s=ORPHAN_SIGKILL_DELAY_S)
+
+    def _defer_start_for_value(self, effect: SpawnProcess, spec: AgentSpec, group: AgentState) -> StartDeferred | None:
+        """Defer a member's start while a process of another configuration has its item of `memberValues`."""
+        if not (spec.member_values and spec.runs_each_member_once):
+            return None
+        if (holder := self._agent_specs.find_holder_of_value(effect.member_id, spec, group)) is None:
+            return None
+        rules, goal = self._agent_specs.plan.member_rules, group.configured_fingerprints.get(holder.member_id)
+        return StartDeferred(
+            incarnation=effect.incarnation,
+            reason=f"waits for its value, which {holder.member_id} has",
+            extra_time_s=rules.drain_s + rules.shutdown_deadline_s,
+            outdated_holder="" if goal in {None, holder.fingerprint} else holder.member_id,
+        )
 
     def _decide_floating_one_off_start(self, effect: SpawnProcess, spec: AgentSpec) -> MemberEvent | None:
         plan = self._agent_specs.plan

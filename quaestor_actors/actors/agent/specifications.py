@@ -22,6 +22,7 @@ from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
 from quaestor_actors.core.hosts.floating import build_spec_changed_event
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import MemberRules, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.secrets.masking import mask_secrets
 from quaestor_actors.core.secrets.secret_values import select_secrets
@@ -149,6 +150,21 @@ class AgentSpecifications:
         return earlier_specs.select_spec_for_health_check(
             member, self.plan.spec, self._launch_settings_hashes, self._earlier_specs
         )
+
+    def find_holder_of_value(self, name: str, spec: AgentSpec, group: AgentState) -> SupervisedMember | None:
+        """Return the member whose process has the item of `memberValues` that the member `name` gets from `spec`.
+
+        Members that `spec` itself gives the same value do not count.
+        """
+        value = spec.find_member_value(MemberName.parse(name).number)
+        current = self._launch_settings_hashes if spec is self.plan.spec else self._last_good_launch_settings_hashes
+        for other, member in group.members.items():
+            if member.process is not None and other != name and member.fingerprint != current.get(other):
+                number = MemberName.parse(other).number
+                is_shared = number <= spec.process_count and spec.find_member_value(number) == value
+                if not is_shared and self.select_running_member_spec(member, group).find_member_value(number) == value:
+                    return member
+        return None
 
     def list_registrations(self, member: SupervisedMember, group: AgentState) -> tuple[Registration, ...]:
         """Return the service registrations that a member's process should have while it serves."""

@@ -64,6 +64,7 @@ from quaestor_actors.core.member.state import (
     RulesChanged,
     SpawnFailed,
     StartAdmitted,
+    StartDeferred,
     StartProbe,
     StartRequested,
     StopRequested,
@@ -424,6 +425,10 @@ class _AgentStateTransition:
             and event.fact.incarnation == self._members[event.member_id].incarnation
         ):
             self._idle_members.add(event.member_id)
+        if isinstance(event.fact, StartDeferred) and event.fact.outdated_holder:
+            self._send_event_to_member_state_machines(
+                [event.fact.outdated_holder], ReplaceRequested(reason=rolling.CONFIGURATION_CHANGED_REASON)
+            )
         if isinstance(event.fact, StopRequested):
             self._agent_state = replace(
                 self._agent_state, rollout=rolling.remove_from_rollout(self._agent_state.rollout, event.member_id)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from posixpath import basename
 
@@ -20,8 +20,13 @@ class MemberConflict:
     reason: str
 
 
-def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpec]) -> list[MemberConflict]:
-    """Return the members of the old agents that must stop before the new agents start."""
+def find_conflicts(
+    before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpec], stopped: Container[str] = ()
+) -> list[MemberConflict]:
+    """Return the members of the old agents that must stop before the new agents start.
+
+    `stopped` has the members that an operator has stopped, which hold no value.
+    """
     added = [agent for name, agent in after.items() if name not in before]
     removed = [agent for name, agent in before.items() if name not in after]
     by_data = [
@@ -31,39 +36,48 @@ def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpe
     ]
     by_port = _find_port_conflicts(map_fixed_ports(before.values()), map_fixed_ports(after.values()))
     by_value = (
-        each for name, new in after.items() if name in before for each in _find_value_conflicts(before[name], new)
+        MemberConflict(member=holder, agent=name, reason=f"{taker} gets its value")
+        for name, new in after.items()
+        if name in before and new.member_values
+        for holder, taker in find_moved_values(before[name], new).items()
+        if holder not in stopped
     )
     return list({each.member: each for each in (*by_value, *by_data, *by_port)}.values())
 
 
-def _find_value_conflicts(old: AgentSpec, new: AgentSpec) -> Iterator[MemberConflict]:
-    """Yield a conflict for each old member whose item of `memberValues` goes to another member of its agent."""
-    if not old.member_values or not new.runs_each_member_once:
-        return
-    takers = {new.find_member_value(number): name for name, number in new.members.items()}
-    if len(takers) < len(new.members):
-        # Members share values.
-        return
-    for name, number in old.members.items():
-        if (taker := takers.get(old.find_member_value(number), name)) != name:
-            yield MemberConflict(member=name, agent=new.agent_type, reason=f"{taker} gets its value")
+def find_moved_values(old: AgentSpec, new: AgentSpec) -> dict[str, str]:
+    """Return the members whose item of `memberValues` goes to another member of their agent, each with that member."""
+    values = new.member_values[: new.process_count]
+    if not new.runs_each_member_once or len(set(values)) < len(values):
+        # Members may share values.
+        return {}
+    numbers = {value: number for number, value in enumerate(values, 1)}
+    return {
+        str(MemberName.build(old.agent_type, number)): str(MemberName.build(new.agent_type, numbers[value]))
+        for number, value in enumerate(old.member_values[: old.process_count], 1)
+        if numbers.get(value, number) != number
+    }
 
 
 def find_renamed_agent_pairs(
     added: Iterable[AgentSpec], removed: Iterable[AgentSpec]
 ) -> list[tuple[AgentSpec, AgentSpec]]:
-    """Return the pairs of an added and a removed agent that may be one renamed single-instance agent.
+    """Return the pairs of an added and a removed agent that may be one renamed agent that must not run twice.
 
     The two agents of such a pair must never run at the same time.
     """
     new_ones, old_ones = ([agent for agent in each if agent.job is None] for each in (added, removed))
-    old_singles = [agent for agent in old_ones if _is_single_instance(agent)]
+    old_singles = [agent for agent in old_ones if _is_exclusive(agent)]
     return [
         (new, old)
         for new in new_ones
-        for old in (old_ones if _is_single_instance(new) else old_singles)
+        for old in (old_ones if _is_exclusive(new) else old_singles)
         if (_is_single_instance(old) and _is_single_instance(new)) or has_same_program(old, new)
     ]
+
+
+def _is_exclusive(agent: AgentSpec) -> bool:
+    return _is_single_instance(agent) or agent.runs_each_member_once
 
 
 def _is_single_instance(agent: AgentSpec) -> bool:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from quaestor_actors.core.agent.launch import LAUNCH_SPEC_FIELD_NAMES, compute_launch_fingerprints
+from quaestor_actors.core.changes.conflicts import find_moved_values
 from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs, format_ranges
 from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, is_multi_host_etcd, read_etcd_flags
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
@@ -191,7 +192,21 @@ def _explain_why_change_is_refused(old: ClusterSpec, new: ClusterSpec) -> str | 
             "etcd cannot change while members float, as hosts with different etcds would run the same members; "
             "stop the cluster on all hosts, or keep an endpoint of the old etcd"
         )
-    return _check_etcd_data_directory(old, new) or _check_etcd_keeps_majority(old, new)
+    return (
+        _check_etcd_data_directory(old, new) or _check_etcd_keeps_majority(old, new) or _check_floating_values(old, new)
+    )
+
+
+def _check_floating_values(old: ClusterSpec, new: ClusterSpec) -> str | None:
+    """Refuse to move a value between floating members, because hosts change in turn, and both would run it."""
+    before = {agent.agent_type: agent for agent in old.agents if agent.floating is not None and agent.member_values}
+    for agent in (each for each in new.agents if each.agent_type in before):
+        for holder, taker in find_moved_values(before[agent.agent_type], agent).items():
+            return (
+                f"the value of {holder} cannot go to {taker} in one change, as both might run it on different hosts; "
+                f"first apply a change that gives {holder} another value, or removes it"
+            )
+    return None
 
 
 def _check_etcd_data_directory(old: ClusterSpec, new: ClusterSpec) -> str | None:

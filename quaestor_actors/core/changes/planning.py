@@ -223,9 +223,9 @@ class _ChangePlanner:
             for name, agent in self._new_agents.items()
             if not interim.is_agent_changed_without_trial(self._old_agents.get(name), agent)
         }
-        self.conflicts = [
-            each for each in find_conflicts(self._old_agents, self._new_agents) if each.agent in self._agents_on_trial
-        ]
+        stopped = {name for name, member in members.items() if member.is_stopped}
+        conflicts = find_conflicts(self._old_agents, self._new_agents, stopped)
+        self.conflicts = [each for each in conflicts if each.agent in self._agents_on_trial]
         self._conflicts_by_subject: dict[str, MemberConflict] = {}
         for each in self.conflicts:
             self._conflicts_by_subject.setdefault(each.member, each)

@@ -146,6 +146,7 @@ class AgentKeys(SectionKeys):
         "[`{MemberValue}`](variables.md). Further values leave room for `scale`",
         fills={AgentSpec: "member_values"},
         effect=ChangeEffect.REPLACE,
+        display=ValueDisplayStyle.COMMAND_LINE,
         only_for=AgentKind.SERVICE,
     )
     host_name: ConfigKey[HostName] = ConfigKey(

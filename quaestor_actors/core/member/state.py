@@ -344,6 +344,8 @@ class StartDeferred:
     reason: str
     extra_time_s: float | None = None
     """The extra seconds that the start may take, or None if it has no deadline while it waits."""
+    outdated_holder: str = ""
+    """The outdated member for whose end the start waits, or empty. That member must not wait for its turn."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
