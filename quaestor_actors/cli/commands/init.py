@@ -8,7 +8,7 @@ import re
 import shlex
 import shutil
 import unicodedata
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from itertools import takewhile
 from pathlib import Path, PurePath
 from typing import Any
@@ -21,7 +21,7 @@ from quaestor_actors.cli.new_configuration import (
     force_option,
     format_config_option,
 )
-from quaestor_actors.core.agent.known_programs import detect_single_instance_program
+from quaestor_actors.core.agent.known_programs import detect_single_instance_program, strip_wrappers
 from quaestor_actors.core.agent.program_needs import detect_program_needs
 from quaestor_actors.core.placeholders import (
     MEMBER_NUMBER_PLACEHOLDER,
@@ -31,7 +31,7 @@ from quaestor_actors.core.placeholders import (
 )
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, MAX_MEMBERS, WORKER
 from quaestor_actors.errors import OperationError
-from quaestor_actors.operations.views.starter import InitialConfig, render_initial_config
+from quaestor_actors.operations.views.starter import InitialConfig, list_initial_config_warnings, render_initial_config
 from quaestor_actors.util.directory_names import find_current_directory
 
 EXAMPLE_COMMAND = f"quaestor init --service Greeter -- python server.py {PORT_PLACEHOLDER}"
@@ -44,7 +44,9 @@ _INTERPRETER_PATTERN = re.compile(
 )
 """The pattern of interpreters and wrappers, such as `python` or `npx`, that precede a program's name."""
 
-_OPTION_OR_ADDRESS_PATTERN = re.compile(r"-.*|[\d.:\[\]]+", re.DOTALL)
+_NON_NAME_PATTERN = re.compile(r"-.*|[\d.:\[\]]+|.*[=;(].*", re.DOTALL)
+"""The pattern of options, addresses, assignments and code. They name no agent, and may hold a secret."""
+
 _SCRIPT_FILE_PATTERN = re.compile(r"(.+)\.(?:py|pyz|js|mjs|cjs|ts|rb|pl|php|java|go|jar|war|dll|sh|exe)", re.IGNORECASE)
 _VERSION_SUFFIX_PATTERN = re.compile(r"[-_]v?\d+(?:\.\d+)*(?:[-.]\w+)*$")
 _GENERIC_MODULE_NAMES = frozenset({"main", "__main__", "app", "application", "asgi", "wsgi"})
@@ -116,6 +118,8 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
     except OSError as error:
         raise OperationError(f"cannot write {error.filename}: {error.strerror}") from error
     click.echo(f"wrote {directory / file.name}{', in a new directory' if is_new else ''}")
+    for warning in list_initial_config_warnings(starter):
+        click.echo(f"warning: {warning}", err=True)
     where = format_config_option(directory)
     click.echo(f"next: `quaestor cluster{where}` runs it, and `quaestor status` shows it", err=True)
 
@@ -253,7 +257,7 @@ def _derive_cluster_name(directory: Path) -> str:
     return _sanitize_name(directory.name if is_named else directory.parent.name) or "cluster"
 
 
-def _derive_agent_name(words: Iterable[str], services: tuple[str, ...]) -> str:
+def _derive_agent_name(words: Sequence[str], services: tuple[str, ...]) -> str:
     """Derive an agent's name from its first service, or else from its program.
 
     For example, `python3 -u server.py` gives `Server`.
@@ -261,8 +265,7 @@ def _derive_agent_name(words: Iterable[str], services: tuple[str, ...]) -> str:
     if services:
         name = _sanitize_name(services[0].rpartition(".")[2])
     else:
-        shared = (word for word in words if PORT_PLACEHOLDER not in word and MEMBER_NUMBER_PLACEHOLDER not in word)
-        names = [word for word in shared if not _OPTION_OR_ADDRESS_PATTERN.fullmatch(word)]
+        names = _list_names(strip_wrappers(words)) or _list_names(words)
         own = next(
             (name for name in names if not _INTERPRETER_PATTERN.fullmatch(PurePath(name).name)),
             names[0] if names else "",
@@ -271,6 +274,12 @@ def _derive_agent_name(words: Iterable[str], services: tuple[str, ...]) -> str:
     name = name[:1].upper() + name[1:]
     is_taken = name.lower() in {LOAD_BALANCER.lower(), KEY_VALUE_STORE.lower()}
     return WORKER if is_taken or not name else name
+
+
+def _list_names(words: Sequence[str]) -> list[str]:
+    """Return the words of a command that may name its program."""
+    shared = (word for word in words if PORT_PLACEHOLDER not in word and MEMBER_NUMBER_PLACEHOLDER not in word)
+    return [word for word in shared if not _NON_NAME_PATTERN.fullmatch(word)]
 
 
 def _extract_program_name(word: str) -> str:

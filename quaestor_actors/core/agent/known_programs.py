@@ -96,6 +96,17 @@ def find_main_program(words: Sequence[str]) -> tuple[str, list[str]]:
     return find_main_program(commands[-1]) if commands and commands[-1][:1] == ["exec"] else (program, arguments)
 
 
+def strip_wrappers(words: Sequence[str]) -> Sequence[str]:
+    """Return a command from its program on: without wrappers and variables, and of a shell's script the last command.
+
+    The result is empty if the command has nothing else.
+    """
+    program, arguments = _skip_wrappers(words)
+    if program in _SHELLS:
+        return strip_wrappers((_list_shell_commands(arguments) or [[]])[-1])
+    return words[-len(arguments) - 1 :] if program else ()
+
+
 def _skip_wrappers(words: Sequence[str]) -> tuple[str, list[str]]:
     """Return the name and the arguments of the first program of a command that is no wrapper, or an empty name."""
     rest, wrapper = iter(words), ""

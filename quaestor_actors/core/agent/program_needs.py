@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
@@ -9,9 +10,10 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.core.agent.known_programs import find_main_program
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
 _CELERY_POOLS_WITHOUT_PROCESSES: Final = frozenset({"solo", "threads", "gevent", "eventlet"})
+_BACKGROUND_FLAGS: Final = {"gunicorn": {"-D", "--daemon"}, "celery": {"-D", "--detach"}, "haproxy": {"-D"}}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +29,10 @@ class ProgramNeeds:
     exit_code_after_stop: int = 0
     notifies: bool = False
     """Whether it reports its readiness by systemd's protocol, in every usual build."""
+    foreground_remedy: str = ""
+    """How to keep it in the foreground, if its command may send it to the background."""
+    needs_own_address: bool = False
+    """Whether it listens on an address that a second process cannot share."""
 
 
 _NEEDS_BY_PROGRAM: Final = {
@@ -37,7 +43,10 @@ _NEEDS_BY_PROGRAM: Final = {
     ),
     "gunicorn": ProgramNeeds(name="gunicorn", ends_own_workers=True, notifies=True),
     "nginx": ProgramNeeds(
-        name="nginx", stop_signal=("SIGQUIT", "SIGTERM would cut off open requests"), ends_own_workers=True
+        name="nginx",
+        needs_own_address=True,
+        stop_signal=("SIGQUIT", "SIGTERM would cut off open requests"),
+        ends_own_workers=True,
     ),
     "haproxy": ProgramNeeds(
         name="HAProxy", stop_signal=("SIGUSR1", "SIGTERM would cut off open requests"), ends_own_workers=True
@@ -45,9 +54,10 @@ _NEEDS_BY_PROGRAM: Final = {
     "postgres": ProgramNeeds(
         name="PostgreSQL",
         stop_signal=("SIGINT", "after SIGTERM it would wait until every client has left"),
+        needs_own_address=True,
         ends_own_workers=True,
     ),
-    "redis-server": ProgramNeeds(name="Redis", ends_own_workers=True),
+    "redis-server": ProgramNeeds(name="Redis", ends_own_workers=True, needs_own_address=True),
     "java": ProgramNeeds(name="the JVM", exit_code_after_stop=143),
 }
 
@@ -61,6 +71,7 @@ def detect_program_needs(words: Sequence[str]) -> ProgramNeeds | None:
     # `--pool=solo` and `--pool solo` become the same two words.
     parts = [part for word in arguments for part in word.split("=", 1)]
     options = dict(pairwise(parts))
+    needs = replace(needs, foreground_remedy=_find_foreground_remedy(program, arguments, options))
     match program:
         case "celery" if "worker" not in arguments:
             return None
@@ -68,9 +79,19 @@ def detect_program_needs(words: Sequence[str]) -> ProgramNeeds | None:
             attached = next((word[2:] for word in arguments if word.startswith("-P")), None)
             pool = options.get("--pool") or options.get("-P") or attached
             return replace(needs, loses_tasks_to_group_signal=pool not in _CELERY_POOLS_WITHOUT_PROCESSES)
+        case "gunicorn":
+            return replace(needs, needs_own_address="--reuse-port" not in arguments)
         case "haproxy":
             return replace(needs, notifies="-Ws" in arguments)
         case "redis-server":
             return replace(needs, notifies=options.get("--supervised") == "systemd")
         case _:
             return needs
+
+
+def _find_foreground_remedy(program: str, arguments: Sequence[str], options: Mapping[str, str]) -> str:
+    if program == "nginx" and not re.search(r"\bdaemon\s+off\b", " ".join(arguments)):
+        return "add -g 'daemon off;', unless its own configuration has that line"
+    if program == "redis-server" and options.get("--daemonize", "").lower() == "yes":
+        return "remove --daemonize yes"
+    return next((f"remove {word}" for word in arguments if word in _BACKGROUND_FLAGS.get(program, ())), "")

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from quaestor_actors.core.agent.program_needs import ProgramNeeds
-from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
+from quaestor_actors.core.placeholders import MEMBER_NUMBER_PLACEHOLDER, PORT_PLACEHOLDER
 
 BALANCER_PORT = 5150
 FIRST_EXAMPLE_MEMBER_PORT = 5161
@@ -48,9 +48,29 @@ class InitialConfig:
     @property
     def has_port_placeholder(self) -> bool:
         """Whether the program gets its port in an argument or an environment variable."""
+        return self.uses(PORT_PLACEHOLDER)
+
+    def uses(self, placeholder: str) -> bool:
+        """Return whether an argument or an environment variable has a placeholder."""
         return any(
-            PORT_PLACEHOLDER in text for text in (*self.arguments, *(value for _, value in self.environment_variables))
+            placeholder in text for text in (*self.arguments, *(value for _, value in self.environment_variables))
         )
+
+
+def list_initial_config_warnings(starter: InitialConfig) -> list[str]:
+    """Return why a well-known program will probably not run as its command says, each with the remedy."""
+    if (needs := starter.needs) is None:
+        return []
+    warnings = []
+    if needs.foreground_remedy:
+        warnings.append(f"{needs.name} has to stay in the foreground, or it counts as ended; {needs.foreground_remedy}")
+    members_differ = starter.has_port_placeholder or starter.uses(MEMBER_NUMBER_PLACEHOLDER)
+    if needs.needs_own_address and starter.count > 1 and not members_differ:
+        warnings.append(
+            f"{starter.count} members of {needs.name} cannot listen on the same address; "
+            f"write {PORT_PLACEHOLDER} where it takes its port, or set processCount: 1"
+        )
+    return warnings
 
 
 def render_initial_config(starter: InitialConfig) -> str:

@@ -92,6 +92,25 @@ def test__well_known_program__gets_its_stop_and_its_probe(
     assert bool(compute_max_concurrent_successors(agent)) == has_successors
 
 
+@pytest.mark.parametrize(
+    ("arguments", "warning"),
+    [
+        ("-- nginx", "add -g 'daemon off;'"),
+        ("-- nginx -g 'daemon  off;'", ""),
+        ("-- env gunicorn -D shop:app", "remove -D"),
+        ("-- env postgres -D data", ""),
+        ("-- redis-server --daemonize yes", "remove --daemonize yes"),
+        ("--count 2 -- gunicorn -b :8000 shop:app", "cannot listen on the same address"),
+        ("--count 2 -- gunicorn -b :8000 --reuse-port shop:app", ""),
+        ("--count 2 -- gunicorn -b unix:{MemberNumber}.sock shop:app", ""),
+        ("--count 2 -- redis-server --port {Port}", ""),
+    ],
+)
+def test__well_known_program_that_would_not_run__is_a_warning(arguments: str, warning: str) -> None:
+    answer = quaestor("init", *shlex.split(arguments))
+    assert (answer.code, answer.err.count("warning: "), warning in answer.err) == (0, bool(warning), True)
+
+
 def test__java__ends_normally_with_143() -> None:
     assert first_agent(quaestor("init", "--", "java", "-jar", "shop.jar")).restart.normal_exit_codes == (143,)
 
@@ -141,6 +160,9 @@ def test__service__is_balanced_on_free_ports(folder: Path) -> None:
         ("python load_balancer.py {Port}", "Load_balancer"),
         ("python LoadBalancer.py {Port}", "Worker"),
         ("python {Port}", "Python"),
+        ("env -u HOME PASSWORD=secret uvicorn --env KEY=secret shop:app --port {Port}", "Shop"),
+        ("sh -c 'cd /srv && PASSWORD=secret exec server --key secret {Port}'", "Server"),
+        ("""python -c 'serve("secret")' {Port}""", "Python"),
     ],
 )
 def test__command_without_service__is_checked_by_its_port(command: str, name: str) -> None:
