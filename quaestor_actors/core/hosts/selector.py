@@ -77,6 +77,8 @@ class MembersKnownOnHost:
     members: tuple[str, ...] | None
     """The names of the members in the host's last answer, or None if it has never answered."""
     is_reachable: bool
+    floating: tuple[str, ...] = ()
+    """The names of the floating members in its configuration, wherever they run."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,6 +127,10 @@ def select_members_on_hosts(
     """Return the members of each host that the selectors name."""
     chosen: dict[str, dict[str, None]] = {}
     unknown_selectors, unreachable_selectors, skipped_hosts = [], [], dict[str, dict[str, None]]()
+    reachable = [each for each in hosts.values() if each.is_reachable]
+    floating = {member for each in reachable for member in each.floating}
+    # A floating member that a reachable host has is on no other host, whatever that one said last.
+    located = floating.intersection(member for each in reachable for member in each.members or ())
     for text in selectors:
         name, host = split_selector(text, hosts)
         meant = hosts if host is None else {host: hosts[host]} if host in hosts else {}
@@ -135,8 +141,12 @@ def select_members_on_hosts(
         # A host that has never answered may have such a member.
         away = [each for each in meant if not meant[each].is_reachable and (found[each] or meant[each].members is None)]
         if there:
+            named = select_members([name], floating).members
+            is_all_located = name.lower() not in ALL_SELECTORS and bool(named) and located.issuperset(named)
             for each in away:
-                skipped_hosts.setdefault(each, {}).update(dict.fromkeys(found[each]))
+                left = [member for member in found[each] if member not in located]
+                if left or not (found[each] or is_all_located):
+                    skipped_hosts.setdefault(each, {}).update(dict.fromkeys(left))
         elif away and (host is not None or found[away[0]]):
             unreachable_selectors.append((text, away[0]))
         else:

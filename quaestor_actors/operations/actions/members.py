@@ -107,6 +107,7 @@ def select_reachable_members(
         name: MembersKnownOnHost(
             members=None if host.tree is None else tuple(member.member for member in host.tree.members),
             is_reachable=host.is_current,
+            floating=() if host.tree is None else host.tree.floating,
         )
         for name, host in hosts.items()
     }

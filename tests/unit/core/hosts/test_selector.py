@@ -128,5 +128,23 @@ def test__host_that_was_never_heard__may_have_it() -> None:
     assert select_members_on_hosts(["Other"], ONE_AWAITED).unknown_selectors == ("Other",)
 
 
+@pytest.mark.parametrize(
+    ("selector", "last_answer", "skipped"),
+    [
+        ("Beat/1", ("Beat/1", "Beat/2"), {}),
+        ("Beat", ("Beat/1", "Beat/2"), {"a2": ("Beat/2",)}),
+        ("Beat/1", None, {}),
+        ("Beat", None, {"a2": ()}),
+        ("Solo", None, {}),
+    ],
+)
+def test__floating_member_on_a_reachable_host__is_on_no_lost_one(
+    selector: str, last_answer: tuple[str, ...] | None, skipped: dict[str, tuple[str, ...]]
+) -> None:
+    here = MembersKnownOnHost(members=("Beat/1", "Solo/1"), is_reachable=True, floating=("Beat/1", "Beat/2", "Solo/1"))
+    hosts = {"a1": here, "a2": MembersKnownOnHost(members=last_answer, is_reachable=False)}
+    assert select_members_on_hosts([selector], hosts).skipped_hosts == skipped
+
+
 def test__on_one_machine__an_at_sign_belongs_to_the_member() -> None:
     assert split_selector("my@Worker/1", [""]) == ("my@Worker/1", None)
