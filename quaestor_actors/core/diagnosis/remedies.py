@@ -152,7 +152,7 @@ _GENERAL_REMEDIES = (
         "{agent} does not accept a certificate, or has none that is accepted: renew it, or trust its CA",
     ),
     (
-        r"^killed by SIG(KILL|TERM|INT|HUP)",
+        r"^killed by (SIG(KILL|TERM|INT|HUP|QUIT|USR|RTM)|signal \d)",
         "a person or another program has ended it; the journal of this machine may say who",
     ),
     (

@@ -19,7 +19,7 @@ from quaestor_actors.actors.messages.view import (
 )
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
-from quaestor_actors.core.hosts.selector import append_host_to_member_name
+from quaestor_actors.core.hosts.selector import append_host_to_member_name, split_selector
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import (
     ActorState,
@@ -49,11 +49,17 @@ from quaestor_actors.operations.views.listing import (
     choose_state_colour,
 )
 from quaestor_actors.operations.views.next_step import (
+    describe_fatal_signal,
     describe_next_step,
     describe_state_reason,
     list_troubleshooting_advice,
 )
-from quaestor_actors.operations.views.problems import MAX_DISPLAYED_PROBLEMS, find_member_problems, wrap_text
+from quaestor_actors.operations.views.problems import (
+    MAX_DISPLAYED_PROBLEMS,
+    MemberProblem,
+    find_member_problems,
+    wrap_text,
+)
 from quaestor_actors.operations.views.status import (
     build_actor_fields,
     build_agent_document,
@@ -391,16 +397,25 @@ def _format_advice_lines(explanation: MemberExplanation, width: int | None) -> l
 def _list_what_to_do_advice(explanation: MemberExplanation) -> list[str]:
     if explanation.member is not None:
         return list_troubleshooting_advice(
-            explanation.member, explanation.agent, explanation.now, host=explanation.host_name
+            explanation.member,
+            explanation.agent,
+            explanation.now,
+            host=explanation.host_name,
+            events=explanation.events,
         )
     found = find_member_problems(explanation.members, [explanation.agent], host=explanation.host_name)[
         :MAX_DISPLAYED_PROBLEMS
     ]
+
+    def suggest(problem: MemberProblem) -> str:
+        member, _ = split_selector(problem.members[0], [explanation.host_name])
+        return describe_fatal_signal(member, problem.reason, explanation.events) or problem.remedy
+
     return [
         text
         for problem in found
         for text in (
-            f"{problem.member_names_text}: {problem.remedy}",
+            f"{problem.member_names_text}: {suggest(problem)}",
             f"more about it: {format_advised_command('explain', problem.members[0])}",
         )
     ]

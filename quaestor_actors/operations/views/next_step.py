@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterable
 
 from quaestor_actors.actors.messages.view import AgentView, JobView, MemberView
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.duration import format_duration
+from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.states import (
     DisplayState,
@@ -16,10 +18,14 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.problems import find_member_problems, find_missing_prerequisite
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.util.signal_names import SIGNAL_NUMBERS
 
 _SHOW_TENTHS_BELOW_S = 10.0
 RECENT_FAILURE_WINDOW_S = 3600.0
 """The seconds for which a member is flagged after a failure, even if it is serving again."""
+
+_SIGNAL_EFFECT_WINDOW_S = 60.0
+"""The seconds after a signal within which the end of a process counts as its effect."""
 
 
 def describe_state_reason(member_view: MemberView, agent: AgentView | None) -> str:
@@ -76,8 +82,37 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
             return _describe_planned_recycling(member_view, format_time)
 
 
-def list_troubleshooting_advice(member_view: MemberView, agent: AgentView, now: float, *, host: str = "") -> list[str]:
-    """Return advice for a member that is failing or has failed recently, or an empty list if it is healthy."""
+def describe_fatal_signal(member: str, reason: str, events: Iterable[Event]) -> str:
+    """Return who sent the signal that caused a member's last failure, or "" if it was not `quaestor signal`.
+
+    Args:
+        member: its name, without a host.
+        reason: the reason of the failure.
+        events: recent ones, newest first.
+    """
+    own = (each for each in events if each.subject == member)
+    if (failure := next((each for each in own if each.failed), None)) is None:
+        return ""
+    for event in own:
+        # What came before the start concerns an earlier process.
+        if event.failed or event.after == MemberState.STARTING or failure.at - event.at > _SIGNAL_EFFECT_WINDOW_S:
+            break
+        name = event.reason.partition(" ")[0]
+        if event.after == "signalled" and (number := SIGNAL_NUMBERS.get(name)):
+            # A program may also handle the signal, and exit.
+            ends = rf"killed by ({re.escape(name)}|signal {number})|exited with code (0|{128 + number})"
+            if re.match(rf"({ends})\b", reason):
+                return f"it ended after {event.reason} with `quaestor signal`; `stop` and `restart` cause no failure"
+    return ""
+
+
+def list_troubleshooting_advice(
+    member_view: MemberView, agent: AgentView, now: float, *, host: str = "", events: Iterable[Event] = ()
+) -> list[str]:
+    """Return advice for a member that is failing or has failed recently, or an empty list if it is healthy.
+
+    `events` are the recent ones, newest first.
+    """
     if member_view.state == MemberState.PENDING and agent.waits_for:
         others = dict.fromkeys(each.partition(" ")[0] for each in agent.waits_for)
         return [
@@ -91,10 +126,11 @@ def list_troubleshooting_advice(member_view: MemberView, agent: AgentView, now: 
     if not found and (member_view.failed_at is None or now - member_view.failed_at >= RECENT_FAILURE_WINDOW_S):
         return []
     name = append_host_to_member_name(member_view.member, host)
-    fix = suggest_remedy(found[0].reason if found else extract_cause(member_view.last_failure), agent.agent)
-    lines = [
-        f"it serves again; if it fails once more: {fix}" if member_view.display_state == MemberState.SERVING else fix
-    ]
+    reason = found[0].reason if found else extract_cause(member_view.last_failure)
+    fix = suggest_remedy(reason, agent.agent)
+    if member_view.display_state == MemberState.SERVING:
+        fix = f"it serves again; if it fails once more: {fix}"
+    lines = [describe_fatal_signal(member_view.member, reason, events) or fix]
     if member_view.incarnation:
         lines.append(f"see everything that it has written: {format_advised_command('logs', name)}")
     if member_view.job is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import socket
 from collections.abc import Iterator
@@ -32,6 +33,24 @@ WEB = f"""
 
 def wait_for_lines(cluster: Cluster, selector: str, word: str, count: int) -> None:
     wait_until(lambda: cluster.run("logs", selector).stdout.count(word) == count, what=f"{count} times {word!r}")
+
+
+def test__member_that_dies_of_it__explain_names_the_sender(cluster: Cluster) -> None:
+    cluster.write(f"{WEB}  restart: temporary\n".replace("processCount: 2", "processCount: 3"))
+    cluster.launch()
+    wait_for_lines(cluster, "Web", "ready", 3)
+    for name, member in (("SIGKILL", "Web/1"), ("SIGRTMIN+3", "Web/2")):
+        cluster.run("signal", name, member)
+    # This one survives the operator's signal, and dies of another.
+    cluster.run("signal", "CONT", "Web/3")
+    os.kill(cluster.member("Web/3")["pid"], signal.SIGUSR2)
+    for subject, advice in (
+        ("Web/1", f"it ended after SIGKILL sent by {find_user_name()}"),
+        ("Web/2", "it ended after SIGRTMIN+3 sent by"),
+        ("Web/3", "a person or another program"),
+        ("Web", "Web/1: it ended after SIGKILL"),
+    ):
+        wait_until(lambda subject=subject, advice=advice: advice in cluster.run("explain", subject).stdout, what=advice)
 
 
 def test__one_machine__main_processes_get_it_and_others_are_explained(cluster: Cluster) -> None:
