@@ -31,6 +31,8 @@ _FORWARDED_SIGNALS = (
     *(signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM),
     *(signal.SIGUSR1, signal.SIGUSR2, signal.SIGTSTP),
 )
+_ENDING_KEYS = {signal.SIGINT: termios.VINTR, signal.SIGQUIT: termios.VQUIT}
+"""The signals with which a key ends a job, each with the place of that key among a terminal's control characters."""
 _REPORT = struct.Struct("?i")
 """The leader's message: whether the program is suspended; and its signal, or its exit code as `subprocess` has it.
 
@@ -44,8 +46,8 @@ _MAX_LAST_CHUNKS = 64
 _CONTINUE_TIMEOUT_S = 1.0
 """The seconds within which SIGCONT arrives if the relay was suspended. The kernel suspends no job without a shell."""
 _WINDOW_SIZE_BYTES = 8
-_OUTPUT_FLAGS = 1
-"""The place of the output flags in a terminal's attributes."""
+_OUTPUT_FLAGS, _CONTROL_CHARACTERS = 1, 6
+"""Places in a terminal's attributes."""
 
 
 def open_terminal() -> int | None:
@@ -143,6 +145,7 @@ class _Relay:
         self._attributes_to_restore: list[Any] | None = None
         """The attributes that the user's terminal had, or None while the relay does not have the keyboard."""
         self._unsent_keys = b""
+        self._typed_signals: set[int] = set()
         self._signals, self._signals_write_end = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
 
     def run(self, *, is_interactive: bool) -> int:
@@ -163,7 +166,18 @@ class _Relay:
             return -signal.SIGHUP
         finally:
             self._release_keyboard()
+        self._interrupt_job(-code if code < 0 else code - 128)
         return code
+
+    def _interrupt_job(self, number: int) -> None:
+        """Send the signal that has ended the program to the shell's whole job, if the user has typed it.
+
+        The user's terminal has passed the key on and signalled nobody. A script ends only if its shell gets the signal.
+        """
+        # A terminal that is not the controlling one has no job.
+        with contextlib.suppress(OSError):
+            if number in self._typed_signals and os.tcgetpgrp(self._terminal) == os.getpgrp():
+                os.killpg(0, number)
 
     def _relay_once(self, *, is_interactive: bool) -> int | None:
         keyboard = [] if self._attributes_to_restore is None or self._unsent_keys else [self._terminal]
@@ -246,6 +260,8 @@ class _Relay:
             self._unsent_keys = os.read(self._terminal, _CHUNK_BYTES)
         if not self._unsent_keys:
             raise EOFError
+        keys = termios.tcgetattr(self._master)[_CONTROL_CHARACTERS]
+        self._typed_signals |= {number for number, place in _ENDING_KEYS.items() if keys[place] in self._unsent_keys}
 
     def _copy_output(self) -> bool:
         """Copy what the program has written, and return whether there was anything."""

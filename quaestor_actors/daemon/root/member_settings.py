@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 
 from quaestor_actors.actors.messages.member_settings import MemberSettings, MemberSettingsReply, MemberSettingsRequest
@@ -10,6 +11,7 @@ from quaestor_actors.adapters.machine.inheritance import read_rlimits, read_umas
 from quaestor_actors.core.agent.xds_variables import add_xds_bootstrap
 from quaestor_actors.core.hosts.member_choice import choose_member
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.daemon.root.child_plans import ChildActorPlanner, format_supervisor_name
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.util.directory_names import find_current_directory, find_replaced_cwd
@@ -20,7 +22,7 @@ def answer_member_settings_request(
 ) -> MemberSettingsReply:
     """Return a member's settings, with what it inherits. Its supervisor has inherited the same from the root."""
     try:
-        agent, number = choose_member(request.selector, plans.spec.agents, host=plans.spec.host)
+        agent, number = _choose_member(request.selector, plans, members)
     except ConflictError as error:
         return MemberSettingsReply(request_id=request.request_id, refusal=str(error))
     name = str(MemberName.build(agent.agent_type, number))
@@ -40,3 +42,15 @@ def answer_member_settings_request(
         rlimits=read_rlimits(),
     )
     return MemberSettingsReply(request_id=request.request_id, settings=settings)
+
+
+def _choose_member(selector: str, plans: ChildActorPlanner, members: Mapping[str, MemberView]) -> tuple[AgentSpec, int]:
+    """Choose a member of the latest configuration, or else one that a change on trial has yet to remove."""
+    try:
+        return choose_member(selector, plans.spec.agents, host=plans.spec.host)
+    except ConflictError:
+        with contextlib.suppress(ConflictError):
+            agent, number = choose_member(selector, plans.changes.last_good_agents.values(), host=plans.spec.host)
+            if str(MemberName.build(agent.agent_type, number)) in members:
+                return agent, number
+        raise

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -15,15 +16,15 @@ from quaestor_actors.actors.messages.member_settings import (
     MemberSettingsRequest,
 )
 from quaestor_actors.adapters.members.one_off_command import exec_command
+from quaestor_actors.adapters.records.runtime_directory import read_system_record
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.hosts.member_choice import choose_member
 from quaestor_actors.core.wire_message import fill_missing_fields
-from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.transport.running_clusters import find_live_cluster
-from quaestor_actors.util import paths
 from quaestor_actors.util.directory_names import find_current_directory
 
 
@@ -37,22 +38,52 @@ def find_member_settings(selector: str, *, cluster: str | None, config_directory
 
     Raises:
         ConfigError: the files are needed, and have errors.
-        ConflictError: there is no such member on this host, or the cluster is too old.
+        ConflictError: there is no such member on this host, the cluster is too old, or the current directory
+            leaves in doubt which cluster is meant.
         NotRunningError: the cluster does not answer; or none runs, and there are no files.
     """
     if config_directory is None:
         try:
             directory = find_live_cluster(os.environ, cluster)
         except NotRunningError:
-            # Only a command without a cluster needs the loader.
-            from quaestor_actors.config import CLUSTER_FILE
-
             config_directory = find_current_directory()
-            if cluster is not None or not paths.is_file(config_directory / CLUSTER_FILE):
+            if cluster is not None or not _has_cluster_file(config_directory):
                 raise
         else:
+            if cluster is None:
+                _reject_files_of_other_cluster(directory)
             return _fetch_member_settings(directory, selector)
     return _read_member_settings(config_directory, selector, cluster)
+
+
+def _has_cluster_file(directory: Path) -> bool:
+    # Not every command needs the loader.
+    from quaestor_actors.config import CLUSTER_FILE
+    from quaestor_actors.config.locate import find_files_in_any_spelling
+
+    return bool(find_files_in_any_spelling(directory, CLUSTER_FILE))
+
+
+def _reject_files_of_other_cluster(running: Path) -> None:
+    """Refuse to guess between the running cluster and another one here: a migration could reach the wrong database."""
+    here, record = find_current_directory(), read_system_record(running)
+    launched_from = None if record is None or record.configuration is None else Path(record.configuration).parent
+    if launched_from == here or not _has_cluster_file(here):
+        return
+    from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster_config
+
+    try:
+        name = ConfigurationReader(read_cluster_config, here).wait_for_result(allow_missing=True).spec.name
+    except ConfigError:
+        found = "has a configuration with errors"
+    else:
+        if name == running.name:
+            return
+        found = f"configures the cluster {name!r}"
+    raise ConflictError(
+        f"the cluster {running.name!r} runs, but the current directory {found}; nothing was run. "
+        f"Write `--cluster {shlex.quote(running.name)}` for the one that runs, or `-c .` for these files"
+    )
 
 
 def _fetch_member_settings(directory: Path, selector: str) -> MemberSettings:

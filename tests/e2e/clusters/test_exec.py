@@ -20,6 +20,8 @@ from testbed.ports import free_port
 from testbed.processes import is_alive
 from testbed.waiting import wait_until
 
+from quaestor_actors.config import CLUSTER_FILE
+
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 DESCRIBE = "id; pwd -P; umask; grep -v locks /proc/$$/limits; env | sort; echo described"
@@ -124,15 +126,35 @@ def test__command__outlives_new_supervisors_and_the_cluster(cluster: Cluster) ->
 
 
 def test__canary__each_member_has_its_own_settings(cluster: Cluster) -> None:
-    def write(release: str) -> None:
-        agent = format_agent("Web", processCount=2, environmentVariables={"RELEASE": release})
-        cluster.write(agent, cluster_extra="applyChanges: manual")
+    def write(release: str, **counts: int) -> None:
+        variables = {"RELEASE": release}
+        agents = (format_agent(name, processCount=n, environmentVariables=variables) for name, n in counts.items())
+        cluster.write("".join(agents), cluster_extra="applyChanges: manual")
 
-    write("old")
+    write("old", Web=3, Removed=1)
     cluster.launch()
-    write("new")
+    write("new", Web=2)
     assert cluster.run("apply", "--yes", "--canary", "1").returncode == 0
-    assert [run_shell(cluster, name, "echo $RELEASE") for name in ("Web/1", "Web/2")] == ["new\n", "old\n"]
+    releases = [run_shell(cluster, name, "echo $RELEASE") for name in ("Web/1", "Web/2", "Web/3", "Removed")]
+    assert releases == ["new\n", "old\n", "old\n", "old\n"]
+
+
+def test__directory_of_another_cluster__is_refused(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.write(format_agent("Web", environmentVariables={"DB": "running"}))
+    cluster.launch()
+    (file := tmp_path / "blog" / CLUSTER_FILE).parent.mkdir()
+    monkeypatch.chdir(file.parent)
+    agents = "agents:\n" + format_agent("Web", environmentVariables={"DB": "blog"})
+    for text in ("agents: [", f"clusterConfig: {{name: blog}}\n{agents}"):
+        file.write_text(text)
+        done = cluster.run_process("exec", "Web", "--", "printenv", "DB")
+        assert (done.returncode, done.stdout, "`--cluster test`" in done.stderr) == (5, "", True), done.stderr
+    for options, told in ((("--cluster", "test"), "running\n"), (("-c", "."), "blog\n")):
+        assert cluster.run_process("exec", "Web", *options, "--", "printenv", "DB").stdout == told
+    file.write_text(f"clusterConfig: {{name: test}}\n{agents}")
+    assert run_shell(cluster, "Web", "echo $DB") == "running\n"
 
 
 def test__no_cluster__the_files_are_read(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -212,6 +234,14 @@ def test__terminal__keys_size_and_job_control_pass_through(shell: Tmux) -> None:
     shell.press("C-c")
     wait_for_prompt(shell)
     enter(shell, 'echo "code $?"', "code 130")
+
+    # Ctrl+C ends a script, too; a command that only signals itself does not.
+    script = f'{QUAESTOR} exec Web -- sh -c "$1"; exit 9'
+    enter(shell, f"""bash -c '{script}' - 'echo RE"AD"Y; exec sleep 1000'""", "READY")
+    shell.press("C-c")
+    wait_for_prompt(shell)
+    enter(shell, 'echo "script $?"', "script 130")
+    enter(shell, f"""bash -c '{script}' - 'kill -INT $$'; echo "script $?\"""", "script 9")
 
     enter(shell, """x sh -c 'trap "stty size; exit 7" WINCH; echo RE"AD"Y; while sleep 0.1; do :; done'""", "READY")
     shell.resize(columns=95, lines=35)
