@@ -36,7 +36,7 @@ agents:
 
   Worker:
     executablePath: celery
-    commandLineArguments: --app tasks worker --concurrency 4 --without-mingle --without-gossip
+    commandLineArguments: --app tasks worker --loglevel info --concurrency 4 --without-mingle --without-gossip
     workingDirectory: .
     envFile: ../shared/secrets.env
     probe: notify

@@ -103,7 +103,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
     with shell(directory, os.environ | {"PATH": PATH}, state=tmp_path) as reader:
         given = {"sudo apt-get install": "true", "pip install": "true"}
         _, answer = follow(directory / "README.md", reader, folder=directory, given=given)[-1]
-        assert json.loads(answer)["order"] == 1
+        assert json.loads(answer.splitlines()[-1])["order"] == 1
         yield Site(directory, reader, cluster, int(ports["8080"]))
 
 
@@ -176,11 +176,14 @@ def reload_gunicorn(site: Site, load: Load) -> None:
 
 
 def reload_proxy(site: Site, load: Load) -> None:
-    for _ in range(3):
-        former = site.find_children("Proxy")
-        site.type_in("quaestor signal USR2 Proxy")
-        wait_until(lambda former=former: not former & site.find_children("Proxy"), what="the end of HAProxy's worker")
-        load.wait_for_answers(30)
+    # A new process of HAProxy lacks its servers only for milliseconds.
+    with run_load(site.port, Client(pause_s=0.001), Client(pause_s=0.001, keeps_alive=False)) as burst:
+        for _ in range(8):
+            former = site.find_children("Proxy")
+            site.type_in("quaestor signal USR2 Proxy")
+            wait_until(lambda former=former: not former & site.find_children("Proxy"), what="the end of its worker")
+            load.wait_for_answers(30)
+    load.exchanges.extend(burst.exchanges)
 
 
 def restart_in_turn(site: Site, load: Load) -> None:
@@ -237,4 +240,4 @@ def test__releases_reloads_and_restarts__fail_no_request_and_cut_no_task(
     record_property("figures", figures)
     assert load.failed == [], figures
     assert receipts == Counter([1, *orders]), figures
-    assert {each.client for each in answered} == set(CLIENTS)
+    assert {each.client for each in answered} >= set(CLIENTS)
