@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import os
 import re
 import unicodedata
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quaestor_actors.core import placeholders
 from quaestor_actors.core.agent.known_programs import detect_single_instance_image, detect_single_instance_program
 from quaestor_actors.core.keys.value_types import EnvFileItem
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
-from quaestor_actors.importing.references import has_placeholders
+from quaestor_actors.importing.references import (
+    has_placeholders,
+    list_unwritable_placeholders,
+    list_variable_placeholders,
+)
 from quaestor_actors.importing.source import SourceFiles, SourceLine
 
 MAX_IMPORTED_AGENTS: Final = 5000
+LONGEST_SECONDS: Final = 2_000_000.0
+"""The longest time that a key takes."""
 
 _MAX_AGENT_NAME_LENGTH: Final = 55
 """The maximum length of the name that an imported agent gets.
@@ -143,6 +150,43 @@ class ImportedAgent:
             self.origin, self.program, f"looks like {known}, so it got {key}: {str(value).lower()}; {effect}"
         )
 
+    def limit_durations(self) -> None:
+        """Shorten each time that is longer than a key can say."""
+        for key, entry in self.config_keys.items():
+            if key.endswith("Seconds") and isinstance(entry.value, int | float) and entry.value > LONGEST_SECONDS:
+                self.set_key(key, LONGEST_SECONDS, entry.origin)
+                self.add_warning(entry.origin or self.origin, key, "became 23 days, the longest time that a key takes")
+
+    def insert_unwritable_variables(self) -> None:
+        """Put in the current value of each variable at whose place quaestor would not replace `{env:NAME}`."""
+
+        def insert_values(text: str, name: str, origin: SourceLine) -> str:
+            while unwritable := list_unwritable_placeholders(text):
+                placeholder, (variable, value) = unwritable.popitem()
+                text = text.replace(placeholder, value or "")
+                self.has_values_from_environment |= bool(os.environ.get(variable))
+                effect = "is MISSING; set it, and import again" if value is None else "keeps the value that it has now"
+                self.add_warning(origin, name, f"{variable} follows a $ or stands in braces, so it {effect}")
+            return text
+
+        for entries in (self.config_keys, self.environment_variables):
+            for name, entry in entries.items():
+                origin = entry.origin or self.origin
+                if isinstance(entry.value, list):
+                    entries[name] = replace(entry, value=[insert_values(word, name, origin) for word in entry.value])
+                elif isinstance(entry.value, str):
+                    entries[name] = replace(entry, value=insert_values(entry.value, name, origin))
+
+    def warn_about_placeholders(self) -> None:
+        """Warn about values that contain `{Port}` or the like, also through a variable. These cannot be escaped."""
+        commands = {key: self.config_keys[key] for key in COMMAND_KEYS if key in self.config_keys}
+        for name, entry in (commands | self.environment_variables).items():
+            text = " ".join(entry.value) if isinstance(entry.value, list) else str(entry.value)
+            texts = [text, *(value or "" for _, value in list_variable_placeholders(text).values())]
+            for found in (*_OWN_PLACEHOLDERS, *([placeholders.PID_PLACEHOLDER] if name == "stopCommand" else [])):
+                if placeholders.has_placeholder(found, texts):
+                    self.add_warning(entry.origin or self.origin, name, f"quaestor replaces its {found}")
+
     def convert_to_scheduled_job(self, schedule: str, origin: SourceLine) -> None:
         """Turn the agent into a job with a schedule, and drop the keys that only long-running members have."""
         for key in [key for key in self.config_keys if key.startswith(_LASTING_KEY_PREFIXES)]:
@@ -206,18 +250,6 @@ class ImportResult:
         agent.name = own
         self.agents.append(agent)
         return agent
-
-    def warn_about_placeholders(self) -> None:
-        """Warn about imported values that contain `{Port}` or the like, which quaestor would replace.
-
-        These placeholders cannot be escaped.
-        """
-        for agent in self.agents:
-            commands = {key: agent.config_keys[key] for key in COMMAND_KEYS if key in agent.config_keys}
-            for name, entry in (commands | agent.environment_variables).items():
-                for found in (*_OWN_PLACEHOLDERS, *([placeholders.PID_PLACEHOLDER] if name == "stopCommand" else [])):
-                    if placeholders.has_placeholder(found, [str(entry.value)]):
-                        agent.add_warning(entry.origin or agent.origin, name, f"quaestor replaces its {found}")
 
     def resolve_dependencies(self) -> None:
         """Set each agent's `dependsOn` key from its imported dependencies, and warn about those that cannot work."""

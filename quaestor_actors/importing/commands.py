@@ -8,7 +8,9 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import shutil
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Final
 
 from quaestor_actors.config.yaml.report import SPECIAL_SPACE_PATTERN
@@ -16,7 +18,9 @@ from quaestor_actors.importing.agents import ImportedAgent
 from quaestor_actors.importing.references import has_placeholders, list_variable_placeholders, resolve_path_in_directory
 from quaestor_actors.importing.settings import SourceSettings
 from quaestor_actors.importing.source import SourceLine
+from quaestor_actors.util.paths import is_file
 
+_SHELLS: Final = frozenset({"sh", "bash"})
 _QUOTED_TEXT_PATTERN: Final = re.compile(r"""'[^']*'|"[^"$`\\]*\"""")
 _SHELL_EXPANSION_PATTERN: Final = re.compile(r"[$`*?\[{~\\\0]")
 _SHELL_OPERATOR_PATTERN: Final = re.compile(r"[|&;<>()\n#]")
@@ -103,7 +107,9 @@ def _insert_exec_before_last_program(command: str) -> str:
     return f"{command[: found.start('program')]}exec {command[found.start('program') :]}"
 
 
-def set_agent_command_keys(agent: ImportedAgent, words: Sequence[str], origin: SourceLine | None) -> None:
+def set_agent_command_keys(
+    agent: ImportedAgent, words: Sequence[str], origin: SourceLine | None, arguments_origin: SourceLine | None = None
+) -> None:
     """Set an agent's program and arguments.
 
     The agent's working directory and environment variables must be set first.
@@ -115,9 +121,32 @@ def set_agent_command_keys(agent: ImportedAgent, words: Sequence[str], origin: S
         )
     if "/" in program:
         program = resolve_path_in_directory(str(agent.get_key_value("workingDirectory")), program)
-    elif "PATH" in agent.environment_variables and program not in {"sh", "bash"}:
+    elif "PATH" in agent.environment_variables and program not in _SHELLS:
         # The cluster would look for the program in its own PATH.
         program, arguments = "env", list(words)
     agent.set_key("executablePath", program, origin)
     if arguments:
-        agent.set_key("commandLineArguments", arguments, origin)
+        agent.set_key("commandLineArguments", arguments, arguments_origin or origin)
+
+
+def pin_ambiguous_programs(agent: ImportedAgent, directories: Sequence[Path]) -> None:
+    """Write the full path of each program that quaestor would not find where the other tool did.
+
+    Args:
+        agent: has all its keys.
+        directories: those in which quaestor looks for `executablePath` before it tries PATH.
+    """
+    entry = agent.config_keys.get("executablePath")
+    program = str(entry.value) if entry else ""
+    if entry and not re.search("[/\0]", program) and any(is_file(each / program) for each in directories):
+        if path := shutil.which(program):
+            agent.set_key("executablePath", path, entry.origin)
+        else:
+            reason = "is not in PATH, so the file of that name in this directory runs; write the program's path"
+            agent.add_warning(entry.origin or agent.origin, "the command", reason)
+    # These commands are looked for in the member's PATH, which need not have a shell.
+    if "PATH" in agent.environment_variables or "envFile" in agent.config_keys:
+        for key in ("probeCommand", "stopCommand"):
+            if isinstance(words := agent.get_key_value(key), list) and words[0] in _SHELLS:
+                shell = shutil.which(words[0], path=os.defpath) or words[0]
+                agent.set_key(key, [shell, *words[1:]], agent.config_keys[key].origin)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.importing.agents import ImportResult, TranslationWarning
+from quaestor_actors.importing.commands import pin_ambiguous_programs
 from quaestor_actors.importing.source import SourceFiles, SourceLine, make_absolute_keeping_symlinks
 from quaestor_actors.importing.tools import docker_compose, pm2, process_compose, procfile, supervisord, systemd
 from quaestor_actors.importing.tools.systemd_units import find_unit_or_template_file
@@ -54,19 +55,22 @@ _DEFAULT_FILE_NAME_PATTERN: Final = re.compile(
 """The pattern of the file names that the other tools load by default."""
 
 
-def import_configuration(paths: Sequence[Path], *, kind: str | None = None, profile: str = "") -> ImportResult:
+def import_configuration(
+    paths: Sequence[Path], *, kind: str | None = None, profile: str = "", directory: Path = Path()
+) -> ImportResult:
     """Translate one tool's configuration files or directories into agents.
 
     Args:
         paths: at least one.
         kind: the name of the tool; None: the files tell.
         profile: the NAME of pm2's `env_NAME`.
+        directory: where the configuration will be.
 
     Raises:
         ConfigError: the files cannot be read, or have no program.
     """
     try:
-        return _import_files_and_directories(paths, kind, ImportResult(SourceFiles(), profile))
+        return _import_files_and_directories(paths, kind, directory, ImportResult(SourceFiles(), profile))
     except OSError as error:
         file = Path(error.filename or paths[0])
         raise SourceLine(make_absolute_keeping_symlinks(file)).build_error(
@@ -74,7 +78,9 @@ def import_configuration(paths: Sequence[Path], *, kind: str | None = None, prof
         ) from None
 
 
-def _import_files_and_directories(paths: Sequence[Path], kind: str | None, result: ImportResult) -> ImportResult:
+def _import_files_and_directories(
+    paths: Sequence[Path], kind: str | None, directory: Path, result: ImportResult
+) -> ImportResult:
     files: list[Path] = []
     for path in dict.fromkeys(map(make_absolute_keeping_symlinks, paths)):
         kinds = (
@@ -101,7 +107,10 @@ def _import_files_and_directories(paths: Sequence[Path], kind: str | None, resul
     result.resolve_dependencies()
     for agent in result.agents:
         agent.forbid_successor_for_databases()
-    result.warn_about_placeholders()
+        pin_ambiguous_programs(agent, (directory, Path()))
+        agent.limit_durations()
+        agent.insert_unwritable_variables()
+        agent.warn_about_placeholders()
     return result
 
 

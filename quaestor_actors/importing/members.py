@@ -145,10 +145,14 @@ def _merge_settings(processes: Sequence[ImportedAgent], write_series: Callable[[
 
     def merge_texts(texts: Sequence[object]) -> str:
         pieces = _list_columns([re.split("([0-9]+)", str(text)) for text in texts])
-        return "".join(
+        text = "".join(
             write_series(series) if at % 2 and len(set(series)) > 1 else _require_same(series)
             for at, series in enumerate(pieces)
         )
+        # quaestor leaves `${MemberNumber}` as it is.
+        if f"${MEMBER_NUMBER_PLACEHOLDER}" in text or f"${MEMBER_VALUE_PLACEHOLDER}" in text:
+            raise _UnlikeProcessesError
+        return text
 
     def merge_key(key: str) -> ConfigValue:
         values = [each.config_keys[key].value for each in processes]

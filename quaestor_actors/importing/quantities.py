@@ -26,6 +26,8 @@ _SECONDS_PER_UNIT: Final = {
         ("h hr hour hours", 3600),
         ("d day days", 86_400),
         ("w week weeks", 604_800),
+        ("month months", 2_629_800),
+        ("y year years", 31_557_600),
     )
     for unit in units.split()
 }
@@ -81,7 +83,7 @@ def parse_choice(meanings: Mapping[str, str], text: str) -> str:
 
 def parse_duration_s(text: str) -> float:
     """Parse a duration such as `90`, `1m30s` or `1min 30s` into seconds."""
-    parts = re.findall(rf"({_NUMBER_PATTERN}) *([^\W\d]*) *|(.)", text.lower())
+    parts = re.findall(rf"({_NUMBER_PATTERN}) *([^\W\d]*) *|(.)", re.sub(r"M(?![A-Za-z])", "month", text).lower())
     if not all(amount and (unit or "s") in _SECONDS_PER_UNIT for amount, unit, _ in parts):
         raise build_value_error("a duration such as 30s or 1m30s", text)
     return round(sum(float(amount) * _SECONDS_PER_UNIT[unit or "s"] for amount, unit, _ in parts), 6)

@@ -39,6 +39,14 @@ def make_variable_placeholder(name: str, default: str | None = None) -> str:
     return f"\0{name}\0" if default is None else f"\0{name}:{default.encode().hex()}\0"
 
 
+def make_placeholder_keeping_empty_value(name: str, default: str | None) -> str:
+    """Return the placeholder for a variable whose default counts only if it is unset, as in `${NAME-default}`.
+
+    quaestor's default also replaces an empty value. So a variable that is empty now gets none, and must stay set.
+    """
+    return make_variable_placeholder(name, None if os.environ.get(name) == "" else default)
+
+
 def replace_placeholders(text: str, look_up_value: Callable[[str, str | None], str]) -> str:
     """Replace each variable placeholder in a text with the result of `look_up_value(name, default)`."""
     return _PLACEHOLDER_PATTERN.sub(
@@ -63,6 +71,15 @@ def find_sole_variable(text: str) -> str | None:
     """Return the variable's name if the text is just one variable placeholder without a default, else None."""
     found = _PLACEHOLDER_PATTERN.fullmatch(text)
     return found[1] if found and found[2] is None else None
+
+
+def list_unwritable_placeholders(text: str) -> dict[str, tuple[str, str | None]]:
+    """Like `list_variable_placeholders`, for those that would read as the plain texts `${env:A}` and `{{env:A}}`."""
+    return {
+        placeholder: variable
+        for placeholder, variable in list_variable_placeholders(text).items()
+        if f"${placeholder}" in text or f"{{{placeholder}}}" in text
+    }
 
 
 def has_placeholders(text: str) -> bool:

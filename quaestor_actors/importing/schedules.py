@@ -25,11 +25,12 @@ _SYSTEMD_SHORTHANDS: Final = {
 }
 _SYSTEMD_CALENDAR_PATTERN: Final = re.compile(
     r"(?:(?P<days>[a-z][a-z,.-]*?),?(?: |$))?"
-    r"(?:(?:\*-)?(?P<month>[\d*,./]+)-(?P<day>[\d*,./]+)(?: |$))?"
+    r"(?:(?:\*-)?(?P<month>[\d*,./]+)(?:-(?P<day>[\d*,./]+)|(?P<last_day>~0?1))(?: |$))?"
     r"(?:(?P<hour>[\d*,./]+):(?P<minute>[\d*,./]+)(?::(?P<second>[\d*,./]+))?)?",
     re.ASCII,
 )
-_NOT_EXPRESSIBLE_IN_CRON_REASON: Final = "cron cannot say this; write `schedule` by hand"
+_NOT_EXPRESSIBLE_IN_CRON_REASON: Final = "the import knows no cron expression for this; write `schedule` by hand"
+_WEEKS_OF_MONTH: Final = {"1-7": 1, "8-14": 2, "15-21": 3, "22-28": 4}
 _SECONDS_PER_MINUTE: Final = 60
 _HOURS_PER_DAY: Final = 24
 
@@ -81,15 +82,21 @@ def convert_on_calendar_to_schedule(text: str) -> tuple[str, str]:
     if event in _SYSTEMD_SHORTHANDS:
         return _SYSTEMD_SHORTHANDS[event], zone
     found = _SYSTEMD_CALENDAR_PATTERN.fullmatch(event)
-    # systemd wants both the day of the week and that of the month to match; cron is content with one.
-    if found is None or (found["days"] and (found["day"] or "*") != "*"):
+    if found is None:
         raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
+    day = "L" if found["last_day"] else _convert_calendar_field(found["day"] or "*", 1, 31)
+    weekdays = _convert_weekdays(found["days"]) if found["days"] else "*"
+    # systemd wants both the day of the week and that of the month to match; cron is content with one.
+    if "*" not in {day, weekdays}:
+        if day not in _WEEKS_OF_MONTH or not weekdays.isdecimal():
+            raise UntranslatableSettingError(_NOT_EXPRESSIBLE_IN_CRON_REASON)
+        day, weekdays = "*", f"{weekdays}#{_WEEKS_OF_MONTH[day]}"
     fields = (
         _convert_calendar_field(found["minute"] or "0", 0, 59),
         _convert_calendar_field(found["hour"] or "0", 0, 23),
-        _convert_calendar_field(found["day"] or "*", 1, 31),
+        day,
         _convert_calendar_field(found["month"] or "*", 1, 12),
-        _convert_weekdays(found["days"]) if found["days"] else "*",
+        weekdays,
     )
     second = _convert_calendar_field(found["second"] or "0", 0, 59)
     return " ".join(fields if second == "0" else (second, *fields)), zone

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from decimal import Decimal
 from fnmatch import fnmatchcase
 from typing import Final, TypeVar
 
@@ -26,6 +27,8 @@ names that fit a setting, the one that spells out most of it counts.
 
 LOG_SETTING_IGNORED_REASON: Final = "all output goes to quaestor's own file; `quaestor logs` shows it"
 UNSUPPORTED_SETTING_REASON: Final = "quaestor has nothing like it"
+_PLAIN_NUMBER_EXPONENTS: Final = range(-6, 21)
+"""The powers of ten of the numbers that JavaScript prints without an exponent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,6 +250,7 @@ def format_setting_as_text(node: SettingNode) -> str:
         case bool():
             return str(node.value).lower()
         case float() | int():
-            return re.sub(r"\.0$", "", str(node.value))
+            number = Decimal(str(node.value)).normalize()
+            return format(number, "f" if number.adjusted() in _PLAIN_NUMBER_EXPONENTS else "e")
         case _:
             return node.value or ""

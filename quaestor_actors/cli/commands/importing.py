@@ -53,7 +53,7 @@ def import_(
         raise click.BadParameter(problem, param_hint="--name")
     file = choose_new_config_path(directory, force=force)
     absolute_directory = file.parent
-    found = import_configuration(files, kind=kind, profile=profile)
+    found = import_configuration(files, kind=kind, profile=profile, directory=absolute_directory)
     name = name or sanitize_name(found.name) or "cluster"
     is_private = found.is_private
     _write_configuration(

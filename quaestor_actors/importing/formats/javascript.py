@@ -26,6 +26,7 @@ from quaestor_actors.importing.formats.javascript_values import (
     decode_escape,
     is_truthy,
     look_up_property,
+    override_by_environment,
     to_text,
 )
 from quaestor_actors.importing.references import has_placeholders
@@ -289,8 +290,10 @@ class _StaticEvaluator:
                 entries[name] = self._make_setting_node(value, part)
             elif isinstance(value, dict):
                 entries |= value
-            elif value not in (None, False, NodeJsBuiltin("process.env")):
-                # Members inherit the launcher's variables anyway.
+            elif value == NodeJsBuiltin("process.env"):
+                # Members inherit the other variables of the launcher anyway.
+                entries = {key: override_by_environment(key, node) for key, node in entries.items()}
+            elif value not in (None, False):
                 entries[f"... (line {self._find_source_line(part).line})"] = self._make_setting_node(
                     UNKNOWN_JS_VALUE, part
                 )

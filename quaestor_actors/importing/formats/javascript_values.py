@@ -13,6 +13,8 @@ from quaestor_actors.importing.references import (
     UntranslatableSettingError,
     find_sole_variable,
     has_placeholders,
+    list_variable_placeholders,
+    make_placeholder_keeping_empty_value,
     make_variable_placeholder,
     resolve_path_in_directory,
 )
@@ -66,9 +68,14 @@ def is_truthy(value: Any) -> bool | None:
 def apply_logical_operator(left: Any, operator: str, right: Callable[[], Any]) -> Any:
     """Evaluate the JavaScript operator `||`, `??` or `&&`."""
     if operator != "&&" and isinstance(left, str) and (name := find_sole_variable(left)):
+        if isinstance(left, _NumericPlaceholder) and operator == "||" and os.environ.get(name) == "0":
+            return UNKNOWN_JS_VALUE
         default = right()
+        make = make_variable_placeholder if operator == "||" else make_placeholder_keeping_empty_value
         placeholder = (
-            UNKNOWN_JS_VALUE if to_text(default) is None else _make_env_variable_placeholder(name, to_text(default))
+            UNKNOWN_JS_VALUE
+            if to_text(default) is None
+            else _make_env_variable_placeholder(name, to_text(default), make)
         )
         return (
             _NumericPlaceholder(placeholder)
@@ -101,11 +108,22 @@ def apply_binary_operator(left: Any, operator: str, right: Any) -> Any:
     return UNKNOWN_JS_VALUE
 
 
-def _make_env_variable_placeholder(name: str, default: str | None = None) -> str | UnknownValue:
+def _make_env_variable_placeholder(
+    name: str, default: str | None = None, make: Callable[[str, str | None], str] = make_variable_placeholder
+) -> str | UnknownValue:
     try:
-        return make_variable_placeholder(name, default)
+        return make(name, default)
     except UntranslatableSettingError:
         return UNKNOWN_JS_VALUE
+
+
+def override_by_environment(name: str, node: SettingNode) -> SettingNode:
+    """Return what an object's entry becomes when `...process.env` follows it."""
+    text = to_text(node.value)
+    if text is None or find_sole_variable(text) == name:
+        return node
+    value = _make_env_variable_placeholder(name, text, make_placeholder_keeping_empty_value)
+    return node if value is UNKNOWN_JS_VALUE and name not in os.environ else SettingNode(value, node.origin)
 
 
 def look_up_property(owner: Any, name: str, file: Path) -> Any:
@@ -152,13 +170,12 @@ def _call_type_conversion(name: str, value: Any) -> Any:
     if name == "Boolean":
         return UNKNOWN_JS_VALUE if is_truthy(value) is None else is_truthy(value)
     if name in {"Number", "parseInt"} and isinstance(value, str):
-        return (
-            _NumericPlaceholder(value)
-            if has_placeholders(value)
-            else float(value)
-            if re.fullmatch("[0-9]+", value)
-            else UNKNOWN_JS_VALUE
-        )
+        if not has_placeholders(value):
+            return float(value) if re.fullmatch("[0-9]+", value) else UNKNOWN_JS_VALUE
+        # The program gets the variable's text, so that must be the number as JavaScript prints it.
+        texts = (text for _, text in list_variable_placeholders(value).values() if text is not None)
+        is_plain = all(re.fullmatch("0|-?[1-9][0-9]{0,14}", text) for text in texts)
+        return _NumericPlaceholder(value) if is_plain else UNKNOWN_JS_VALUE
     return value
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -24,7 +25,12 @@ from quaestor_actors.importing.limits import set_rlimit
 from quaestor_actors.importing.references import UntranslatableSettingError, has_placeholders, resolve_path_in_directory
 from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings
 from quaestor_actors.importing.source import SourceLine, make_absolute_keeping_symlinks
-from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_variable_file
+from quaestor_actors.importing.variables import (
+    Dotenv,
+    consume_environment_variables,
+    interpolate_variables,
+    read_variable_file,
+)
 from quaestor_actors.util.paths import is_file
 
 _KEYS_CONCATENATED_ON_MERGE: Final = frozenset({"environment", "env_file", "depends_on", "ports", "volumes"})
@@ -65,10 +71,10 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
 
     Each file overrides those before it.
     """
-    dotenv_values = read_variable_file(result.sources, files[0].with_name(".env"), EnvFileFormat.COMPOSE)
+    dotenv = Dotenv(read_variable_file(result.sources, files[0].with_name(".env"), EnvFileFormat.COMPOSE), result)
     services: dict[str, SettingNode] = {}
     for file in add_override_file(files):
-        for name, node in _read_services(file, result, dotenv_values, ()).items():
+        for name, node in _read_services(file, result, dotenv, ()).items():
             services[name] = merge_setting_trees(
                 services.get(name), node, concatenated_keys=_KEYS_CONCATENATED_ON_MERGE
             )
@@ -76,8 +82,10 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     result.program_count = len(services)
     for name, node in services.items():
         agent = result.add_agent(name, node.origin)
-        settings = SourceSettings(node, agent, expand=lambda text, _: interpolate_variables(text, dotenv_values))
-        agent.environment_variables = consume_environment_variables(settings, "environment", dotenv_values)
+        settings = SourceSettings(node, agent, expand=partial(interpolate_variables, dotenv))
+        # The launcher's variables reach a member by themselves, unless a file of variables overrides them.
+        passed_on = {*dotenv.values, *(os.environ if "env_file" in settings else ())}
+        agent.environment_variables = consume_environment_variables(settings, passed_on=passed_on)
         mounts = _translate_command(agent, settings, files[0].parent, result)
         _translate_dependencies(agent, settings)
         _translate_health_check(agent, settings, mounts)
@@ -90,18 +98,16 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
 
 
 def _read_services(
-    file: Path, result: ImportResult, dotenv_values: Mapping[str, str], before: tuple[Path, ...]
+    file: Path, result: ImportResult, dotenv: Dotenv, before: tuple[Path, ...]
 ) -> dict[str, SettingNode]:
     """Read the services of a compose file, with `include` and `extends` resolved."""
-    top = SourceSettings(
-        read_yaml(result.sources.read(file)), result, expand=lambda text, _: interpolate_variables(text, dotenv_values)
-    )
+    top = SourceSettings(read_yaml(result.sources.read(file)), result, expand=partial(interpolate_variables, dotenv))
     result.name = result.name or top.consume_resolved_value("name", str, "")
     services: dict[str, SettingNode] = {}
     for item in top.consume_list("include"):
         for path in SourceSettings(item, result).consume_list("path") if isinstance(item.value, dict) else [item]:
             other = _read_referenced_file(path, top, result, (*before, file))
-            services |= _read_services(other, result, dotenv_values, (*before, file))
+            services |= _read_services(other, result, dotenv, (*before, file))
     # Files of the first version have their services at the top.
     is_old = not {"services", "include", "version"} & set(top)
     part = top if is_old else top.consume_section("services")
@@ -258,6 +264,10 @@ def _translate_command(
     ]:
         agent.set_key("envFile", tuple(files), settings.find_origin("env_file"))
     entrypoint, command = (_consume_command_words(agent, settings, name) for name in ("entrypoint", "command"))
+    for name, given in (("entrypoint", entrypoint), ("command", command)):
+        if given is None and settings.consume_setting_node(name):
+            settings.add_warning(name, "was left out, so the agent has no program; write its command by hand")
+            return mounts
     if entrypoint is None:
         entrypoint, command = image.entrypoint, image.command if command is None else command
     words = _map_paths_to_host([*entrypoint, *(command or [])], mounts)

@@ -6,7 +6,7 @@ import json
 import os
 import re
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path, PurePath
@@ -29,13 +29,14 @@ from quaestor_actors.importing.references import (
     PORT_PLACEHOLDER,
     find_sole_variable,
     has_placeholders,
+    list_variable_placeholders,
     make_variable_placeholder,
     replace_placeholders,
 )
 from quaestor_actors.importing.schedules import convert_cron_to_schedule
 from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings, UnknownValue
 from quaestor_actors.importing.source import SourceFile, SourceFiles, SourceLine, make_absolute_keeping_symlinks
-from quaestor_actors.importing.variables import read_dotenv_file
+from quaestor_actors.importing.variables import Dotenv, read_dotenv_file, warn_about_variables_of_environment
 
 _INTERPRETERS_BY_SUFFIX: Final = {
     **dict.fromkeys((".js", ".cjs", ".mjs"), "node"),
@@ -56,6 +57,12 @@ _SETTING_ALIASES: Final = {
     "cron": "cron_restart",
     "uid": "user",
 }
+_SETTINGS_THAT_VARIABLES_REPLACE: Final = frozenset(
+    {"args", "node_args", "exec_interpreter", "exec_mode", "instances", "autorestart", "autostart", "cron_restart"}
+    | {"kill_timeout", "treekill", "restart_delay", "min_uptime", "max_memory_restart", "stop_exit_codes", "uid"}
+)
+"""pm2 keeps an app's settings and variables in one mapping, in which the variables win."""
+_KILL_TIMEOUT_S: Final = 1.6
 _ARGUMENT_PATTERN: Final = re.compile(r"""[^\s"'=]+=(?:"[^"]*"|'[^']*')|"([^"]*)"|'([^']*)'|\S+""")
 """The regular expression for one command-line argument in a pm2 setting.
 
@@ -95,9 +102,20 @@ class _AppContext:
     """What all apps of one file share."""
 
     start: StartDirectory
-    expand: Callable[[str, SourceLine], str]
+    dotenv: Dotenv
     deploy_variables: SettingNode | None
     """The `env` in the part of `deploy` that `--env` names."""
+
+    def expand(self, text: str, origin: SourceLine) -> str:
+        """Return `text` with what the dotenv file gives for its variable placeholders."""
+        return replace_placeholders(
+            text,
+            lambda name, default: (
+                self.dotenv.refer_to(name, origin)
+                if name in self.dotenv.values and (self.dotenv.values[name] or default is None)
+                else make_variable_placeholder(name, default)
+            ),
+        )
 
 
 def translate(files: Sequence[Path], result: ImportResult) -> None:
@@ -112,10 +130,11 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
                 origin, "a statement", "only running the JavaScript could tell what it does; check the agents"
             )
         env_file = ecosystem.dotenv_file
+        dotenv_values = read_dotenv_file(result, env_file) if env_file else {}
+        if env_file:
+            warn_about_variables_of_environment(result, env_file, dotenv_values)
         context = _AppContext(
-            start,
-            partial(_apply_dotenv_defaults, read_dotenv_file(result, env_file) if env_file else {}),
-            _find_node(ecosystem.root, "deploy", profile, "env"),
+            start, Dotenv(dotenv_values, result), _find_node(ecosystem.root, "deploy", profile, "env")
         )
         has_profile |= context.deploy_variables is not None
         for node in _list_apps(ecosystem.root, result):
@@ -175,13 +194,6 @@ def _is_json(text: str) -> bool:
     return True
 
 
-def _apply_dotenv_defaults(dotenv_values: dict[str, str], text: str, _: SourceLine) -> str:
-    """Return `text` with the values from the dotenv file as the defaults of its variable placeholders."""
-    return replace_placeholders(
-        text, lambda name, default: make_variable_placeholder(name, dotenv_values.get(name) or default)
-    )
-
-
 def _list_apps(root: SettingNode, result: ImportResult) -> list[SettingNode]:
     if isinstance(root.value, dict) and (name := next((key for key in ("apps", "pm2") if key in root.value), None)):
         if isinstance(root.value[name].value, UnknownValue):
@@ -232,26 +244,34 @@ def _count_instances(settings: SourceSettings, *, is_node: bool) -> int | None:
     return given if given > 0 else max(1, len(os.sched_getaffinity(0)) + given)
 
 
-def _add_variables(agent: ImportedAgent, part: SourceSettings) -> None:
+def _add_variables(agent: ImportedAgent, part: SourceSettings, dotenv: Dotenv) -> None:
     for key in part:
-        if (text := _consume_env_variable_value(part, key)) is not None:
+        if key in _SETTINGS_THAT_VARIABLES_REPLACE:
+            part.add_warning(key, "pm2 also takes it for the app's setting of that name; here it is only a variable")
+        if (text := _consume_env_variable_value(part, key, dotenv)) is not None:
             agent.environment_variables[key] = ImportedValue(text, part.find_origin(key))
+        else:
+            agent.environment_variables.pop(key, None)
 
 
 def _translate_variables(
     agent: ImportedAgent, settings: SourceSettings, number: int, profile: str, context: _AppContext
 ) -> None:
-    _add_variables(agent, settings.consume_section("env"))
+    _add_variables(agent, settings.consume_section("env"), context.dotenv)
     if port := settings.consume_setting_text("port"):
         agent.environment_variables["PORT"] = ImportedValue(port, settings.find_origin("port"))
     if context.deploy_variables:
-        _add_variables(agent, SourceSettings(context.deploy_variables, agent, expand=context.expand, path="deploy."))
+        _add_variables(
+            agent,
+            SourceSettings(context.deploy_variables, agent, expand=context.expand, path="deploy."),
+            context.dotenv,
+        )
     if profile:
-        _add_variables(agent, settings.consume_section(f"env_{profile}"))
+        _add_variables(agent, settings.consume_section(f"env_{profile}"), context.dotenv)
     if counted := settings.consume_resolved_value("increment_var", str, ""):
         _translate_counted_variable(agent, settings, counted, number)
     instance = settings.consume_resolved_value("instance_var", str, "NODE_APP_INSTANCE")
-    agent.environment_variables[instance] = ImportedValue(str(number), settings.find_origin("instance_var"))
+    agent.environment_variables.setdefault(instance, ImportedValue(str(number), settings.find_origin("instance_var")))
 
 
 def _translate_counted_variable(agent: ImportedAgent, settings: SourceSettings, name: str, number: int) -> None:
@@ -271,13 +291,25 @@ def _translate_counted_variable(agent: ImportedAgent, settings: SourceSettings, 
     )
 
 
-def _consume_env_variable_value(settings: SourceSettings, name: str) -> str | None:
+def _consume_env_variable_value(settings: SourceSettings, name: str, dotenv: Dotenv) -> str | None:
+    """Return the value of one of an app's variables, or None if the agent does not set it."""
     node = settings.consume_setting_node(name)
-    if node is not None and isinstance(node.value, list | dict):
+    if node is None:
+        if (given := _find_node(settings.node, name)) and given.value is None:
+            settings.add_warning(name, "was left out; where pm2 passes the text null, write that")
+        return None
+    if isinstance(node.value, list | dict):
         settings.add_warning(name, "a variable is a text here; write the list or the mapping as the program reads it")
         return None
-    # For `NAME: process.env.NAME` the member inherits the variable.
-    return None if node is None or find_sole_variable(str(node.value)) == name else settings.consume_setting_text(name)
+    text = str(node.value)
+    source = find_sole_variable(text)
+    # For `NAME: process.env.NAME` the member inherits the variable, or gets it from envFile.
+    if source == name or (dotenv.values.get(name) and list_variable_placeholders(text).get(text, ("",))[0] == name):
+        return None
+    if source and source not in {*os.environ, *dotenv.values}:
+        settings.add_warning(name, f"was left out, as by pm2, because {source} is not set; set it, and import again")
+        return None
+    return settings.consume_setting_text(name)
 
 
 def _choose_interpreter(script: str) -> str:
@@ -320,7 +352,7 @@ def _translate_command(agent: ImportedAgent, settings: SourceSettings, start: St
             *_build_script_command(agent, settings, script, interpreter, directory),
             *_consume_argument_list_setting(agent, settings, "args"),
         ]
-        set_agent_command_keys(agent, words, settings.find_origin("script"))
+        set_agent_command_keys(agent, words, settings.find_origin("script"), settings.find_origin("args"))
     if user := settings.consume_setting_text("user"):
         agent.set_key("user", user, settings.find_origin("user"))
     if (watch := settings.consume_setting_node("watch")) and watch.value not in (False, "false"):
@@ -392,7 +424,12 @@ def _translate_restarts(agent: ImportedAgent, settings: SourceSettings) -> None:
     agent.set_key("stopSignal", "SIGINT")
     if not settings.consume_resolved_value("treekill", quantities.parse_boolean, default=True):
         agent.set_key("stopSignalTarget", "main", settings.find_origin("treekill"))
-    settings.translate_setting_to_agent_key("kill_timeout", "maxShutdownTimeSeconds", _parse_milliseconds, 1.6)
+    settings.translate_setting_to_agent_key(
+        "kill_timeout",
+        "maxShutdownTimeSeconds",
+        lambda text: _parse_milliseconds(text) or _KILL_TIMEOUT_S,
+        _KILL_TIMEOUT_S,
+    )
     if not restarts and (schedule := settings.consume_resolved_value("cron_restart", _parse_cron_restart, "")):
         agent.convert_to_scheduled_job(schedule, settings.locate_setting("cron_restart"))
         agent.set_key("overlappingRuns", "replace")

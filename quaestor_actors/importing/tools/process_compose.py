@@ -26,7 +26,13 @@ from quaestor_actors.importing.settings import (
     format_setting_as_text,
 )
 from quaestor_actors.importing.source import SourceLine, make_absolute_keeping_symlinks
-from quaestor_actors.importing.variables import consume_environment_variables, interpolate_variables, read_variable_file
+from quaestor_actors.importing.variables import (
+    Dotenv,
+    consume_environment_variables,
+    interpolate_variables,
+    read_variable_file,
+    warn_about_variables_of_environment,
+)
 
 _MERGED_LIST_KEYS: Final = frozenset({"environment"})
 _RESTART_TYPES: Final = {
@@ -64,18 +70,18 @@ class _ProjectSettings:
     """The top-level settings of process-compose.yaml, which apply to all of its processes."""
 
     start: StartDirectory
-    dotenv_values: Mapping[str, str]
+    dotenv: Dotenv
     expands_variables: bool
     shell_command: tuple[str, str] = ("bash", "-c")
     template_variables: Mapping[str, str]
     environment_variables: Mapping[str, ImportedValue]
 
-    def expand_text(self, names: Mapping[str, str] | None, text: str, _: SourceLine) -> str:
+    def expand_text(self, names: Mapping[str, str] | None, text: str, origin: SourceLine) -> str:
         """Expand the environment variables and the `{{.NAME}}` templates in a setting's text.
 
         The parameter `names` holds the value for each template name. If it is None, templates are not expanded.
         """
-        text = interpolate_variables(text, self.dotenv_values) if self.expands_variables else text
+        text = interpolate_variables(self.dotenv, text, origin) if self.expands_variables else text
         return text if names is None else _render_template(text, names)
 
 
@@ -95,9 +101,12 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
     listed = plain.consume_section("processes").node.value
     programs = list(listed.values()) if isinstance(listed, dict) else []
     start = find_start_directory(files[0], partial(list_program_paths, programs, "working_dir", "command"))
+    dotenv_file = Path(start.path, ".env")
+    dotenv_values = read_variable_file(result.sources, dotenv_file, EnvFileFormat.COMPOSE)
+    warn_about_variables_of_environment(result, dotenv_file, dotenv_values)
     base = _ProjectSettings(
         start=start,
-        dotenv_values=read_variable_file(result.sources, Path(start.path, ".env"), EnvFileFormat.COMPOSE),
+        dotenv=Dotenv(dotenv_values, result),
         expands_variables=expands_variables,
         template_variables={},
         environment_variables={},
@@ -111,7 +120,7 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
             shell.consume_setting_text("shell_argument") or "-c",
         ),
         template_variables=_read_template_vars(top),
-        environment_variables=consume_environment_variables(top, "environment", {}),
+        environment_variables=consume_environment_variables(top),
     )
     result.name = top.consume_resolved_value("name", str, "")
     processes = top.consume_section("processes")
@@ -211,17 +220,21 @@ def _translate_variables(
 ) -> None:
     """Set an agent's variables, from the weakest source: .env, the project's, `env_file`, and the process's own."""
     has_dotenv = not settings.consume_resolved_value("is_dotenv_disabled", quantities.parse_boolean, default=False)
-    files = [str(Path(project.start.path, ".env"))] if has_dotenv and project.dotenv_values else []
+    files = [str(Path(project.start.path, ".env"))] if has_dotenv and project.dotenv.values else []
+    inherited = project.dotenv.values.keys() - project.environment_variables.keys() if files else set()
     agent.environment_variables |= project.environment_variables
     if own := settings.consume_setting_text("env_file"):
         files.append(file := resolve_path_in_directory(str(agent.get_key_value("workingDirectory")), own))
         if not has_placeholders(file) and os.access(file, os.R_OK):
             for name in read_variable_file(result.sources, Path(file), EnvFileFormat.COMPOSE):
                 agent.environment_variables.pop(name, None)
+                inherited.discard(name)
     if files:
         items = tuple(EnvFileItem(file, EnvFileFormat.COMPOSE) for file in files)
         agent.set_key("envFile", items, settings.find_origin("env_file"))
-    agent.environment_variables |= consume_environment_variables(settings, "environment", {})
+    agent.environment_variables |= consume_environment_variables(
+        settings, inherited=inherited if project.expands_variables else ()
+    )
 
 
 def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Mapping[str, str] | None) -> list[str]:
@@ -236,7 +249,7 @@ def _read_command(settings: SourceSettings, project: _ProjectSettings, names: Ma
                 # Within single quotes the shell would replace nothing.
                 is_quoted = re.search(r"'[^']*(?<!\$)\$\{[^']*'", text) and "'" not in re.sub("'[^']*'", "", text)
                 text = (
-                    interpolate_variables(text, project.dotenv_values, only_braces=True)
+                    interpolate_variables(project.dotenv, text, node.origin, only_braces=True)
                     if is_quoted
                     else text.replace("$$", "$")
                 )
@@ -326,7 +339,9 @@ def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings, shutdow
     if availability.consume_setting_text("restart") == "exit_on_failure":
         availability.add_warning("restart", "a failure of this program does not stop the cluster")
     shutdown.translate_setting_to_agent_key("signal", "stopSignal", quantities.parse_signal_name)
-    shutdown.translate_setting_to_agent_key("timeout_seconds", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
+    shutdown.translate_setting_to_agent_key(
+        "timeout_seconds", "maxShutdownTimeSeconds", lambda text: quantities.parse_integer(text) or 10, 10
+    )
     if shutdown.consume_resolved_value("parent_only", quantities.parse_boolean, default=False):
         agent.set_key("stopSignalTarget", "main", shutdown.find_origin("parent_only"))
     agent.set_normal_exit_codes(

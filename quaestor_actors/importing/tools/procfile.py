@@ -41,9 +41,12 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
         agent.set_key("workingDirectory", str(origin.file.parent))
         if variables:
             agent.set_key("envFile", str(env_file))
+        port = first_port + by_port.index(name) * _PORT_INCREMENT
         if name == "web" or re.search(r"\$\{?PORT\b", command):
-            agent.set_key("ports", first_port + by_port.index(name) * _PORT_INCREMENT)
+            agent.set_key("ports", port)
             agent.environment_variables["PORT"] = ImportedValue(PORT_PLACEHOLDER)
+        elif "PORT" in variables:
+            agent.environment_variables["PORT"] = ImportedValue(str(port))
         set_agent_command_keys(agent, convert_shell_command_to_argv(command), origin)
         agent.set_key("restart", "temporary" if name == _RELEASE_PROCESS else "permanent")
         agent.set_key("maxShutdownTimeSeconds", _SHUTDOWN_TIMEOUT_S)
@@ -53,7 +56,9 @@ def translate(files: Sequence[Path], result: ImportResult) -> None:
             agent.disable_autostart(origin, name)
     result.behaviour_differences += [
         "A process that ends is restarted, as on Heroku; foreman and honcho would end all others.",
-        "PORT is set for `web`, and for commands that name $PORT.",
+        "Each line has its own PORT."
+        if "PORT" in variables
+        else "PORT is set for `web`, and for commands that name $PORT.",
     ]
 
 

@@ -6,7 +6,7 @@ import glob
 import platform
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -174,8 +174,17 @@ def _parse_environment(text: str) -> dict[str, str]:
     return {name: value.strip("'\"") for name, value in zip(names, values, strict=True)}
 
 
-def _read_environment_variables(settings: SourceSettings) -> dict[str, ImportedValue]:
-    pairs = settings.consume_and_parse("environment", _parse_environment) or {}
+def _parse_shared_environment(origin: SourceLine, text: str) -> dict[str, str]:
+    """Parse the expanded `environment` of [supervisord], which supervisord expands a second time."""
+    if re.search(r"%(?!\()", text.replace("%%", "")):
+        raise ValueError("supervisord expands this setting twice; write %%%% for the sign %")
+    return _parse_environment(_expand_placeholders({}, text, origin))
+
+
+def _read_environment_variables(
+    settings: SourceSettings, parse: Callable[[str], dict[str, str]] = _parse_environment
+) -> dict[str, ImportedValue]:
+    pairs = settings.consume_and_parse("environment", parse) or {}
     return {name: ImportedValue(value, settings.find_origin("environment")) for name, value in pairs.items()}
 
 
@@ -185,7 +194,8 @@ def _to_env_placeholders(variables: Mapping[str, ImportedValue]) -> dict[str, ob
 
 def _read_supervisord_section(node: SettingNode, start: StartDirectory, result: ImportResult) -> _SupervisordDefaults:
     settings = SourceSettings(node, result, expand=partial(_expand_placeholders, {}))
-    daemon = _SupervisordDefaults(start, variables=_read_environment_variables(settings))
+    parse = partial(_parse_shared_environment, settings.locate_setting("environment"))
+    daemon = _SupervisordDefaults(start, variables=_read_environment_variables(settings, parse))
     if settings.consume_resolved_value("nodaemon", quantities.parse_boolean, default=False):
         for name in ("directory", "umask"):
             settings.add_warning(name, "supervisord ignores it with nodaemon=true")
@@ -267,6 +277,12 @@ def _translate_startup_settings(agent: ImportedAgent, settings: SourceSettings, 
         set_agent_command_keys(agent, words, settings.find_origin("command"))
     if user := settings.consume_setting_text("user"):
         agent.set_key("user", user, settings.find_origin("user"))
+        if changed := [name for name in ("HOME", "USER", "LOGNAME") if name not in agent.environment_variables]:
+            settings.add_warning(
+                "user",
+                f"the program gets this user's {', '.join(changed)}, where supervisord passes on its own; set "
+                "environmentVariables if the program's files are in the other home",
+            )
     if daemon.umask:
         agent.config_keys["umask"] = daemon.umask
     settings.translate_setting_to_agent_key("umask", "umask", quantities.parse_umask)
@@ -287,7 +303,10 @@ def _translate_lifecycle(agent: ImportedAgent, settings: SourceSettings) -> None
     settings.translate_setting_to_agent_key("autorestart", "restart", _parse_autorestart, "transient")
     settings.translate_setting_to_agent_key("startsecs", "stableSeconds", quantities.parse_integer, 1)
     settings.translate_setting_to_agent_key("stopsignal", "stopSignal", quantities.parse_signal_name)
-    settings.translate_setting_to_agent_key("stopwaitsecs", "maxShutdownTimeSeconds", quantities.parse_integer, 10)
+    # With 0, quaestor would send only SIGKILL. supervisord sends the stop signal, and kills within a second.
+    settings.translate_setting_to_agent_key(
+        "stopwaitsecs", "maxShutdownTimeSeconds", lambda text: quantities.parse_integer(text) or 1, 10
+    )
     codes = settings.consume_resolved_value(
         "exitcodes", lambda text: [quantities.parse_exit_code(code.strip()) for code in text.split(",")], [0]
     )

@@ -13,7 +13,7 @@ from typing import Final
 from quaestor_actors.config.keys.value_rules import RLIMIT_NAMES
 from quaestor_actors.core.spec import UNLIMITED
 from quaestor_actors.importing import quantities
-from quaestor_actors.importing.agents import ImportedAgent, ImportedDependency, ImportResult
+from quaestor_actors.importing.agents import LONGEST_SECONDS, ImportedAgent, ImportedDependency, ImportResult
 from quaestor_actors.importing.limits import set_rlimit
 from quaestor_actors.importing.references import UntranslatableSettingError
 from quaestor_actors.importing.schedules import convert_interval_to_cron, convert_on_calendar_to_schedule
@@ -34,11 +34,6 @@ _RESTART_TYPES: Final = {
     **dict.fromkeys(("on-failure", "on-abnormal", "on-abort", "on-watchdog"), "transient"),
 }
 _DEPENDENCY_SETTINGS: Final = ("After", "Before", "Requires", "Wants")
-_INFINITY_SECONDS: Final = 2_000_000.0
-"""The number of seconds that replaces systemd's `infinity`.
-
-Our configuration keys accept no larger value.
-"""
 _DEFAULT_TIMEOUT_S: Final = 90
 _NOTIFY_TYPES: Final = frozenset({"notify", "notify-reload"})
 _SIGNAL_TARGETS: Final = {"control-group": "group", "mixed": "main", "process": "main", "none": "main"}
@@ -65,7 +60,7 @@ _UNSUPPORTED_SETTING_REASONS: Final = {
     "ExecStartPost ExecStopPost ExecCondition": "this command does not run; chain it to the member's own",
     "ExecStop": "does not run, because the member has ended before anybody stops it",
     "Protect* Private* Restrict* NoNew* SystemCall* Capab* Ambient* ReadOnly* ReadWrite* Inaccessible* Lock* "
-    "MemoryDeny* Device* IPAddress* BindPaths BindReadOnlyPaths Root* Dynamic* RemoveIPC ProcSubset SecureBits "
+    "MemoryDeny* Device* IPAddress* BindPaths BindReadOnlyPaths Root* RemoveIPC ProcSubset SecureBits "
     "NoExec* ExecPaths Temporary* SocketBind* AppArmor* SELinux* *NamespacePath": "members run WITHOUT "
     "this sandbox and these capabilities; the cluster's own unit can have them for all",
     "Group SupplementaryGroups": "a member gets the groups of its user, and may lack access to this group's files",
@@ -189,13 +184,18 @@ def _translate_user_and_directory(agent: ImportedAgent, service: SourceSettings,
             "directory named system",
         )
     user = service.consume_setting_text("User")
+    if service.consume_resolved_value("DynamicUser", quantities.parse_boolean, default=False):
+        reason = "quaestor creates no user, and members run WITHOUT the sandbox"
+        service.add_warning("DynamicUser", reason if user else f"{reason}; it got `user: nobody`, so give it its own")
+        agent.set_key("user", "nobody", service.find_origin("DynamicUser"))
     if user:
         agent.set_key("user", user, service.find_origin("User"))
-    directory = (service.consume_setting_text("WorkingDirectory") or ("~" if unit.is_user_unit else "/")).removeprefix(
-        "-"
-    )
-    if directory == "~":
-        directory = os.path.expanduser(f"~{user or ('' if unit.is_user_unit else 'root')}")  # noqa: PTH111 - never raises
+    text = service.consume_setting_text("WorkingDirectory") or ("~" if unit.is_user_unit else "/")
+    home = os.path.expanduser(f"~{user or ('' if unit.is_user_unit else 'root')}")  # noqa: PTH111 - never raises
+    directory = home if text.removeprefix("-") == "~" else text.removeprefix("-")
+    if text.startswith("-") and not os.path.isdir(directory):  # noqa: PTH112 - Path's raises in a closed directory
+        directory = "/"
+        service.add_warning("WorkingDirectory", "is optional, and missing on this machine, so it became /")
     agent.set_key("workingDirectory", directory, service.find_origin("WorkingDirectory"))
     service.translate_setting_to_agent_key(
         "UMask", "umask", quantities.parse_umask, None if unit.is_user_unit else "022"
@@ -240,7 +240,7 @@ def _parse_rlimit(limit: str, text: str) -> int:
 
 def _parse_timeout(text: str) -> float:
     """Parse a systemd timeout to seconds, where 0 and `infinity` both mean no timeout."""
-    return (0 if text == "infinity" else quantities.parse_duration_s(text)) or _INFINITY_SECONDS
+    return (0 if text == "infinity" else quantities.parse_duration_s(text)) or LONGEST_SECONDS
 
 
 def _translate_restarts(agent: ImportedAgent, service: SourceSettings, unit_settings: SourceSettings) -> None:
@@ -311,9 +311,7 @@ def _translate_notifications(agent: ImportedAgent, service: SourceSettings) -> N
     agent.set_key("maxSurge", 0)
     service.translate_setting_to_agent_key("TimeoutSec", "startupWaitSeconds", _parse_timeout, _DEFAULT_TIMEOUT_S)
     service.translate_setting_to_agent_key("TimeoutStartSec", "startupWaitSeconds", _parse_timeout)
-    if (
-        seconds := service.consume_resolved_value("WatchdogSec", _parse_timeout, _INFINITY_SECONDS)
-    ) < _INFINITY_SECONDS:
+    if (seconds := service.consume_resolved_value("WatchdogSec", _parse_timeout, LONGEST_SECONDS)) != LONGEST_SECONDS:
         agent.set_key("watchdogSeconds", seconds, service.find_origin("WatchdogSec"))
     service.mark_settings_as_used("NotifyAccess")
     if "notify-reload" in service.consume_resolved_value("Type", str, ""):
@@ -342,7 +340,7 @@ def _translate_timer(agent: ImportedAgent, service: SourceSettings, timer: Syste
     if settings.consume_resolved_value("Persistent", quantities.parse_boolean, default=False) and schedules:
         agent.set_key("missedRuns", "catch_up", settings.find_origin("Persistent"))
     for name in ("TimeoutSec", "TimeoutStartSec") if is_oneshot else ("RuntimeMaxSec",):
-        if (seconds := service.consume_resolved_value(name, _parse_timeout, _INFINITY_SECONDS)) < _INFINITY_SECONDS:
+        if (seconds := service.consume_resolved_value(name, _parse_timeout, LONGEST_SECONDS)) != LONGEST_SECONDS:
             agent.set_key("maxRunSeconds", seconds, service.find_origin(name))
     unit_settings = SourceSettings(timer.get_section("Unit"), agent)
     unit_settings.mark_settings_as_used("Description")

@@ -52,19 +52,19 @@ def test_anchors_extends_includes_and_the_override_add_up() -> None:
                   web:
                     <<: *usual
                     command: web $$HOME ${PORT:-80}
-                    environment: [A=1, B=1, KEY, INHERITED]
+                    environment: [A=1, B=1, ZONE, INHERITED]
                     depends_on: {db: {condition: service_healthy}}
                     ulimits: {nofile: {soft: 100, hard: 200}}
                   worker: {extends: web, command: [work], deploy: {replicas: 3}, environment: {B: 3}}
                 """,
             "db.yml": "services: {db: {command: db, healthcheck: {test: ready, interval: 2s, start_period: 1m}}}",
             "compose.override.yaml": "services: {web: {environment: {B: 2}, restart: !reset null}}",
-            ".env": "FIRST=k\nKEY=${FIRST}2\n",
+            ".env": "FIRST=k\nZONE=${FIRST}2\n",
         }
     )
     assert result.command("web") == ["web", "$HOME", "{env:PORT:-80}"]
     assert result.keys("web", "restart", "maxShutdownTimeSeconds", "rlimits") == ["temporary", 90, {"nofile": 100}]
-    assert result.agents["web"]["environmentVariables"] == {"A": "1", "B": "2", "KEY": "{env:KEY:-k2}"}
+    assert result.agents["web"]["environmentVariables"] == {"A": "1", "B": "2", "ZONE": "{env:ZONE:-k2}"}
     assert result.keys("worker", "restart", "processCount", "dependsOn") == ["permanent", 3, {"db": "serving"}]
     assert result.keys("db", "probe", "probeCommand", "startupWaitSeconds") == ["exec", "ready", 66]
 

@@ -52,12 +52,12 @@ def test_paths_and_variables_are_followed(folder: Path) -> None:
                 require('dotenv').config({path: join(__dirname, 'own.env')});
                 module.exports = {apps: [{
                   name: 'a', script: join(__dirname, 'bin', 'a.py'), interpreter: 'venv/bin/python', cwd: '../work',
-                  env: {...process.env, PORT: process.env.A_PORT || 3000, KEY: process.env.KEY, B: process.env.KEY,
+                  env: {...process.env, PORT: process.env.A_PORT || 3000, ZONE: process.env.ZONE, B: process.env.ZONE,
                         ON: true, TEXT: 'a\tb\u00e4\ud83d\ude00'},
                   env_live: {ON: false},
                 }]};
                 """,
-            "app/own.env": "KEY=k\n",
+            "app/own.env": "ZONE=k\n",
             "work/.keep": "",
         },
         profile="live",
@@ -66,7 +66,7 @@ def test_paths_and_variables_are_followed(folder: Path) -> None:
     assert result.keys("a", "workingDirectory", "envFile") == ["./work", "./app/own.env"]
     assert result.agents["a"]["environmentVariables"] == {
         "PORT": "{env:A_PORT:-3000}",
-        "B": "{env:KEY:-k}",
+        "B": "{env:ZONE:-k}",
         "ON": "false",
         "TEXT": "a\tb\u00e4\U0001f600",
         "NODE_APP_INSTANCE": "0",

@@ -57,21 +57,21 @@ def test_variables_templates_replicas_and_the_override() -> None:
                 environment: [A=1, B=1]
                 processes:
                   w:
-                    command: work {{.KIND}} {{.PC_REPLICA_NUM}} ${TOKEN} $$B
+                    command: work {{.KIND}} {{.PC_REPLICA_NUM}} ${PLACE} $$B
                     replicas: 2
-                    environment: ["C=${TOKEN}-${OTHER:-x}", "D=${OTHER%x}"]
-                  quoted: {extends: w, replicas: 1, command: "echo '${TOKEN}' $HOME"}
+                    environment: ["C=${PLACE}-${OTHER:-x}", "D=${OTHER%x}"]
+                  quoted: {extends: w, replicas: 1, command: "echo '${PLACE}' $HOME"}
                 """,
             "process-compose.override.yml": "processes: {w: {environment: [B=2]}}",
-            ".env": "TOKEN=t\n",
+            ".env": "PLACE=t\n",
         }
     )
-    assert result.command("w") == ["bash", "-c", "exec work fast {MemberValue} ${TOKEN} $B"]
-    assert result.command("quoted") == ["bash", "-c", "exec echo '{env:TOKEN:-t}' $HOME"]
+    assert result.command("w") == ["bash", "-c", "exec work fast {MemberValue} ${PLACE} $B"]
+    assert result.command("quoted") == ["bash", "-c", "exec echo '{env:PLACE:-t}' $HOME"]
     variables = {
         "A": "1",
         "B": "2",
-        "C": "{env:TOKEN:-t}-{env:OTHER:-x}",
+        "C": "{env:PLACE:-t}-{env:OTHER:-x}",
     }
     variables |= {"PC_PROC_NAME": "w", "PC_REPLICA_NUM": "{MemberValue}"}
     assert result.keys("w", "environmentVariables", "envFile") == [variables, [{"path": "./.env", "format": "compose"}]]

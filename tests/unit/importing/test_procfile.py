@@ -27,6 +27,7 @@ def test_ports_release_and_dotenv() -> None:
     result = translated({"Procfile": "admin: a $PORT\nrelease: migrate\nweb: w\nworker: x\n", ".env": "PORT=3000\n"})
     assert [result.agents[name].get("ports") for name in ("web", "admin", "worker")] == [3000, 3100, None]
     assert result.keys("web", "environmentVariables", "envFile") == [{"PORT": "{Port}"}, "./.env"]
+    assert result.keys("worker", "environmentVariables") == [{"PORT": "3200"}]
     assert result.keys("worker", "dependsOn", "restart") == [{"release": "completed"}, "permanent"]
     assert result.keys("release", "dependsOn", "restart") == [None, "temporary"]
 

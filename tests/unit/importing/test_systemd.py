@@ -182,14 +182,16 @@ def test_an_instance_is_named_like_a_file_and_has_limits() -> None:
         ("Saturday 5/6:00", "0 5-23/6 * * 6"),
         ("*:*:0/20", "*/20 * * * * *"),
         ("*-01,07-01", "0 0 1 1,7 *"),
+        ("*-*~01", "0 0 L * *"),
+        ("Mon *-*-08..14 03:00", "0 3 * * 1#2"),
     ],
 )
 def test_a_calendar_becomes_cron(calendar: str, schedule: str) -> None:
     assert convert_on_calendar_to_schedule(calendar) == (schedule, "")
 
 
-@pytest.mark.parametrize("calendar", ["Mon *-*-01..07 03:00", "*:*:30.5", "2030-01-01", "*-*~01", "often"])
-def test_a_calendar_that_cron_cannot_say_is_not_approximated(calendar: str) -> None:
+@pytest.mark.parametrize("calendar", ["Mon *-*-02..08 03:00", "*:*:30.5", "2030-01-01", "*-*~02", "often"])
+def test_a_calendar_without_a_known_expression_is_not_approximated(calendar: str) -> None:
     with pytest.raises(UntranslatableSettingError):
         convert_on_calendar_to_schedule(calendar)
 
