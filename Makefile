@@ -39,7 +39,8 @@ test: $(TEST_READY) $(GRPCURL)  ## Run the tests
 	PYTHONHASHSEED=0 $(BIN)/python -m $(PYTEST) -m "not long" $(TESTS)
 
 test-long: $(TEST_READY) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CLIENTS_READY) $(NODE_READY)  ## Run the slow tests, and all with the lowest versions
-	PYTHONHASHSEED=0 QUAESTOR_PROFILE=long $(BIN)/python -m $(PYTEST) -m "long or hypothesis"
+	PATH="$$PATH:$(abspath $(BIN)):$(abspath $(NODE_BIN))" PYTHONHASHSEED=0 QUAESTOR_PROFILE=long \
+	  $(BIN)/python -m $(PYTEST) -m "long or hypothesis"
 	$(MAKE) test-lowest
 
 test-latest: test-newest test-lowest

@@ -192,16 +192,22 @@ def find_orphans_by_runtime_directory(environ: Mapping[str, str], name: str | No
     }
 
 
-def find_all_orphans(environ: Mapping[str, str]) -> dict[str, dict[int, str]]:
-    """Return the orphaned members of all clusters; skip the slow search if no cluster has stopped."""
+def list_stopped_clusters(environ: Mapping[str, str], name: str | None) -> list[Path]:
+    """Return the runtime directories of this user's clusters that do not run, but still have state files."""
     # A cluster may have a file for each of hundreds of agents.
     directories = {
         file.parents[1] for place in _list_base_directories(environ) for file in place.glob("*/agents/*.json")
     }
-    has_ended = any(
-        is_cluster_directory_readable(directory) and not is_cluster_alive(directory) for directory in directories
+    return sorted(
+        each
+        for each in directories
+        if name in {None, each.name} and is_cluster_directory_readable(each) and not is_cluster_alive(each)
     )
-    return find_orphans(environ, None) if has_ended else {}
+
+
+def find_all_orphans(environ: Mapping[str, str]) -> dict[str, dict[int, str]]:
+    """Return the orphaned members of all clusters; skip the slow search if no cluster has stopped."""
+    return find_orphans(environ, None) if list_stopped_clusters(environ, None) else {}
 
 
 def _list_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
@@ -217,12 +223,12 @@ def find_orphans_under(base: Path) -> dict[str, dict[int, str]]:
     Clusters and members are sorted by name.
     """
     # Not needed to find a running cluster.
-    from quaestor_actors.adapters.members import environment_tags  # noqa: PLC0415 - see above
+    from quaestor_actors.adapters.members.unsupervised import find_members_below  # noqa: PLC0415 - see above
     from quaestor_actors.core.hosts.selector import build_member_sort_key  # noqa: PLC0415 - see above
     from quaestor_actors.core.member.process_tags import parse_agent_and_member  # noqa: PLC0415 - see above
 
     found: dict[str, dict[int, str]] = {}
-    for process, tag in environment_tags.find_tagged_members(f"{base}/").items():
+    for process, tag in find_members_below(base, "*/agents/*.json").items():
         cluster, _, of_member = tag.partition("/agents/")
         found.setdefault(cluster, {})[process.pid] = parse_agent_and_member(of_member)[1]
     return {

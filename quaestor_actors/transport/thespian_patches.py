@@ -8,6 +8,7 @@ Thespian's tracking of hosts, and this package's `__init__` keeps Thespian from 
 from __future__ import annotations
 
 import logging
+import resource
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
@@ -51,6 +52,7 @@ def apply_patches() -> None:
     _patch_retries()
     _patch_thespian_admin_logging()
     _patch_timeouts()
+    _patch_core_limit()
     # Thespian formats every message for its log each time that it sends or receives one, although the log is off.
     ReceiveEnvelope.identify = TransmitIntent.identify = _identify_message
     # Users look in ps for the project's name, and for what a process does.
@@ -109,6 +111,21 @@ def _patch_timeouts() -> None:
     systemBase.MAX_TELL_PERIOD = THESPIAN_OPERATION_TIMEOUT
     # Stock ends an actor after seven seconds, whether its last messages are accepted or not.
     systemCommon.MAX_SHUTDOWN_DRAIN_PERIOD = SHUTDOWN_DRAIN_TIMEOUT
+
+
+def _patch_core_limit() -> None:
+    # Stock sets the administrator's hard limit for core dumps to 0, too. No member could then have `rlimits: {core}`.
+    stock_start, set_limit = multiprocCommon.startAdmin, resource.setrlimit
+
+    def set_soft_limit_once(number: int, limits: tuple[int, int], /) -> None:
+        resource.setrlimit = set_limit
+        set_limit(number, (limits[0], resource.getrlimit(number)[1]))
+
+    def start_admin(*arguments: Any) -> None:
+        resource.setrlimit = set_soft_limit_once
+        stock_start(*arguments)
+
+    multiprocCommon.startAdmin = start_admin
 
 
 def _identify_message(self: Any) -> str:

@@ -8,8 +8,9 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
+from math import inf
 from pathlib import Path
 
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
@@ -62,9 +63,9 @@ class _Listener:
     """The socket, or None until the standby has sent it."""
     state: NotifiedState
     reported: tuple[Health | None, str]
-    reported_at: float = field(default=float("-inf"))
+    reported_at: float = -inf
     standby: socket.socket | None = None
-    connected_at: float = field(default=float("-inf"))
+    connected_at: float = -inf
 
 
 class MemberNotifications:
@@ -156,13 +157,14 @@ class MemberNotifications:
         launch = build_launch_spec(self._agent_specs.select_running_member_spec(member, group), number)
         # Of a process whose settings are lost, nobody knows whether it was told about a watchdog.
         watchdog_s = launch.watchdog_s if launch.fingerprint == member.fingerprint else 0.0
+        now = self._supervisor.env.clock()
         listener = self._listeners[tag] = _Listener(
             name=notify_socket.build_socket_name(tag),
             member_id=member.member_id,
             incarnation=member.incarnation,
             process=member.process,
             bound=None,
-            state=notifications.restore_notified_state(member, watchdog_s=watchdog_s, now=self._supervisor.env.clock()),
+            state=notifications.restore_notified_state(member, watchdog_s=watchdog_s, now=now),
             reported=(member.health, member.check),
         )
         if (bound := self._sockets_of_starts.pop(tag, None)) is not None:
@@ -203,11 +205,17 @@ class MemberNotifications:
             self._has_logged_standby_error = True
             return
         self._has_logged_standby_error = False
+        if listener.state.is_ready:
+            standby_connection.report_readiness(listener.standby)
         self._supervisor.watch(listener.standby.fileno(), partial(self._on_standby_answer, listener, listener.standby))
 
     def _on_standby_answer(self, listener: _Listener, connection: socket.socket) -> None:
-        if (bound := standby_connection.receive_socket(connection)) is not None:
+        bound, was_ready = standby_connection.receive_socket(connection)
+        if bound is not None:
             self._watch_socket(listener, bound)
+            if was_ready and not listener.state.is_ready:
+                # Its state file was lost, and it will not say so again.
+                self._apply_message(listener, "READY=1")
             return
         self._supervisor.unwatch(connection.fileno())
         connection.close()
@@ -233,11 +241,17 @@ class MemberNotifications:
         message = listener.bound and notify_socket.read_message(listener.bound, pid, should_remove=False)
         if not isinstance(message, str):
             return False
-        listener.state = notifications.apply_notification(listener.state, message, self._supervisor.env.clock())
-        self._report_if_changed(listener)
+        self._apply_message(listener, message)
         if listener.bound is not None:
             notify_socket.read_message(listener.bound, pid, should_remove=True)
         return True
+
+    def _apply_message(self, listener: _Listener, message: str) -> None:
+        was_ready = listener.state.is_ready
+        listener.state = notifications.apply_notification(listener.state, message, self._supervisor.env.clock())
+        if listener.state.is_ready and not was_ready and listener.standby is not None:
+            standby_connection.report_readiness(listener.standby)
+        self._report_if_changed(listener)
 
     def _judge_health(self, listener: _Listener) -> tuple[Health, str]:
         health, detail = notifications.judge_health(listener.state, self._supervisor.env.clock())

@@ -164,6 +164,20 @@ class OrphanCleaner:
                 self._processes.kill(each.watched)
         self._schedule_next_kill()
 
+    def kill_due_orphans_now(self) -> None:
+        """Kill all orphans whose end is due, because nobody will wait for them."""
+        pending_scans, self._pending_scans = self._pending_scans, {}
+        found = self._processes.list_orphans() if pending_scans else ()
+        for member_id, incarnation in pending_scans:
+            self._end_orphans_of_member(found, member_id, incarnation, signal.SIGKILL)
+        for each in self._orphans.values():
+            self._processes.kill(each.watched)
+
+    def has_orphans(self, members: Iterable[str]) -> bool:
+        """Return whether any of these members has left a process that still runs."""
+        found = self._supervisor.cache_result_during_message("orphans at the stop", self._processes.list_orphans)
+        return any(each.belongs_to(f"{self._agent_tag} {name}") for name in members for each in found)
+
     def release_all(self) -> None:
         """Stop watching all orphans."""
         for each in self._orphans.values():

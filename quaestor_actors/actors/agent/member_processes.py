@@ -40,7 +40,7 @@ from quaestor_actors.core.member.state import (
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import can_distinguish_processes
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.spec import AgentSpec, Slot
+from quaestor_actors.core.spec import AgentSpec, Slot, StopSpec
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.errors import SpawnError
 
@@ -423,13 +423,13 @@ class MemberProcesses:
             self._killed_members.add(member_id)
             self._env.processes.signal_group(watched, signal.SIGKILL)
 
-    def send_stop_signal(self, member_id: str, process: ProcessId) -> None:
+    def send_stop_signal(self, member_id: str, process: ProcessId, stop: StopSpec) -> None:
         """Send the stop signal to a member, if that process still lives."""
-        watched, number = self._processes.get(member_id), self._agent_specs.stop_signal
+        watched, number = self._processes.get(member_id), signal.Signals[stop.signal]
         if number is signal.SIGKILL:
             self.kill(member_id, process)
         elif watched is not None and watched.process == process:
-            self._env.processes.send_stop_signal(watched, number, self._spec.stop.signal_target)
+            self._env.processes.send_stop_signal(watched, number, stop.signal_target)
 
     def spawn_command(self, launch: LaunchSpec, member: SupervisedMember) -> WatchedProcess:
         """Start a command that belongs to a member's running process, and writes into its log.

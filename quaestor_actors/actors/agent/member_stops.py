@@ -16,6 +16,7 @@ from quaestor_actors.core.agent.stop_command import build_stop_command_launch
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import TerminateProcess, strip_successor_suffix
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.spec import StopSpec
 from quaestor_actors.errors import SpawnError
 
 
@@ -25,6 +26,7 @@ class _StopCommand:
 
     watched: WatchedProcess
     stop: TerminateProcess
+    settings: StopSpec
     has_member_ended: bool = False
 
 
@@ -49,21 +51,27 @@ class MemberStopper:
     def ask_to_exit(self, stop: TerminateProcess, group: AgentState) -> None:
         """Run the stop command for a member's process. Without one, or if it fails, send the stop signal.
 
-        The command is the newest one, so that a corrected command takes effect at once. It runs with the user,
-        directory and secrets of the process that it stops.
+        A process that a change replaces stops in the way of its own configuration, because the new one may describe
+        another program.
         """
-        text, member = self._agent_specs.plan.spec.stop.command, group.find_process(stop.member_id)
+        member = group.find_process(stop.member_id)
+        spec = (
+            self._agent_specs.plan.spec
+            if member is None
+            else self._agent_specs.select_running_member_spec(member, group)
+        )
         # A suspended process would not answer the command.
-        if not text or member is None or self._supervisor.env.processes.is_stopped(stop.process.pid):
-            self._processes.send_stop_signal(stop.member_id, stop.process)
+        if not spec.stop.command or member is None or self._supervisor.env.processes.is_stopped(stop.process.pid):
+            self._processes.send_stop_signal(stop.member_id, stop.process, spec.stop)
             return
-        spec = self._agent_specs.select_running_member_spec(member, group)
         number = MemberName.parse(strip_successor_suffix(stop.member_id)).number
-        launch = build_stop_command_launch(text, spec, number, port=member.port, pid=stop.process.pid)
+        launch = build_stop_command_launch(spec.stop.command, spec, number, port=member.port, pid=stop.process.pid)
         try:
-            command = _StopCommand(self._processes.spawn_command(launch, member), stop)
+            command = _StopCommand(self._processes.spawn_command(launch, member), stop, spec.stop)
         except SpawnError as error:
-            self._fall_back_on_signal(stop, f"cannot be run: {str(error).replace('executablePath', 'stopCommand')}")
+            self._fall_back_on_signal(
+                stop, spec.stop, f"cannot be run: {str(error).replace('executablePath', 'stopCommand')}"
+            )
             return
         self._commands.append(command)
         self._supervisor.watch(command.watched.pidfd, partial(self._on_command_ended, command))
@@ -90,17 +98,17 @@ class MemberStopper:
         self._supervisor.unwatch(command.watched.pidfd)
         ending = self._supervisor.env.processes.reap(command.watched)
         if not ending.normal and self._processes.is_running(command.stop.process):
-            self._fall_back_on_signal(command.stop, ending.reason)
+            self._fall_back_on_signal(command.stop, command.settings, ending.reason)
 
-    def _fall_back_on_signal(self, stop: TerminateProcess, failure: str) -> None:
+    def _fall_back_on_signal(self, stop: TerminateProcess, settings: StopSpec, failure: str) -> None:
         event = Event(
             at=self._event_recorder.now,
             kind=EventKind.MEMBER,
             subject=strip_successor_suffix(stop.member_id),
             before=None,
             after="stop command failed",
-            reason=f"{self._agent_specs.mask_secrets(failure)}; it gets {self._agent_specs.stop_signal.name} instead",
+            reason=f"{self._agent_specs.mask_secrets(failure)}; it gets {settings.signal} instead",
             pid=stop.process.pid,
         )
         self._event_recorder.write([event])
-        self._processes.send_stop_signal(stop.member_id, stop.process)
+        self._processes.send_stop_signal(stop.member_id, stop.process, settings)

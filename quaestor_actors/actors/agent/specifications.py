@@ -17,7 +17,7 @@ from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.agent import earlier_specs
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
-from quaestor_actors.core.agent.rules import build_registrations
+from quaestor_actors.core.agent.rules import build_registrations, must_end_before_other_settings_start
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
 from quaestor_actors.core.hosts.floating import build_spec_changed_event
 from quaestor_actors.core.location import Registration
@@ -36,8 +36,8 @@ class AgentSpecifications:
         """Store the first plan, and the cluster's runtime directory."""
         self.runtime_directory = runtime_directory
         self._earlier_specs: earlier_specs.StartSpecsByMember = {}
-        self._never_run_twice_launch_hashes: set[str] = set()
-        """The hashes of the launch settings of the members that were started with `neverRunTwice`."""
+        self._launch_hashes_without_successors: set[str] = set()
+        """The hashes of the launch settings of the members whose own settings allow no successor."""
         self._secret_values_to_mask: frozenset[str] = frozenset()
         """The secret values from `envFile` that are masked in the members' output.
 
@@ -83,23 +83,25 @@ class AgentSpecifications:
     def remember_spec_of_running_members(self, members: Mapping[str, SupervisedMember], spec: AgentSpec) -> None:
         """Remember the agent settings that the running members were started with, before they are replaced."""
         self._earlier_specs = earlier_specs.collect_start_settings_by_member(self._earlier_specs, members, spec)
-        self._never_run_twice_launch_hashes = {
-            members[name].fingerprint for name, (_, each) in self._earlier_specs.items() if each.never_run_twice
+        self._launch_hashes_without_successors = {
+            members[name].fingerprint
+            for name, (_, each) in self._earlier_specs.items()
+            if must_end_before_other_settings_start(each)
         }
 
     def choose_member_rules(self, group: AgentState) -> MemberRules:
-        """Return the rules for supervising the agent's members, without successors if `neverRunTwice` applies.
+        """Return the rules for supervising the agent's members, without successors if the old processes allow none.
 
-        It also applies during the change that removes `neverRunTwice`, because the old processes were started with it.
+        So `neverRunTwice` also applies during the change that removes it.
         """
         previous = self.plan.previous_spec
         old = (
-            (self._never_run_twice_launch_hashes - {*self._launch_settings_hashes.values()})
-            if self._never_run_twice_launch_hashes
+            (self._launch_hashes_without_successors - {*self._launch_settings_hashes.values()})
+            if self._launch_hashes_without_successors
             else ()
         )
         is_left = bool(old) and any(member.fingerprint in old for member in group.members.values())
-        is_alone = is_left or (previous is not None and previous.never_run_twice)
+        is_alone = is_left or (previous is not None and must_end_before_other_settings_start(previous))
         return replace(self.plan.member_rules, max_surge=0) if is_alone else self.plan.member_rules
 
     def build_reconfigured_event(self, *, by: str = "") -> AgentSpecChanged:

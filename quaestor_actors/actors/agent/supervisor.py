@@ -300,11 +300,16 @@ class AgentSupervisor(CarriedActor):
         else:
             self._agent_state = mark_agent_unsupervised(self._agent_state)
             self._state_recorder.save(self._agent_state)
+            self._orphan_cleaner.kill_due_orphans_now()
             self._finish_stop()
 
     def _finish_stop(self) -> None:
         self._probes.unwatch_all()
-        if are_all_members_stopped(self._agent_state):
+        group = self._agent_state
+        # Only the state file leads a later stop to the helpers that ended work has left.
+        if are_all_members_stopped(group) and (
+            group.phase is AgentPhase.STOPPING or not self._orphan_cleaner.has_orphans(group.members)
+        ):
             self._state_recorder.remove_state_file()
         self.send(self.parent, ActorStopped(identity=self.identity))
         self.end()

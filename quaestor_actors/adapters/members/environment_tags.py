@@ -190,13 +190,15 @@ def _read_rlimit_tag(pid: int) -> int:
     except ProcessLookupError:
         return _NO_RLIMIT_TAG
     except PermissionError:
-        # In a container even root may not ask about another user's process. Other users could not end it anyway.
-        return _read_rlimit_tag_from_file(pid) if os.geteuid() == 0 else _NO_RLIMIT_TAG
+        # It has another group, as ssh-agent does, or this is root in a container.
+        return _read_rlimit_tag_from_file(pid)
     return _NO_RLIMIT_TAG if limit == resource.RLIM_INFINITY else limit
 
 
 def _read_rlimit_tag_from_file(pid: int) -> int:
+    """Return the rlimit tag of a process that this user may end. Those of other processes do not matter."""
     try:
+        os.kill(pid, 0)
         found = _RLIMIT_TAG_PATTERN.search(proc_stat.read_whole_file(f"/proc/{pid}/limits"))
     except (FileNotFoundError, PermissionError, ProcessLookupError):
         return _NO_RLIMIT_TAG

@@ -5,8 +5,9 @@ someone must read it, or the program would block. The standby belongs to no acto
 
 A supervisor connects once for each process, and sends `PID START_TICKS NAME`, with the socket if it has that. If not,
 it gets the standby's copy. While the connection lasts, the supervisor reads the socket. Otherwise the standby does, and
-puts the newest line of each kind back for the next supervisor. A standby may be older than the supervisor, so this
-protocol must not change.
+puts the newest line of each kind back for the next supervisor. The supervisor also says when the process is ready, and
+the standby repeats that with its copy, in case the state file is lost. A standby may be older than the supervisor, so
+this protocol must not change.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from quaestor_actors.adapters.members.notify_socket import CREDENTIALS, read_mes
 from quaestor_actors.core.process_id import ProcessId
 
 MAX_REQUEST_BYTES = 256
+READY_PACKET = b"ready"
 _KEPT_NAMES = frozenset({"READY", "RELOADING", "STOPPING", "STATUS", "WATCHDOG"})
 
 
@@ -40,6 +42,7 @@ class _HeldSocket:
         self.bound = bound
         self.watched = watched
         self.supervisor: socket.socket | None = None
+        self.is_ready = False
         self.missed_lines: dict[str, str] = {}
         """The newest line of each kind that no supervisor has read, oldest first."""
 
@@ -99,12 +102,12 @@ class _Standby:
             return
         self._unwatch_reader(held)
         held.supervisor = connection
-        self._watch(connection, partial(self._take_over, held))
+        self._watch(connection, partial(self._read_from_supervisor, held, connection))
         held.put_missed_lines_back()
         if offered is None:
             # If that supervisor has died, too, its connection reports it next.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                socket.send_fds(connection, [b"socket"], [held.bound.fileno()])
+                socket.send_fds(connection, [READY_PACKET if held.is_ready else b"starting"], [held.bound.fileno()])
 
     def _find_or_hold_socket(self, request: str, offered: socket.socket | None) -> _HeldSocket | None:
         pid, ticks, name = request.split(" ", 2)
@@ -126,7 +129,11 @@ class _Standby:
             held.supervisor.close()
             held.supervisor = None
 
-    def _take_over(self, held: _HeldSocket) -> None:
+    def _read_from_supervisor(self, held: _HeldSocket, connection: socket.socket) -> None:
+        with contextlib.suppress(ConnectionResetError):
+            if packet := connection.recv(MAX_REQUEST_BYTES):
+                held.is_ready |= packet == READY_PACKET
+                return
         self._unwatch_reader(held)
         self._watch(held.bound, held.read)
 

@@ -7,10 +7,11 @@ import os
 import socket
 import subprocess
 from collections.abc import Callable
+from contextlib import suppress
 
 from quaestor_actors.adapters.members.launching import remove_uninheritable_variables
 from quaestor_actors.adapters.members.notify_socket import build_socket_name
-from quaestor_actors.adapters.members.notify_standby import MAX_REQUEST_BYTES, is_peer_this_user
+from quaestor_actors.adapters.members.notify_standby import MAX_REQUEST_BYTES, READY_PACKET, is_peer_this_user
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import running_code
 
@@ -71,14 +72,20 @@ def _start_standby(address: str, first_connection: socket.socket) -> int:
     return child.pid
 
 
-def receive_socket(connection: socket.socket) -> socket.socket | None:
-    """Return the socket that the standby has sent, or None if it has closed the connection."""
+def report_readiness(connection: socket.socket) -> None:
+    """Tell the standby that the process is ready. If the standby has ended, the connection reports that next."""
+    with suppress(BrokenPipeError, ConnectionResetError):
+        connection.send(READY_PACKET)
+
+
+def receive_socket(connection: socket.socket) -> tuple[socket.socket | None, bool]:
+    """Return the socket that the standby has sent, or None if it has hung up, and whether the process was ready."""
     try:
-        _, descriptors, _, _ = socket.recv_fds(connection, MAX_REQUEST_BYTES, 1)
+        answer, descriptors, _, _ = socket.recv_fds(connection, MAX_REQUEST_BYTES, 1)
     except ConnectionResetError:
-        return None
+        return None, False
     if not descriptors:
-        return None
+        return None, False
     received = socket.socket(fileno=descriptors[0])
     received.set_inheritable(False)
-    return received
+    return received, answer == READY_PACKET

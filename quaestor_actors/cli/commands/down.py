@@ -22,6 +22,7 @@ from quaestor_actors.core.states import (
     HostConnectionState,
 )
 from quaestor_actors.daemon.launcher.leftover_members import (
+    end_helpers_of_stopped_cluster,
     end_unsupervised_members,
     select_members_ending_with_cluster,
 )
@@ -30,7 +31,11 @@ from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import fetch_status_of_all_hosts, read_own_host_name
 from quaestor_actors.operations.waiting.shutdown import ClusterShutdown
-from quaestor_actors.transport.running_clusters import find_live_cluster, find_orphans_by_runtime_directory
+from quaestor_actors.transport.running_clusters import (
+    find_live_cluster,
+    find_orphans_by_runtime_directory,
+    list_stopped_clusters,
+)
 
 DELAY_BEFORE_SHOWING_PROGRESS_S = 1.0
 """The seconds before progress is shown. Most clusters stop within this time, so there is nothing to report."""
@@ -96,13 +101,15 @@ def _stop_cluster(name: str | None, wait: _ShutdownWaitProgress, *, with_members
         directory = find_live_cluster(os.environ, name)
     except NotRunningError:
         orphans = find_orphans_by_runtime_directory(os.environ, name) if with_members else {}
-        if not orphans:
+        stopped = list(orphans) or (list_stopped_clusters(os.environ, name) if with_members else [])
+        if not orphans and not (len(stopped) == 1 and _end_helpers(stopped[0])):
             raise
         if len(orphans) > 1:
             names = ", ".join(each.name for each in orphans)
             raise OperationError(f"several clusters have left members: {names}; name one with --cluster") from None
         for runtime_path, members in orphans.items():
             _stop_orphans(runtime_path, members, wait, force=force)
+            _end_helpers(runtime_path)
         return
     hints = _collect_hints_to_print_after_stop(directory)
 
@@ -131,6 +138,8 @@ def _stop_cluster(name: str | None, wait: _ShutdownWaitProgress, *, with_members
     due = members if with_members else select_members_ending_with_cluster(directory, members) if has_left else {}
     if due:
         _stop_orphans(directory, due, wait, force=force)
+    if with_members:
+        _end_helpers(directory)
     if running := {pid: member for pid, member in members.items() if pid not in due}:
         click.echo(f"quaestor: {describe_leftover_members(running, directory.name)}", err=True)
 
@@ -157,6 +166,12 @@ def _collect_hints_to_print_after_stop(directory: Path) -> list[str]:
                     f"only {here} has stopped; {format_name_list(others)} {keeps} running until `quaestor down` there"
                 )
     return found
+
+
+def _end_helpers(directory: Path) -> bool:
+    if has_ended := end_helpers_of_stopped_cluster(directory):
+        click.echo(f"down {directory.name}: ended the processes that its jobs and ended members had left")
+    return has_ended
 
 
 def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _ShutdownWaitProgress, *, force: bool) -> None:

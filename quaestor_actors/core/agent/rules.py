@@ -82,18 +82,24 @@ def explain_why_no_successors(agent: AgentSpec) -> str:
         (agent.floating is not None, "it floats"),
         (agent.recycling.max_surge == 0, "maxSurge is 0"),
         (is_default and agent.has_distinct_members, "each member has a value of its own"),
-        (is_default and not _can_stop_one_of_two_processes(agent), "its stopCommand might reach either process"),
+        (_might_stop_successor(agent), "its stopCommand might reach either process"),
         (is_default and agent.probe.kind is ProbeKind.NONE, "it has no health check"),
         (is_default and agent.restart.type is not RestartType.PERMANENT, f"its restart is {agent.restart.type.value}"),
     )
     return next((reason for holds, reason in reasons if holds), "")
 
 
-def _can_stop_one_of_two_processes(agent: AgentSpec) -> bool:
-    """Return whether a stop reaches only the old process, and not also its successor through a pid file or a port."""
+def must_end_before_other_settings_start(agent: AgentSpec) -> bool:
+    """Return whether a process with these settings can have no successor, whatever the successor's settings say."""
+    return agent.never_run_twice or _might_stop_successor(agent)
+
+
+def _might_stop_successor(agent: AgentSpec) -> bool:
+    """Return whether the stop command might reach a successor, through a pid file or a port."""
     command = agent.stop.command
     names_pid = has_placeholder(PID_PLACEHOLDER, [command]) or MAIN_PID_VARIABLE in command
-    return not command or names_pid or (not agent.ports and has_placeholder(PORT_PLACEHOLDER, [command]))
+    names_own_port = not agent.ports and has_placeholder(PORT_PLACEHOLDER, [command])
+    return bool(command) and agent.recycling.max_surge is None and not names_pid and not names_own_port
 
 
 def build_registrations(agent: AgentSpec, port: int, incarnation: int) -> tuple[Registration, ...]:

@@ -15,6 +15,7 @@ from quaestor_actors.core.keys.cluster import ClusterKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.core.states import (
@@ -282,11 +283,11 @@ def _plan_existing_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     before, after = compute_launch_fingerprints(old), compute_launch_fingerprints(new)
     # The count of a floating agent is part of `floating`.
     count = diff_specs(old, new, only={"process_count"} if new.floating is None else ())
-    ports, started_with = (
-        diff_specs(old, new, only={"ports"}),
-        diff_specs(old, new, only=LAUNCH_SPEC_FIELD_NAMES - {"ports"}),
-    )
-    settings = diff_specs(old, new, without=LAUNCH_SPEC_FIELD_NAMES | {"process_count"})
+    # A process gets its notify socket at its start.
+    old_socket, new_socket = ((each.probe.kind is ProbeKind.NOTIFY, each.probe.watchdog_s) for each in (old, new))
+    launch_fields = LAUNCH_SPEC_FIELD_NAMES | ({"probe"} if old_socket != new_socket else set())
+    ports, started_with = diff_specs(old, new, only={"ports"}), diff_specs(old, new, only=launch_fields - {"ports"})
+    settings = diff_specs(old, new, without=launch_fields | {"process_count"})
     replaced = [
         _build_action(
             name,

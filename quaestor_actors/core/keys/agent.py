@@ -371,8 +371,8 @@ class AgentKeys(SectionKeys):
     )
     drain_seconds: ConfigKey[Seconds] = ConfigKey(
         10.0,
-        "the longest wait for running requests before the stop signal. If you set it, a member without load reports "
-        "stays for all of that time after it has left discovery",
+        "the longest wait for running requests before the stop signal. If you set it, a member with `serviceNames` "
+        "and no load reports stays for all of that time after it has left discovery",
         fills={StopSpec: "drain_s"},
         only_for=AgentKind.SERVICE,
     )

@@ -75,6 +75,8 @@ KILL_RETRY_DELAY_S = 1.0
 
 Nothing else can be done about such a process.
 """
+FIRST_CHECK_AFTER_RESUME_S = 5.0
+"""The least time that a new supervisor gives a starting member to pass its health check."""
 RECYCLING_JITTER = 0.1
 """The fraction by which the recycling interval varies at random.
 
@@ -889,6 +891,10 @@ def _on_deadline_passed(
             return _send_stop_signal(member if member.is_load_unknown else late, now, rules)
         case MemberState.STOPPING:
             late = replace(member, state_deadline=None)
+            overdue = f"; did not end within {rules.shutdown_deadline_s:g} s"
+            if 0 < rules.shutdown_deadline_s <= now - member.since and member.is_restart_planned:
+                # The next process takes over the reason, and nothing else would tell of the kill.
+                late = replace(late, reason=member.reason.removesuffix(overdue) + overdue)
             return _kill_process(late, now)
         case MemberState.BACKING_OFF:
             reason = f"{member.cause}; restarted after failure {member.consecutive_failures} in a row"
@@ -936,6 +942,10 @@ def resume_member(
         return _enter_serving(member, member.reason, now, rules, random_draw)
     if member.state is MemberState.DRAINED:
         member = replace(member, idle_watched=True)
+    if member.state is MemberState.STARTING and member.state_deadline is not None:
+        # It may have become ready while nobody checked.
+        first_check_at = now + min(rules.startup_deadline_s, FIRST_CHECK_AFTER_RESUME_S)
+        member = replace(member, state_deadline=max(member.state_deadline, first_check_at))
     return member, _build_resume_effects(member, rules)
 
 

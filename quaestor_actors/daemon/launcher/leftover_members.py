@@ -17,7 +17,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.adapters.records.state_file import AgentStateFile
+from quaestor_actors.adapters.members.unsupervised import find_members_below, list_recorded_members
 from quaestor_actors.core.agent.stop_command import build_stop_command_launch
 from quaestor_actors.core.hosts.selector import build_member_sort_key
 from quaestor_actors.core.member.process_tags import parse_agent_and_member
@@ -111,7 +111,7 @@ def end_unsupervised_members(
             left.setdefault(records.get(member.agent, StopRecord()).rank, []).append(member)
     living: list[_LeftoverMember] = []
     has_commands = any(each.command for each in records.values())
-    tags = processes.find_tagged(f"{directory}/agents/") if has_commands else {}
+    tags = find_members_below(directory / "agents") if has_commands else {}
     for rank in sorted(left):
         due, commands = {}, {}
         for each in left[rank]:
@@ -125,7 +125,7 @@ def end_unsupervised_members(
                 _send_stop_signal(each, record)
             due[each] = time.monotonic() + (0.0 if at_once else record.within_s)
         living += _wait_and_kill_at_deadlines(due, commands, on_waiting)
-    _end_orphans(directory / "agents", {*members.values(), *_list_members_if_none_runs(directory)})
+    _end_orphans(directory / "agents", set(members.values()))
     if not living and not is_cluster_alive(directory):
         # With their supervisors' state files, the next cluster would take their ends for failures.
         for agent in {MemberName.parse(member).agent for member in members.values()}:
@@ -133,11 +133,12 @@ def end_unsupervised_members(
     return {each.watched_process.process.pid: each.name for each in living}
 
 
-def _list_members_if_none_runs(directory: Path) -> list[str]:
-    """Return all members of a cluster of which nothing runs. Jobs have no process, but may have left helpers."""
-    if is_cluster_alive(directory) or find_live_members(directory / "agents"):
-        return []
-    return [name for file in (directory / "agents").glob("*.json") for name in AgentStateFile(file).load().members]
+def end_helpers_of_stopped_cluster(directory: Path) -> bool:
+    """End what the jobs and other ended members of a cluster have left running, and return whether there was any."""
+    return not is_cluster_alive(directory) and _end_orphans(
+        directory / "agents",
+        set(list_recorded_members(directory / "agents")) - {*find_live_members(directory / "agents").values()},
+    )
 
 
 def _send_stop_signal(member: _LeftoverMember, record: StopRecord) -> None:
@@ -202,8 +203,9 @@ def _wait_and_kill_at_deadlines(
     return list(left)
 
 
-def _end_orphans(agents_directory: Path, members: Iterable[str]) -> None:
-    """End the orphaned processes that the given members had started, and those that these start meanwhile."""
+def _end_orphans(agents_directory: Path, members: Iterable[str]) -> bool:
+    """End the orphans of the given members, and what these start meanwhile. Return whether there were any."""
+    has_found = False
     tags = {name: f"{agents_directory}/{MemberName.parse(name).agent}.json {name}" for name in members}
     for number, timeout_s in ((signal.SIGTERM, ORPHAN_STOP_TIMEOUT_S), *[(signal.SIGKILL, WAIT_AFTER_SIGKILL_S)] * 2):
         orphans = [
@@ -213,20 +215,19 @@ def _end_orphans(agents_directory: Path, members: Iterable[str]) -> None:
             if each.belongs_to(tag) and (watched_process := processes.watch(each.process)) is not None
         ]
         if not orphans:
-            return
+            break
+        has_found = True
         for each in orphans:
             processes.kill(each.watched_process, number)
             processes.kill(each.watched_process, signal.SIGCONT)
         for each in _wait_for_exits(orphans, timeout_s):
             processes.forget(each.watched_process)
+    return has_found
 
 
 def find_live_members(agents_directory: Path) -> dict[int, str]:
     """Return the names of all live members of a cluster by pid, sorted by name."""
-    found = {
-        process: parse_agent_and_member(tag)[1]
-        for process, tag in processes.find_tagged(f"{agents_directory}/").items()
-    }
+    found = {process: parse_agent_and_member(tag)[1] for process, tag in find_members_below(agents_directory).items()}
     return {process.pid: name for process, name in sorted(found.items(), key=lambda one: build_member_sort_key(one[1]))}
 
 
@@ -236,7 +237,7 @@ def find_unconfigured_members(agents: Container[str], agents_directory: Path) ->
     The agent was removed from the configuration while no launcher ran.
     """
     found = {}
-    for process, tag in processes.find_tagged(f"{agents_directory}/").items():
+    for process, tag in find_members_below(agents_directory).items():
         agent, name = parse_agent_and_member(tag)
         if name and agent not in agents:
             found[name] = process.pid
@@ -256,7 +257,7 @@ class _LeftoverMember:
 def _watch_agent_members(agents: Container[str], agents_directory: Path) -> list[_LeftoverMember]:
     """Find the live members of the given agents, and open a pidfd on each."""
     found = []
-    for process, tag in processes.find_tagged(f"{agents_directory}/").items():
+    for process, tag in find_members_below(agents_directory).items():
         agent, name = parse_agent_and_member(tag)
         if agent in agents and (watched_process := processes.watch(process)) is not None:
             found.append(_LeftoverMember(name=name, watched_process=watched_process))

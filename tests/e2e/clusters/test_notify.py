@@ -107,6 +107,18 @@ def test__ready__while_no_cluster_runs__is_not_lost__and_blocks_nothing(app: App
 
 
 @pytest.mark.long
+def test__ready_member__whose_state_file_is_lost__is_adopted(app: App) -> None:
+    pid = app.launch()
+    app.send("READY=1")
+    app.wait_for("serving", "")
+    app.wait_for_standby()
+    app.cluster.stop()
+    shutil.rmtree(app.cluster.directory / "run")
+    app.cluster.launch()
+    assert app.wait_for("serving", "without an entry in the state file") == pid
+
+
+@pytest.mark.long
 def test__standby_and_supervisor__die_in_turn__the_connection_of_the_member_lasts(app: App) -> None:
     pid = app.launch()
     standby = app.wait_for_standby()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import resource
 import shutil
 from pathlib import Path
 
@@ -107,3 +108,24 @@ def test__stop_for_good__ends_hidden_children_of_all_incarnations_and_of_jobs(
     finally:
         for each in filter(is_alive, children):
             each.kill()
+
+
+@pytest.mark.long
+def test__down_with_members__without_a_cluster__finds_a_member_without_environment(cluster: Cluster) -> None:
+    cluster.write("- {agentType: App, executablePath: env, commandLineArguments: -i sleep 60, probe: none}")
+    cluster.launch()
+    member = psutil.Process(cluster.member("App/1")["pid"])
+    wait_until(lambda: member.name() == "sleep", what="its environment to be gone")
+    cluster.stop()
+    assert f"App/1 (pid {member.pid})" in cluster.output.splitlines()[-1]
+    assert cluster.run_process("down", "--members").returncode == 0
+    assert not is_alive(member)
+
+
+@pytest.mark.long
+@pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_CORE)[1] == 0, reason="this machine allows no core dumps")
+def test__members__keep_the_hard_limit_for_core_dumps(cluster: Cluster) -> None:
+    cluster.write("- {agentType: App, executablePath: sleep, commandLineArguments: '60', probe: none}")
+    cluster.launch()
+    limits = resource.prlimit(cluster.member("App/1")["pid"], resource.RLIMIT_CORE)
+    assert limits == (0, resource.getrlimit(resource.RLIMIT_CORE)[1])

@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 from support.simple_tree import SimpleTree, agent
+from support.tree_changes import TreeChanges
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import RestartType
-from quaestor_actors.core.spec import AgentSpec, RecyclingSpec, RestartSpec, StopSpec
+from quaestor_actors.core.spec import AgentSpec, RecyclingSpec, RestartSpec, ShutdownAction, StopSpec
 from quaestor_actors.testing.processes import FakeProcess
 
 Start = Callable[..., SimpleTree]
@@ -175,3 +176,30 @@ def test__member_with_its_own_value__never_runs_twice__nor_beside_its_orphans(
     tree.command(MemberCommand.RESTART_ROLLING, "App")
     tree.pass_time(6.0)
     assert (len(tree.spawned), twins) == (4, [])
+
+
+def test__cluster_stops__while_an_orphan_has_its_time__it_is_killed(start: Start) -> None:
+    tree = start(app(shutdown_action=ShutdownAction.NONE))
+    orphan = tree.processes.fork(tree.member("App/1"), leaves_group=True)
+    orphan.ignores.add(signal.SIGTERM)
+    tree.command(MemberCommand.STOP, "App")
+    tree.stop()
+    assert not orphan.is_alive
+
+
+def test__change_of_program_and_stop__the_old_process_stops_in_its_own_way(start: Start) -> None:
+    tree = start(app(stop=StopSpec(signal="SIGINT", deadline_s=2.0)))
+    old = tree.member("App/1")
+    old.ignores.add(signal.SIGINT)
+    TreeChanges(tree).begin(app(executable="/bin/other", stop=StopSpec(command="halt", deadline_s=2.0)))
+    tree.pass_time(3.0)
+    assert old.signals[:2] == [signal.SIGINT, signal.SIGKILL]
+    assert "did not end within 2 s" in tree.shown("App/1").reason
+
+
+def test__change_of_the_stop_alone__holds_for_the_running_process(start: Start) -> None:
+    tree = start(app())
+    main = tree.member("App/1")
+    tree.reload(replace(tree.spec, agents=(app(stop=StopSpec(signal="SIGINT")),)))
+    tree.command(MemberCommand.STOP, "App")
+    assert main.signals[0] is signal.SIGINT

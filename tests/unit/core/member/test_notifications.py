@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from quaestor_actors.core.member.lifecycle import resume_member
 from quaestor_actors.core.member.notifications import (
     NotifiedState,
     apply_notification,
     judge_health,
     restore_notified_state,
 )
-from quaestor_actors.core.member.state import Health, SupervisedMember
+from quaestor_actors.core.member.state import Health, MemberRules, SupervisedMember
+from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
 
 
@@ -63,3 +65,10 @@ def test__new_supervisor__knows_what_a_serving_member_has_said(last: str) -> Non
     health, detail = judge_health(hear("READY=1", last), 2)
     member = SupervisedMember(member_id="A/1", state=MemberState.SERVING, health=health, check=detail)
     assert judge_health(restore_notified_state(member, watchdog_s=5, now=100), 104) == (health, detail)
+
+
+def test__starting_member__whose_deadline_passed_without_a_supervisor__gets_time_for_its_ready() -> None:
+    process = ProcessId(pid=7, start_ticks=1)
+    member = SupervisedMember(member_id="A/1", state=MemberState.STARTING, process=process, state_deadline=8)
+    resumed, _ = resume_member(member, is_alive=True, now=100, rules=MemberRules(), random_draw=0.5)
+    assert resumed.state_deadline == 105
