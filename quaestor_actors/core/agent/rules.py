@@ -82,7 +82,7 @@ def explain_why_no_successors(agent: AgentSpec) -> str:
         (agent.floating is not None, "it floats"),
         (agent.recycling.max_surge == 0, "maxSurge is 0"),
         (is_default and agent.has_distinct_members, "each member has a value of its own"),
-        (_can_stop_successor_by_mistake(agent), "its stopCommand might reach either process"),
+        (_can_stop_command_reach_successor(agent), "its stopCommand might reach either process"),
         (is_default and agent.probe.kind is ProbeKind.NONE, "it has no health check"),
         (is_default and agent.restart.type is not RestartType.PERMANENT, f"its restart is {agent.restart.type.value}"),
     )
@@ -91,10 +91,10 @@ def explain_why_no_successors(agent: AgentSpec) -> str:
 
 def must_end_before_other_settings_start(agent: AgentSpec) -> bool:
     """Return whether a process with these settings can have no successor, whatever the successor's settings say."""
-    return agent.never_run_twice or _can_stop_successor_by_mistake(agent)
+    return agent.never_run_twice or _can_stop_command_reach_successor(agent)
 
 
-def _can_stop_successor_by_mistake(agent: AgentSpec) -> bool:
+def _can_stop_command_reach_successor(agent: AgentSpec) -> bool:
     """Return whether the stop command might reach a successor, through a pid file or a port."""
     command = agent.stop.command
     names_pid = has_placeholder(PID_PLACEHOLDER, [command]) or MAIN_PID_VARIABLE in command
