@@ -32,6 +32,7 @@ agents:
     probe: http
     serviceNames: [web]
     drainSeconds: 3
+    stopSignalTarget: main
     dependsOn: {Redis: serving, Migrate: completed}
 
   Worker:

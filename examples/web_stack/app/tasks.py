@@ -9,6 +9,9 @@ from shop import RELEASE, open_database, sign
 
 app = Celery(broker="redis://127.0.0.1:6380")
 
+# Without its key, a worker must fail at its start. Once it is ready, it takes real tasks.
+sign("")
+
 
 @app.task
 def write_receipt(order: int) -> None:
