@@ -27,8 +27,8 @@ ROOT = Path(__file__).parents[2]
 QUAESTOR = Path(sys.executable).with_name("quaestor")
 WORKER = ROOT / "examples" / "hello_world" / "worker.py"
 
-NEED_A_PROCESS = {"cluster", "load-balancer", "chaos", "registry"}
-"""Verbs that start processes or use gRPC on an event loop: two of them in one process may deadlock."""
+NEED_A_PROCESS = {"cluster", "load-balancer", "chaos", "registry", "apply", "plan", "check", "doctor"}
+"""Commands that fork, or use gRPC on an event loop. Beside the gRPC threads of other tests they may deadlock."""
 
 START_TIMEOUT_S = 60.0
 COMMAND_TIMEOUT_S = 100.0

@@ -284,7 +284,15 @@ def test__another_user__holds_nothing_of_the_terminal_of_root(shell: Tmux, clust
         relay = command.parents()[1]
         files = {each.name: str(each.readlink()) for each in Path(f"/proc/{command.pid}/fd").iterdir()}
         assert (command.username(), sorted(files)) == ("nobody", ["0", "1", "2"])
-        assert relay.terminal() not in {None, command.terminal(), *files.values()}
+        # psutil knows only the terminals that existed at its first call.
+        of_root, of_command = (
+            int(Path(f"/proc/{each.pid}/stat").read_text().rpartition(")")[2].split()[4]) for each in (relay, command)
+        )
+        assert of_root not in {
+            0,
+            of_command,
+            *(Path(f"/proc/{command.pid}/fd/{each}").stat().st_rdev for each in files),
+        }
         assert os.getsid(command.pid) != os.getsid(relay.pid)
         relay.send_signal(end)
         wait_until(lambda command=command: not is_alive(command), what="the command's end")
