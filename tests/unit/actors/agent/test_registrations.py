@@ -156,10 +156,10 @@ def test__change_of_a_running_cluster__leads_to_the_state_of_a_new_one(begin: Be
     tree = begin(SPEC)
     before = seen(tree)
     tree.reload(CHANGES[name])
-    tree.pass_time(60.0)
+    tree.pass_time(15.0)
     after = seen(tree)
     tree.reload(SPEC)
-    tree.pass_time(60.0)
+    tree.pass_time(15.0)
     assert seen(tree) == before, "and back"
     assert after == seen(begin(CHANGES[name]))
 
@@ -170,7 +170,7 @@ def test__supervisor_that_dies_after_the_change__leads_to_the_same_state(begin: 
     tree = begin(SPEC)
     tree.dies_after = ("agent/Worker", steps)
     tree.reload(CHANGES[name])
-    tree.pass_time(60.0)
+    tree.pass_time(15.0)
     after = seen(tree)
     assert after == seen(begin(CHANGES[name]))
 
