@@ -217,12 +217,21 @@ def enter(window: Tmux, line: str, expected: str = "") -> None:
         window.expect(lambda shown: shown.count(expected) > before, repr(expected))
 
 
+def kill_stopped_job(window: Tmux, pid_file: Path) -> None:
+    """Kill the shell's current job, and wait for the end of its process. bash does not always report that at once."""
+    enter(window, f"jobs -p %% > {pid_file}")
+    job = psutil.Process(int(wait_until(lambda: pid_file.exists() and pid_file.read_text(), what="the job's pid")))
+    enter(window, "kill %%")
+    wait_until(lambda: not is_alive(job), what="the end of the job")
+    enter(window, 'echo "next pro""mpt"', "next prompt")
+
+
 def wait_for_prompt(window: Tmux) -> None:
     window.expect(lambda shown: shown.rpartition("\n")[2] == "$", "the prompt")
 
 
 @AS_EACH_USER
-def test__terminal__keys_size_and_job_control_pass_through(shell: Tmux) -> None:
+def test__terminal__keys_size_and_job_control_pass_through(shell: Tmux, tmp_path: Path) -> None:
     enter(shell, "before=$(stty -g)")
     enter(shell, """x sh -c 'echo RE"AD"Y; while read a; do echo "got $a $(stty size)"; done'""", "READY")
     enter(shell, "one", "got one 40 100")
@@ -262,11 +271,11 @@ def test__terminal__keys_size_and_job_control_pass_through(shell: Tmux) -> None:
     enter(shell, "five", "late five")
     wait_for_prompt(shell)
     enter(shell, "x cat &", "Stopped")
-    enter(shell, "kill %%", "Terminated")
+    kill_stopped_job(shell, tmp_path / "first")
     enter(shell, """x sh -c 'echo RE"AD"Y; exec sleep 1000' | cat""", "READY")
     shell.press("C-z")
     wait_for_prompt(shell)
-    enter(shell, "kill %%", "Terminated")
+    kill_stopped_job(shell, tmp_path / "second")
     enter(shell, 'test "$before" = "$(stty -g)"; echo "same $?"', "same 0")
     assert "Traceback" not in shell.shown()
 
