@@ -23,6 +23,8 @@ HANDOVER_COMMANDS = frozenset(
     }
 )
 """The commands that can be delegated to a launcher, because they finish soon and never prompt."""
+HOSTS_SUBCOMMANDS = frozenset({"admit", "drain", "undrain", "rebalance", "remove", "rotate-cookie"})
+"""The subcommands of `hosts`. They run in their own process, because they take long, and may outlive the launcher."""
 COMMAND_ALIASES = frozenset({"describe", "ls", "ps", "tail"})
 """The aliases, such as `ps`, of the commands that can be delegated to a launcher."""
 _FOLLOW_OR_WATCH_OPTION_INITIALS = "fFwW"
@@ -69,6 +71,8 @@ def can_run_in_launcher(arguments: list[str]) -> bool:
     ):
         return False
     if any(_may_be_follow_or_watch_option(each) for each in arguments[1:]):
+        return False
+    if arguments[0] == "hosts" and not HOSTS_SUBCOMMANDS.isdisjoint(arguments):
         return False
     streams = ((sys.stdin, sys.__stdin__), (sys.stdout, sys.__stdout__), (sys.stderr, sys.__stderr__))
     if any(stream is None or stream is not usual for stream, usual in streams):

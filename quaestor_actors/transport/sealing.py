@@ -21,9 +21,11 @@ import os
 import struct
 import time
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import lru_cache
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -168,6 +170,11 @@ class _ReplayDetectionWindow:
         return True
 
 
+@lru_cache(maxsize=4)
+def _derive_cipher(cookie: bytes) -> AESGCM:
+    return AESGCM(HKDF(algorithm=SHA256(), length=32, salt=None, info=b"quaestor-actors frame key 1").derive(cookie))
+
+
 class FrameCipher:
     """Encrypts the frames that one endpoint sends, and decrypts and verifies those that it receives.
 
@@ -175,16 +182,19 @@ class FrameCipher:
     """
 
     def __init__(
-        self, cookie: bytes, clock: Callable[[], float] = _epoch_clock, *, clock_skew_s: float = CLOCK_SKEW_S
+        self,
+        cookie: bytes | Callable[[], Sequence[bytes]],
+        clock: Callable[[], float] = _epoch_clock,
+        *,
+        clock_skew_s: float = CLOCK_SKEW_S,
     ) -> None:
-        """Derive the encryption key from the cookie.
+        """Use a fixed cookie, or those that a function returns for each frame: the first seals, and all open.
 
         `clock` gives the timestamps of frames, in seconds since the epoch. Most senders' clocks agree on that time
 
         without any adjustment.
         """
-        key = HKDF(algorithm=SHA256(), length=32, salt=None, info=b"quaestor-actors frame key 1").derive(cookie)
-        self._cipher = AESGCM(key)
+        self._get_cookies = cookie if callable(cookie) else lambda: (cookie,)
         self._clock = clock
         self._max_clock_skew_s = clock_skew_s
         self._created_at = clock()
@@ -208,7 +218,8 @@ class FrameCipher:
             at = self._clock() + self._clock_offsets.get(destination, 0.0)
         head = _FRAME_HEADER.pack(kind, self._sender_id, self._frame_counter, at)
         nonce = os.urandom(NONCE_BYTES)
-        return b"".join((FRAME_FORMAT_VERSION, nonce, self._cipher.encrypt(nonce, head + payload, destination)))
+        cipher = _derive_cipher(self._get_cookies()[0])
+        return b"".join((FRAME_FORMAT_VERSION, nonce, cipher.encrypt(nonce, head + payload, destination)))
 
     def seal_answer(self, kind: FrameKind, opened: DecryptedFrame, destination: bytes) -> bytes:
         """Return a sealed ACK or NAK frame for the sender of a received frame."""
@@ -240,11 +251,7 @@ class FrameCipher:
         """
         if len(frame) < OVERHEAD_BYTES or frame[:1] != FRAME_FORMAT_VERSION:
             raise RejectedFrameError("it has another version")
-        nonce = frame[1 : 1 + NONCE_BYTES]
-        try:
-            plain = self._cipher.decrypt(nonce, frame[1 + NONCE_BYTES :], own_name)
-        except InvalidTag as error:
-            raise RejectedFrameError("it has another cookie or destination, or was altered") from error
+        plain = self._decrypt(frame, own_name)
         kind, sender, counter, sealed_at = _FRAME_HEADER.unpack_from(plain)
         if kind not in _FRAME_KINDS:
             raise RejectedFrameError("it has an unknown kind")
@@ -261,6 +268,12 @@ class FrameCipher:
             encrypted_at=sealed_at,
             is_duplicate=not self._record_frame_counter_if_new(sender, counter, now),
         )
+
+    def _decrypt(self, frame: bytes, own_name: bytes) -> bytes:
+        for cookie in self._get_cookies():
+            with suppress(InvalidTag):
+                return _derive_cipher(cookie).decrypt(frame[1 : 1 + NONCE_BYTES], frame[1 + NONCE_BYTES :], own_name)
+        raise RejectedFrameError("it has another cookie or destination, or was altered")
 
     def _record_frame_counter_if_new(self, sender: bytes, counter: int, now: float) -> bool:
         window = self._windows_by_sender.get(sender)

@@ -8,12 +8,14 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
+from typing import Any
 
 from thespian.system.utilis import thesplog_control
 
+from quaestor_actors.transport.access import SharedAccess, TransportAccess
 from quaestor_actors.transport.sealing import CLOCK_SKEW_S
 
 LOOPBACK = "127.0.0.1"
@@ -25,7 +27,7 @@ class NetworkInterface:
 
     address: str = LOOPBACK
     allowed_networks: tuple[IPv4Network | IPv6Network, ...] = ()
-    """The networks that may connect, or an empty tuple to allow all networks."""
+    """The networks that may connect at the start, or an empty tuple to allow all networks."""
     clock_skew_s: float = CLOCK_SKEW_S
     """The maximum difference between the clocks of different hosts, in seconds."""
 
@@ -34,7 +36,7 @@ class NetworkInterface:
 class TransportSettings:
     """The process-wide settings of the actor transport, as set by `configure_transport`."""
 
-    cookie: bytes
+    access: SharedAccess
     process_title: str
     log_path: Path | None
     pid_path: Path | None
@@ -42,6 +44,11 @@ class TransportSettings:
     """The pid of the launcher whose exit also ends the actor system, or None if that keeps running."""
     admin_startup_check: Callable[[], bool] | None
     interface: NetworkInterface
+
+    @property
+    def cookie(self) -> bytes:
+        """The cookie that seals frames at this moment."""
+        return self.access.read().cookies[0]
 
 
 _settings: TransportSettings | None = None
@@ -71,14 +78,15 @@ def configure_transport(
         interface: Where endpoints listen; None: on the loopback interface alone.
     """
     global _settings  # noqa: PLW0603 - see the module's docstring
+    interface = interface or NetworkInterface()
     _settings = TransportSettings(
-        cookie=cookie,
+        access=SharedAccess(TransportAccess(cookies=(cookie,), allowed_networks=interface.allowed_networks)),
         process_title=title,
         log_path=log_path,
         pid_path=pid_path,
         launcher_pid=None if outlives_launcher else os.getpid(),
         admin_startup_check=sign_in,
-        interface=interface or NetworkInterface(),
+        interface=interface,
     )
     # Thespian reads this variable before it inspects the routes to find "its" address.
     os.environ["THESPIAN_BASE_IPADDR"] = _settings.interface.address
@@ -98,3 +106,13 @@ def get_settings() -> TransportSettings:
     if _settings is None:
         raise RuntimeError("call configure() before the first endpoint opens")
     return _settings
+
+
+def get_access() -> TransportAccess:
+    """Return the current cookies, allowed networks and other hosts."""
+    return get_settings().access.read()
+
+
+def update_access(**fields: Any) -> None:
+    """Change fields of the `TransportAccess` in this process, and in all that were forked from it."""
+    get_settings().access.write(replace(get_access(), **fields))

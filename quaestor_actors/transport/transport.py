@@ -17,7 +17,7 @@ import time
 from collections import deque
 from contextlib import suppress
 from datetime import timedelta
-from ipaddress import ip_address
+from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Any
 
 from thespian.actors import ActorAddress
@@ -99,8 +99,8 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         own = settings.get_settings()
         if isinstance(kind, stock.TCPEndpoint):
             forked_process.set_up_process(own, is_admin=kind.args[1] is not None)
-        self._frame_cipher = FrameCipher(own.cookie, clock_skew_s=own.interface.clock_skew_s)
-        self._allowed_networks = own.interface.allowed_networks
+        self._frame_cipher = FrameCipher(lambda: own.access.read().cookies, clock_skew_s=own.interface.clock_skew_s)
+        self._access = own.access
         self._own_ip_address = own.interface.address
         self._rejection_logged_at = 0.0
         self._protocol_versions_by_endpoint: dict[bytes, int] = {}
@@ -116,6 +116,10 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         self.run_time = ExpirationTimer(None)
         super().__init__(kind, *args)
         self._own_endpoint_name = _format_endpoint_name(self.myAddress)
+
+    @property
+    def _allowed_networks(self) -> tuple[IPv4Network | IPv6Network, ...]:
+        return self._access.read().allowed_networks
 
     def external_transport_clone(self) -> SealedTCPTransport:
         """Return a new sealed endpoint for this process, where stock Thespian would return an unsealed one."""

@@ -26,6 +26,8 @@ from quaestor_actors.actors.messages.hosts import (
     HostsChanged,
     HostsReply,
     HostsRequest,
+    MaintenanceReply,
+    MaintenanceRequest,
     StartHosts,
 )
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest, merge_loads
@@ -62,13 +64,14 @@ EVENT_LOG_FILE_NAME = "hosts.events"
 
 _RequestForSeveralHosts = HostsRequest | FindActorOnOtherHosts | OffersRequest | LoadsRequest
 
-_REQUESTS_NEEDING_WIRE_VERSION_2 = {
-    ConfigurationRequest: "takes no configuration from other hosts; run `quaestor apply` there",
-    XdsClientsRequest: "serves no xDS",
-    ObservationRequest: "has no observer",
-    UsageRequest: "does not measure members",
-}
-"""The request types that hosts with wire protocol version 1 do not support, each with an explanation."""
+_FIRST_WIRE_VERSIONS = (
+    (ConfigurationRequest, 2, "takes no configuration from other hosts; run `quaestor apply` there"),
+    (XdsClientsRequest, 2, "serves no xDS"),
+    (ObservationRequest, 2, "has no observer"),
+    (UsageRequest, 2, "does not measure members"),
+    (MaintenanceRequest, 3, "is 0.2 or older, and cannot do this; upgrade it first"),
+)
+"""The request types that some hosts do not support: each with its first wire protocol version, and an explanation."""
 
 _FIRST_WIRE_VERSION_WITH_OFFERS = 3
 """The first wire protocol version in which a host answers an `OffersRequest`."""
@@ -142,6 +145,7 @@ class HostsActor(ProcessActor):
                 | ObservationReply()
                 | UsageReply()
                 | SignalReply()
+                | MaintenanceReply()
             ):
                 self._handle_answer(message)
             case StopActor():
@@ -266,7 +270,7 @@ class HostsActor(ProcessActor):
     def _send_to_hosts(self, request: _RequestForSeveralHosts, asks: dict[str, Any], reply_to: ActorAddress) -> None:
         self._last_request_number += 1
         roots = {self._own_host: self.parent} | self._host_membership.list_reachable_roots()
-        reached = [name for name in asks if name in roots and self._can_host_handle_request(name, asks[name])]
+        reached = [name for name in asks if name in roots and not self._explain_unsupported_request(name, asks[name])]
         begun = inquiry.begin_multi_host_request(reached, now=self.env.clock(), timeout_s=_choose_timeout(request))
         self._pending_requests[str(self._last_request_number)] = _PendingRequest(
             request=request, reply_to=reply_to, host_answers=begun
@@ -275,11 +279,9 @@ class HostsActor(ProcessActor):
             self.send(roots[name], replace(asks[name], request_id=_build_request_id(self._last_request_number, name)))
         self._reply_to_finished_requests()
 
-    def _can_host_handle_request(self, name: str, ask: Any) -> bool:
-        return (
-            type(ask) not in _REQUESTS_NEEDING_WIRE_VERSION_2
-            or self._host_membership.hosts[name].newest_wire_version > 1
-        )
+    def _explain_unsupported_request(self, name: str, ask: Any) -> str:
+        version = self._host_membership.hosts[name].newest_wire_version
+        return next((why for kind, first, why in _FIRST_WIRE_VERSIONS if isinstance(ask, kind) and version < first), "")
 
     def _handle_answer(self, answer: Any) -> None:
         number, _, name = answer.request_id.partition(" ")
@@ -380,8 +382,8 @@ class HostsActor(ProcessActor):
         return HostsReply(request_id=request.request_id, own=self._own_host, hosts=tuple(hosts), answers=others)
 
     def _explain_missing_answer(self, host: KnownHost, ask: Any, timeout_s: float) -> str:
-        if not self._can_host_handle_request(host.name, ask):
-            return f"its version of quaestor {_REQUESTS_NEEDING_WIRE_VERSION_2[type(ask)]}"
+        if why := self._explain_unsupported_request(host.name, ask):
+            return f"its version of quaestor {why}"
         is_starting = host.state is HostConnectionState.JOINED and host.root_address is None
         return "its root is being started" if is_starting else f"does not answer within {timeout_s:g} s"
 

@@ -72,11 +72,3 @@ class ForwardConfigurationRequest:
 
     request: ConfigurationRequest
     reply_to: ActorAddress
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ForwardConfigurationReply:
-    """The launcher's reply to a configuration request, which the root forwards to the operator."""
-
-    reply: ConfigurationReply
-    reply_to: ActorAddress

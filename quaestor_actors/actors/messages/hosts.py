@@ -70,8 +70,37 @@ class HostsReply(WireMessage):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class MaintenanceRequest(WireMessage):
+    """The base class of the requests about a host as a whole, which hosts of version 0.2 do not know."""
+
+    request_id: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LauncherRequest(MaintenanceRequest):
+    """The base class of the requests that a root forwards to its launcher."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MaintenanceReply(WireMessage):
+    """The base class of the replies to a `MaintenanceRequest`. A refusal may come as this class itself."""
+
+    request_id: str
+    refusal: str = ""
+    """The reason why the host has not done what was requested, or empty."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ForwardedReply:
+    """The launcher's reply to a request, which the root forwards to the requester."""
+
+    reply: Any
+    reply_to: ActorAddress
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ForwardedRequest:
-    """A request that the root forwards to the hosts actor or the observer, with the address for the reply."""
+    """A request that the root forwards to a child or to the launcher, with the address for the reply."""
 
     request: Any
     reply_to: ActorAddress

@@ -10,7 +10,7 @@ from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.reports.hosts import fetch_hosts_listing
 
 
-@click.command()
+@click.group(invoke_without_command=True, subcommand_metavar="[COMMAND]")
 @cluster_option
 @add_output_options
 def hosts(name: str | None, output: OutputOptions) -> None:
@@ -21,4 +21,9 @@ def hosts(name: str | None, output: OutputOptions) -> None:
 
     Example: quaestor hosts -w
     """
+    context = click.get_current_context()
+    if context.invoked_subcommand is not None:
+        # `--cluster` may also stand before the subcommand.
+        context.default_map = {context.invoked_subcommand: {"name": name}} if name else None
+        return
     output.print_or_watch_listing(lambda: fetch_hosts_listing(find_running_cluster(name)))

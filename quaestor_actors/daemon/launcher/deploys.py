@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, assert_never
 
 from quaestor_actors.actors.messages.configuration import (
     ConfigurationReply,
-    ForwardConfigurationReply,
     ForwardConfigurationRequest,
 )
+from quaestor_actors.actors.messages.hosts import ForwardedReply
 from quaestor_actors.actors.messages.launcher import (
     AgentScaled,
     ApplyClusterSpec,
@@ -338,7 +338,7 @@ class DeployManager(EventSource):
             number=0 if refusal or found is not None else self._latest_config_number,
             is_outdated=refusal == OUTDATED_PLAN_REASON,
         )
-        self._launcher_callbacks.send_to_root(ForwardConfigurationReply(reply=reply, reply_to=wanted.reply_to))
+        self._launcher_callbacks.send_to_root(ForwardedReply(reply=reply, reply_to=wanted.reply_to))
 
     def _report_refusal(self, reason: str) -> None:
         self._launcher_callbacks.record_refusal(reason)

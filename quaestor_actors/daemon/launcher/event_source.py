@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+
+from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceReply
 
 
 class EventSource:
@@ -26,6 +28,9 @@ class EventSource:
 
         Some or all of them may belong to other components.
         """
+
+    def handle_request(self, request: LauncherRequest, reply: Callable[[MaintenanceReply], None], /) -> None:
+        """Handle a request from any host, if it is for this component, and call `reply` now or later."""
 
     def tick(self) -> None:
         """Do this component's periodic work.

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 
+from quaestor_actors.actors.messages.hosts import ForwardedReply, ForwardedRequest, MaintenanceReply
 from quaestor_actors.actors.messages.launcher import AgentScaled, ClusterEnding, Ping, Pong, SpecReloaded, TreeChanged
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped
 from quaestor_actors.core.spec import ClusterSpec
@@ -187,5 +188,14 @@ class LauncherLoop:
                 self._callbacks.print_line(f"scaled by {message.scaled_by or 'hand'}")
                 self._callbacks.on_reload(message.after, message.plan)
                 self._service_manager.notify_reloaded(message.after)
+            case ForwardedRequest():
+                self._dispatch_request(message)
             case Pong():
                 self._service_manager.handle_event(RootMessageReceived())
+
+    def _dispatch_request(self, message: ForwardedRequest) -> None:
+        def reply(answer: MaintenanceReply) -> None:
+            self._tree_runner.send_to_root(ForwardedReply(reply=answer, reply_to=message.reply_to))
+
+        for source in self._event_sources:
+            source.handle_request(message.request, reply)

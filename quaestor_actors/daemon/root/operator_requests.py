@@ -17,7 +17,13 @@ from quaestor_actors.actors.messages.configuration import (
     ConfigurationRequest,
     ForwardConfigurationRequest,
 )
-from quaestor_actors.actors.messages.hosts import ForwardedRequest, HostsReply, HostsRequest
+from quaestor_actors.actors.messages.hosts import (
+    ForwardedRequest,
+    HostsReply,
+    HostsRequest,
+    LauncherRequest,
+    MaintenanceReply,
+)
 from quaestor_actors.actors.messages.launcher import ReloadRequested
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.member_settings import MemberSettingsReply, MemberSettingsRequest
@@ -111,8 +117,10 @@ class OperatorRequestRouter:
                 CommandRequest(request_id="", command=MemberCommand.RESTART, selectors=(ETCD_MEMBER_NAME,), by=by)
             )
 
-    def forward_to_launcher(self, request: ReloadRequest | ConfigurationRequest, sender: ActorAddress) -> None:
-        """Forward an operator's request to change the configuration to the launcher."""
+    def forward_to_launcher(
+        self, request: ReloadRequest | ConfigurationRequest | LauncherRequest, sender: ActorAddress
+    ) -> None:
+        """Forward an operator's request to the launcher."""
         if isinstance(request, ReloadRequest):
             # An earlier version sends fewer fields.
             fill_missing_fields(request)
@@ -125,11 +133,14 @@ class OperatorRequestRouter:
                 )
             )
             self._root_actor.send(sender, ReloadReply(request_id=request.request_id))
-        elif runtime_directory.find_launcher_pid(self._runtime_directory) is not None:
-            self._launcher.send(ForwardConfigurationRequest(request=request, reply_to=sender))
-        else:
+        elif runtime_directory.find_launcher_pid(self._runtime_directory) is None:
             refusal = "its launcher was killed, and reads nothing; start the cluster there again"
-            self._root_actor.send(sender, ConfigurationReply(request_id=request.request_id, refusal=refusal))
+            reply_type = MaintenanceReply if isinstance(request, LauncherRequest) else ConfigurationReply
+            self._root_actor.send(sender, reply_type(request_id=request.request_id, refusal=refusal))
+        elif isinstance(request, LauncherRequest):
+            self._launcher.send(ForwardedRequest(request=request, reply_to=sender))
+        else:
+            self._launcher.send(ForwardConfigurationRequest(request=request, reply_to=sender))
 
     def forward_to_registry(self, request: RegistryRequest, sender: ActorAddress) -> None:
         """Forward a request for the list of registrations to the registry."""

@@ -16,9 +16,9 @@ from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.balancer import BalancerChanged
-from quaestor_actors.actors.messages.configuration import ConfigurationRequest, ForwardConfigurationReply
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.coordinator import CoordinationReported
-from quaestor_actors.actors.messages.hosts import HostsChanged, HostsRequest
+from quaestor_actors.actors.messages.hosts import ForwardedReply, HostsChanged, HostsRequest, LauncherRequest
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
 from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, Ping, Pong, StartRoot, UpdateConfigurationView
 from quaestor_actors.actors.messages.loads import LoadsRequest
@@ -86,7 +86,7 @@ class RootSupervisor(ProcessActor):
                 self._reconfigurer.reload(message)
             case UpdateConfigurationView():
                 self._reconfigurer.publish_configuration(message.view)
-            case ForwardConfigurationReply():
+            case ForwardedReply():
                 self.send(message.reply_to, message.reply)
             case StopActor():
                 self._stop.stop_children("as commanded", force=message.force)
@@ -105,7 +105,7 @@ class RootSupervisor(ProcessActor):
                 self._signal_router.handle_request_or_reply(message, sender)
             case MemberSettingsRequest():
                 self.send(sender, self._operator_request_router.look_up_member_settings(message))
-            case ReloadRequest() | ConfigurationRequest():
+            case ReloadRequest() | ConfigurationRequest() | LauncherRequest():
                 self._operator_request_router.forward_to_launcher(message, sender)
             case RegistryRequest():
                 self._operator_request_router.forward_to_registry(message, sender)

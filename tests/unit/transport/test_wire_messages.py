@@ -30,6 +30,7 @@ from quaestor_actors.actors.messages import status as status_messages
 from quaestor_actors.actors.messages import user_actor as user_actor_messages
 from quaestor_actors.actors.messages import view
 from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.actors.messages.hosts import MaintenanceReply, MaintenanceRequest
 from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.core import wire_message
@@ -49,7 +50,14 @@ GOLDEN = Path(__file__).parent / "golden"
 RECORDED = GOLDEN / "wire-messages-1.txt"
 """Messages as hosts of version 1 send them, each with the values of `example`. They must never change."""
 
+WIRE_NAMES = {pkgutil.resolve_name(f"quaestor_actors.{place}"): name for name, (place, _) in wire.WIRE_CLASSES.items()}
+
 BETWEEN_HOSTS = (
+    *(
+        each
+        for each in WIRE_NAMES
+        if isinstance(each, type) and issubclass(each, MaintenanceRequest | MaintenanceReply)
+    ),
     status_messages.StatusRequest,
     status_messages.StatusReply,
     operator_messages.CommandRequest,
@@ -84,6 +92,7 @@ BETWEEN_HOSTS = (
 
 NAMES = {
     **vars(view),
+    **{each.__name__: each for each in WIRE_NAMES},
     **{each.__name__: each for each in (MemberCommand, OutputPosition, Event, ChangePlan, JobRun, Unscalable)},
     **{each.__name__: each for each in (ActorAvailability, ActorUnavailableReason, ActorAddress)},
 }
@@ -91,8 +100,6 @@ NAMES = {
 
 AT_HOME = {EventKind.PEERS}
 """Values that no host sends: only the peers daemon writes such events, into a log of its own."""
-
-WIRE_NAMES = {pkgutil.resolve_name(f"quaestor_actors.{place}"): name for name, (place, _) in wire.WIRE_CLASSES.items()}
 
 
 def hints(kind: type[WireMessage]) -> dict[str, Any]:

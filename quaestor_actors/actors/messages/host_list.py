@@ -1,0 +1,36 @@
+"""The messages that change the list of hosts on one host."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceReply
+
+if TYPE_CHECKING:
+    from quaestor_actors.core.changes.plan import ChangePlan
+    from quaestor_actors.core.hosts.list_edit import HostListEdit
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostListRequest(LauncherRequest):
+    """A request that a launcher make an edit in its files, and put that edit alone in force."""
+
+    edit: HostListEdit
+    by: str = ""
+    """The operator's name, with the host on which the command runs."""
+    only_plans: bool = False
+    """Whether this is a dry run, which changes nothing."""
+    own_name: str = ""
+    """The name of the receiver among the added hosts, if it had no list so far."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostListReply(MaintenanceReply):
+    """The result of a `HostListRequest`."""
+
+    written: tuple[str, ...] = ()
+    """The paths of the files that were written, or that a dry run would write."""
+    plan: ChangePlan | None = None
+    number: int = 0
+    """The number of the configuration with the edit in the host's history; 0 for a dry run."""
