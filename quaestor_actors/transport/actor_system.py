@@ -60,8 +60,10 @@ class AttachOnlySystemBase(SealedTCPBase):
         """Return True when the administrator answers, and raise if it is silent or rejects this process."""
         sending = self._tx_to_admin(QueryExists())
         for _ in range(ADMIN_ANSWER_TIMEOUT // ADMIN_POLL_INTERVAL):
-            answer = getattr(self._run_transport(ADMIN_POLL_INTERVAL), "message", None)
+            envelope = self._run_transport(ADMIN_POLL_INTERVAL)
+            answer = getattr(envelope, "message", None)
             if isinstance(answer, QueryAck) and not answer.inShutdown:
+                self.transport.enable_routing_if_offered(envelope.sender)
                 return True
             if answer is not None or sending.failed or self.transport.is_turned_away:
                 break

@@ -12,6 +12,7 @@ half-open connections, and lets actors outlive their parents. Changes that a sub
 from __future__ import annotations
 
 import logging
+import os
 import socket
 import time
 from collections import deque
@@ -27,6 +28,7 @@ from thespian.system.transport import TCPTransport as stock  # noqa: N813 - a mo
 
 from quaestor_actors.transport import forked_process, settings, thespian_patches, wire
 from quaestor_actors.transport.frames import FrameBuffer, MalformedFrameError, to_wire
+from quaestor_actors.transport.routed_transport import RoutedTCPTransport
 from quaestor_actors.transport.sealing import (
     AUTHENTICATION_TAG_BYTES,
     DecryptedFrame,
@@ -91,7 +93,7 @@ def _format_endpoint_name(address: ActorAddress) -> bytes:
     return f"{host}:{port}".encode()
 
 
-class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian has no type information
+class SealedTCPTransport(RoutedTCPTransport):
     """The TCP transport with sealed frames that the administrator, actors and client programs all use."""
 
     def __init__(self, kind: Any, *args: Any) -> None:
@@ -116,6 +118,8 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
         self.run_time = ExpirationTimer(None)
         super().__init__(kind, *args)
         self._own_endpoint_name = _format_endpoint_name(self.myAddress)
+        if self._allowed_networks:
+            self.enable_routing(os.geteuid())
 
     @property
     def _allowed_networks(self) -> tuple[IPv4Network | IPv6Network, ...]:
