@@ -28,6 +28,7 @@ from quaestor_actors.config.checks.member_values import check_member_placeholder
 from quaestor_actors.config.checks.open_etcd import warn_of_exposed_etcd
 from quaestor_actors.config.checks.ports import (
     PortClaim,
+    check_member_port_range,
     check_port_conflicts,
     check_port_count,
     list_port_claims,
@@ -227,7 +228,9 @@ def load_cluster(
         search_path=environ.get("PATH", os.defpath),
         report=report,
     )
-    _check_cluster_port_conflicts(agents, etcd, balancer, context, (*claims_of_metrics, *claims_of_api))
+    claims = _list_cluster_port_claims(agents, etcd, balancer, context, (*claims_of_metrics, *claims_of_api))
+    check_port_conflicts(claims, report=report, is_same_interface=may_be_same_interface)
+    check_member_port_range(claims, section, report)
     check_auto_shutdown(section, agents, report)
     specs = _build_agent_specs(agents, etcd, context)
     stores = _build_etcd_store_specs(etcd, specs, balancer, context)
@@ -426,13 +429,13 @@ def _find_own_name_in_etcd_hosts(etcd: EtcdAgentConfig | None, hosts: Configured
     return None if hosts.has_hosts_key or etcd is None or not etcd.has_multiple_hosts else etcd.host_name
 
 
-def _check_cluster_port_conflicts(
+def _list_cluster_port_claims(
     agents: tuple[AgentSection, ...],
     etcd: EtcdAgentConfig | None,
     balancer: _BuiltinBalancer | None,
     context: _ClusterLoadContext,
     others: tuple[PortClaim, ...],
-) -> None:
+) -> list[PortClaim]:
     claims = [*others]
     if balancer is not None:
         claims.append(
@@ -453,7 +456,7 @@ def _check_cluster_port_conflicts(
             claims += list_port_claims(
                 [agent], host_name=choose_registered_host(agent, _find_own_name_in_etcd_hosts(etcd, context.hosts))
             )
-    check_port_conflicts(claims, report=context.report, is_same_interface=may_be_same_interface)
+    return claims
 
 
 def _build_agent_specs(

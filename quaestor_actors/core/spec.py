@@ -765,6 +765,8 @@ class ClusterSpec:
     """The settings of the HTTP API, or None if the cluster has none."""
     notify: tuple[ReceiverSpec, ...] = ()
     """The receivers that are notified of incidents."""
+    member_ports: str | None = None
+    """The range from which members get free ports, such as `20000-20999`, or None for any free port."""
 
     @property
     def one_off_steps(self) -> frozenset[str]:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
+from quaestor_actors.adapters.records.store_file import ClusterHost
 from quaestor_actors.core.peers.join_request import Address, UnusableMessageError
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.group_session import DaemonEtcdSession
 from quaestor_actors.peers.host_cluster import MultiHostEtcd
 from quaestor_actors.peers.links import LinkSettings, PeersDaemonLink
 from quaestor_actors.peers.stores import ChosenEtcd
+from quaestor_actors.util import ports
 
 if TYPE_CHECKING:
     from quaestor_actors.peers.link_protocol import DeliverRequestHandler, LinkRequestHandlers
@@ -51,7 +54,7 @@ class HostLinkManager:
         """
         if not store.cookie_file:
             return None
-        address = store.this_host_address or (host, 0)
+        address = store.this_host_address or (host, 0 if store.cluster_host is None else store.cluster_host.peers_port)
         cluster = None if store.this_host_address is None else self._ensure_multi_host_etcd(store.this_host_address)
         settings = LinkSettings(*address, store.cookie_file)
         if (link := self._links_by_settings.get(settings)) is None:
@@ -66,6 +69,8 @@ class HostLinkManager:
         if cluster is not None and store.multi_host_addresses is not None:
             cluster.hosts = store.multi_host_addresses.address_strings
         try:
+            if store.cluster_host is not None and not link.address:
+                link.settings = settings._replace(port=_choose_link_port(store.cluster_host))
             await link.open()
         except OperationError as error:
             raise UnusableMessageError(str(error)) from error
@@ -103,3 +108,22 @@ class HostLinkManager:
             await open_link.close()
         for cluster in self._etcds_by_address.values():
             await cluster.stop()
+
+
+def _choose_link_port(host: ClusterHost) -> int:
+    """Return the host's fixed port, or a member's port if that is taken, as by the daemon of another user.
+
+    Raises:
+        OperationError: all of them are taken.
+    """
+    if host.peers_port:
+        if not ports.is_taken(host.address, host.peers_port):
+            return host.peers_port
+        logging.getLogger("daemon").warning("port %d is taken, so other hosts must reach another one", host.peers_port)
+    if not host.member_ports:
+        return 0
+    # Members begin at the other end.
+    for port in reversed(host.member_ports):
+        if not ports.is_taken(host.address, port):
+            return port
+    raise OperationError("the peers daemon needs one of memberPorts, and all are in use: widen that range")

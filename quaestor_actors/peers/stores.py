@@ -49,6 +49,8 @@ class ChosenEtcd:
     """Whether the members' cluster runs this etcd itself, which guarantees settings that lose no data."""
     cluster: Path | None = None
     """The runtime directory of the cluster that configures this etcd, or None if no cluster does."""
+    cluster_host: ClusterHost | None = None
+    """This machine in the members' cluster, or None if that has no other hosts."""
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, ChosenEtcd) and self._equality_key == other._equality_key
@@ -138,6 +140,7 @@ def choose_etcd_for_group(request: JoinRequest) -> ChosenEtcd:
         cookie_file=request.cookie_file or ("" if host is None else host.cookie_file),
         is_run_by_cluster=cluster is not None and request.store is None and cluster.has_managed_etcd,
         cluster=_find_runtime_directory(request.environment_tag) if request.store is None else None,
+        cluster_host=host,
     )
 
 

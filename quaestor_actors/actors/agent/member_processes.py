@@ -12,6 +12,7 @@ from pathlib import Path
 
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.agent.member_outputs import EndedProcessOutput, MemberLogFiles
+from quaestor_actors.actors.agent.port_pool import MemberPortPool
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.event_ring import EventRecorder
@@ -100,6 +101,7 @@ class MemberProcesses:
         self._log_files = MemberLogFiles(owner, log_directory, ring=ring)
         self._oom_kill_detector = owner.get_shared_part(SharedHostMonitor).oom_kill_detector
         self._control_groups = owner.get_shared_part(SharedHostMonitor).get_control_groups(Path(tag).parent)
+        self._port_pool = owner.get_shared_part(MemberPortPool)
         self._agent_tag = tag
         self._floating_permission_file = LeaseTermFile(Path(tag).parent)
         self._pending_exits: list[MemberExit] = []
@@ -113,6 +115,10 @@ class MemberProcesses:
     @property
     def _spec(self) -> AgentSpec:
         return self._agent_specs.plan.spec
+
+    @property
+    def _port_range(self) -> range:
+        return self._agent_specs.plan.member_rules.port_range
 
     # Starting and finding
 
@@ -131,7 +137,7 @@ class MemberProcesses:
             return SpawnFailed(incarnation=effect.incarnation, reason=refusal)
         host = launch.host_name
         try:
-            port = self._env.ports.free_port(host) if launch.port is None else launch.port
+            port = self._port_pool.choose_port(host, self._port_range) if launch.port is None else launch.port
         except OSError as error:
             reason = f"no port is available on {host}: {error.strerror or error}"
             return SpawnFailed(incarnation=effect.incarnation, reason=reason)
@@ -162,6 +168,7 @@ class MemberProcesses:
             return SpawnFailed(incarnation=effect.incarnation, reason=str(error))
         self._watch_process(effect.member_id, effect.incarnation, watched)
         self._control_groups.track_cgroup(watched.process.pid, group)
+        self._port_pool.record_holder(port, watched.process, self._port_range)
         return ProcessSpawned(incarnation=effect.incarnation, process=watched.process, port=port)
 
     def _create_control_group(self, member: str, launch: LaunchSpec, environment_tag: str) -> Path | None:
@@ -260,6 +267,7 @@ class MemberProcesses:
         watched = self._env.processes.watch(member.process) if member.process else None
         if watched is not None:
             self._watch_process(member.member_id, member.incarnation, watched, is_foreign=member.has_foreign_process)
+            self._port_pool.record_holder(member.port, watched.process, self._port_range)
             self._control_groups.track_cgroup(
                 watched.process.pid, self._control_groups.find_cgroup(watched.process.pid)
             )

@@ -16,6 +16,7 @@ from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_
 from quaestor_actors.core.environment import STORE_USER_VARIABLE
 from quaestor_actors.core.etcd.agent import manages_etcd
 from quaestor_actors.core.location import ClientTls
+from quaestor_actors.core.port_numbers import derive_peers_port, parse_port_range
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 
 STORES_FILE_NAME = "stores.json"
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
         services: NotRequired[Mapping[str, Sequence[str]]]
         host: NotRequired[tuple[str, str] | None]
         """The name and the address of this host."""
+        peers_port: NotRequired[int]
+        member_ports: NotRequired[str | None]
 
     class _StoreJson(TypedDict):
         endpoints: Sequence[tuple[str, int]]
@@ -55,6 +58,10 @@ class ClusterHost(NamedTuple):
     address: str
     cookie_file: str
     """The path of the cookie, or of the file with a certificate and key that replaces it."""
+    peers_port: int = 0
+    """The port of this host's peers daemon, or 0 if it has no fixed one."""
+    member_ports: range = range(0)
+    """The ports for a daemon that cannot have `peers_port`, or an empty range for any free port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,6 +98,8 @@ def serialize_cluster_etcd_settings(spec: ClusterSpec, environ: Mapping[str, str
         "keeps_etcd": manages_etcd(spec),
         "services": services,
         "host": own if spec.has_other_hosts else None,
+        "peers_port": derive_peers_port(spec, spec.host),
+        "member_ports": spec.member_ports,
     }
     return json.dumps(document).encode()
 
@@ -138,12 +147,15 @@ def read_cluster_etcd_settings(
         )
         services = {str(agent): frozenset(map(str, names)) for agent, names in document.get("services", {}).items()}
         own = document.get("host")
+        ports = int(document.get("peers_port", 0)), parse_port_range(document.get("member_ports"))
         return ClusterEtcdSettings(
             stores=stores,
             has_other_hosts=bool(document["has_other_hosts"]),
             has_managed_etcd=bool(document.get("keeps_etcd")),
             services=services,
-            this_host=None if own is None else ClusterHost(str(own[0]), str(own[1]), str(directory / cookie_name)),
+            this_host=None
+            if own is None
+            else ClusterHost(str(own[0]), str(own[1]), str(directory / cookie_name), *ports),
         )
     except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError, AttributeError):
         return None

@@ -6,11 +6,15 @@ import ipaddress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from quaestor_actors.core.port_numbers import parse_port_range
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from quaestor_actors.config.keys.agents import AgentSection
+    from quaestor_actors.config.keys.sections import ConfigSection
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
+    from quaestor_actors.core.keys.cluster import ClusterKeys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +63,16 @@ def check_port_count(agent: AgentSection, report: ConfigReport) -> None:
         f"{'process' if count == 1 else 'processes'}; name as many as {source}, or none"
     )
     report.add_error(section.locate_key("ports"), message)
+
+
+def check_member_port_range(
+    claims: Iterable[PortClaim], section: ConfigSection[ClusterKeys], report: ConfigReport
+) -> None:
+    """Report a fixed port within `memberPorts`, because a member could get it while its program is down."""
+    ports = parse_port_range(section.keys.member_ports)
+    if (claim := next((each for each in claims if each.port in ports), None)) is not None:
+        message = f"contains {claim.port}, the port of {claim.program_label}; choose a range without fixed ports"
+        report.add_error(section.locate_key("memberPorts"), message)
 
 
 def check_port_conflicts(

@@ -208,6 +208,13 @@ def _validate_host_address(text: str) -> str:
     return text
 
 
+def _validate_port_range(value: object) -> str:
+    found = re.fullmatch(r"([0-9]{1,5}) ?- ?([0-9]{1,5})", value) if isinstance(value, str) else None
+    if found is None or not 1024 <= int(found[1]) <= int(found[2]) <= MAX_PORT:  # noqa: PLR2004 - lower ones need root
+        raise _build_expected_value_error(f"a range of ports within 1024-{MAX_PORT}, such as 20000-20999")
+    return f"{int(found[1])}-{int(found[2])}"
+
+
 def _validate_network(text: str) -> str:
     try:
         loose = ipaddress.IPv4Network(text, strict=False)
@@ -534,6 +541,7 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.Network: (AfterValidator(_validate_network),),
     value_types.Password: (AfterValidator(_validate_password_placeholder),),
     value_types.Port: (AfterValidator(_validate_port), BeforeValidator(_to_whole_number)),
+    value_types.PortRange: (PlainValidator(_validate_port_range),),
     value_types.RankingName: (AfterValidator(_validate_ranking_name),),
     value_types.ReceiverName: (AfterValidator(_validate_receiver_name),),
     value_types.RlimitName: (AfterValidator(_validate_rlimit_name),),

@@ -8,6 +8,7 @@ from quaestor_actors.core.etcd.agent import is_multi_host_etcd
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import MemberRules
 from quaestor_actors.core.placeholders import MAIN_PID_VARIABLE, PID_PLACEHOLDER, PORT_PLACEHOLDER, has_placeholder
+from quaestor_actors.core.port_numbers import parse_port_range
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
@@ -61,6 +62,7 @@ def build_member_rules(agent: AgentSpec, cluster: ClusterSpec, *, cpu_count: int
         balancer_offer_timeout_s=max(agent.startup_deadline_s, MIN_OFFER_TIMEOUT_S) if is_offered else None,
         is_job=agent.job is not None,
         max_run_s=agent.max_run_s or DEFAULT_ONE_OFF_TIMEOUT_S,
+        port_range=parse_port_range(cluster.member_ports),
     )
 
 

@@ -24,6 +24,7 @@ from quaestor_actors.core.keys.value_types import (
     NestedConfigSectionOrBoolean,
     Network,
     Port,
+    PortRange,
     PositiveSeconds,
     ReceiverName,
     RestartCount,
@@ -114,7 +115,7 @@ class HostKeys(SectionKeys):
     )
     admin_port: ConfigKey[Port] = ConfigKey(
         ADMIN_PORT,
-        "in a host: the port of its actor system",
+        "in a host: the [port](ports.md) of its actors. Its peers daemon has that port plus 100",
         fills={HostSpec: "admin_port"},
         effect=ChangeEffect.REFUSE,
     )
@@ -223,6 +224,12 @@ class ClusterKeys(SectionKeys):
         25,
         "the cluster gives a member up after this many failed starts in a row",
         fills={ClusterSpec: "startup_retries"},
+    )
+    member_ports: ConfigKey[PortRange | None] = ConfigKey(
+        None,
+        "the [range](ports.md#ports-of-members) from which members without `ports` get theirs, such as `20000-20999`",
+        default_text="any free port",
+        fills={ClusterSpec: "member_ports"},
     )
     strategy: ConfigKey[Strategy] = ConfigKey(
         Strategy.ONE_FOR_ONE,

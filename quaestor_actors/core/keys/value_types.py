@@ -85,6 +85,7 @@ MetadataKey = Annotated[str, "metadata key"]
 Name = Annotated[str, "name"]
 Network = Annotated[str, "network"]
 Password = Annotated[str, "password"]
+PortRange = Annotated[str, "port range"]
 RankingName = Annotated[str, "ranking name"]
 """The name of a ranking. Only its form is validated; whether the ranking exists is checked later."""
 ReceiverName = Annotated[str, "receiver name"]

@@ -94,6 +94,8 @@ class MemberRules:
     """
     max_run_s: float = 3600.0
     """The maximum seconds for which a one-off step may run during a configuration change."""
+    port_range: range = range(0)
+    """The ports for members without a configured one, or an empty range for any free port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -86,6 +86,7 @@ PLACES: dict[type[SectionKeys], tuple[Any, ...]] = {
 """Where a mapping of each kind is in its file."""
 
 VALUES: dict[str, list[Any]] = {
+    "memberPorts": ["20000-20999"],
     "address": ["127.0.0.2"],
     "api": [{"port": 5181}],
     "applyChanges": ["manual"],
