@@ -14,6 +14,7 @@ or changes its capabilities. Each heartbeat has its sender's capabilities, so `c
 from __future__ import annotations
 
 from datetime import timedelta
+from functools import lru_cache
 from typing import Any
 
 from thespian.actors import ActorAddress, ActorSystemConventionUpdate
@@ -30,9 +31,7 @@ from quaestor_actors.core.hosts.membership import (
     HOST_NAME_CAPABILITY,
     Capabilities,
 )
-
-OTHER_ADMINS_CAPABILITY = "Quaestor Peers"
-"""The name of the Thespian capability that lists the other hosts' administrators as `host:port`."""
+from quaestor_actors.transport import settings
 
 START_ID_CAPABILITY = "Quaestor Start"
 """The name of the Thespian capability whose value differs between two starts of the same host."""
@@ -77,7 +76,6 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         """Start with no known hosts. The arguments are Thespian's."""
         super().__init__(address, capabilities, *arguments)
         self._conventionAddress = [None]
-        self._peer_addresses = _parse_peer_addresses(capabilities, address)
         # The administrator sleeps until this timer expires, and reads it again only then.
         self._conventionRegistration = ExpirationTimer(HEARTBEAT_INTERVAL)
         self._heartbeats_checked_at = currentTime()
@@ -85,6 +83,10 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         """The number of heartbeats in a row that each other host has rejected."""
         self._unsent_rejection_notifications: list[ActorSystemConventionUpdate] = []
         """The queued notifications for subscribed actors that a host rejects our heartbeats, or no longer does."""
+
+    @property
+    def _peer_addresses(self) -> list[ActorAddress]:
+        return [each for each in _parse_addresses(settings.get_access().peer_admin_addresses) if each != self.myAddress]
 
     def isConventionLeader(self) -> bool:  # noqa: N802 - Thespian's name
         """Return True, because every host acts as its own convention leader."""
@@ -94,6 +96,8 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         """Send a heartbeat to every other host. Thespian also calls this when our capabilities have changed."""
         self._has_been_activated |= activation
         self._conventionRegistration = ExpirationTimer(HEARTBEAT_INTERVAL)
+        for removed in self._rejected_heartbeats_by_host.keys() - map(str, self._peer_addresses):
+            del self._rejected_heartbeats_by_host[removed]
         return [
             self._build_heartbeat(peer, first=self._conventionMembers.find(peer) is None)
             for peer in self._peer_addresses
@@ -190,16 +194,14 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
             )
 
 
-def build_capabilities(*, peers: tuple[str, ...], start_id: str, host: str) -> Capabilities:
+def build_capabilities(*, start_id: str, host: str) -> Capabilities:
     """Return the Thespian capabilities that an administrator needs to connect to the other hosts.
 
     Args:
-        peers: The administrators of the other hosts, each as `host:port`.
         start_id: A value that differs between two starts of the same host.
         host: The name of this host.
     """
     return {
-        OTHER_ADMINS_CAPABILITY: list(peers),
         START_ID_CAPABILITY: start_id,
         HOST_NAME_CAPABILITY: host,
         wire_message.PROTOCOL_VERSIONS_CAPABILITY: wire_message.SUPPORTED_PROTOCOL_VERSIONS,
@@ -211,9 +213,9 @@ def install() -> None:
     stock.LocalConventionState = Convention
 
 
-def _parse_peer_addresses(capabilities: Capabilities, own: ActorAddress) -> list[ActorAddress]:
-    addresses = [TCPTransport.getAddressFromString(text) for text in capabilities.get(OTHER_ADMINS_CAPABILITY, ())]
-    return [address for address in addresses if address != own]
+@lru_cache(maxsize=1)
+def _parse_addresses(texts: tuple[str, ...]) -> tuple[ActorAddress, ...]:
+    return tuple(map(TCPTransport.getAddressFromString, texts))
 
 
 def _get_start_id(capabilities: Capabilities) -> object:

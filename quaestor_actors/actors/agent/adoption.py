@@ -5,7 +5,7 @@ from __future__ import annotations
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.core.agent.adoption import plan_adoption
+from quaestor_actors.core.agent.adoption import plan_adoption, upgrade_etcd_fingerprint
 from quaestor_actors.core.agent.group import AgentStateAndEffects, resume_agent_state
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
 
@@ -22,7 +22,7 @@ def adopt_members(
     Return the agent's state to continue with, and the effects that the previous supervisor may not have performed.
     """
     plan = plan_adoption(
-        recorded_group,
+        upgrade_etcd_fingerprint(recorded_group, specs.plan.previous_spec or specs.plan.spec),
         reconfiguration.configured_fingerprints,
         alive_members=[member.member_id for member in recorded_group.all_processes if processes.adopt(member)],
         found_processes=processes.find_tagged_processes(),

@@ -22,6 +22,7 @@ from quaestor_actors.actors.messages.configuration import ConfigurationReply, Co
 from quaestor_actors.actors.messages.hosts import (
     ALL_HOSTS_WILDCARD,
     HOST_REPLY_TIMEOUT_S,
+    ConfigureHosts,
     ForwardedRequest,
     HostsChanged,
     HostsReply,
@@ -50,6 +51,7 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts import finding, inquiry, membership
 from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.hosts.membership import HostMembership, KnownHost
+from quaestor_actors.core.spec import HostSpec
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
@@ -121,6 +123,8 @@ class HostsActor(ProcessActor):
         match message:
             case StartHosts():
                 self._start(message, sender)
+            case ConfigureHosts():
+                self._set_hosts(message.hosts)
             case ActorSystemConventionUpdate():
                 self._on_host_changed(message)
             case ForwardedRequest(request=HostsRequest() as request):
@@ -181,11 +185,26 @@ class HostsActor(ProcessActor):
         self._own_host = message.own_host
         self._runtime_directory, self._log_directory = message.directory, message.log_directory
         self._event_recorder = EventRecorder(self, message.log_directory / EVENT_LOG_FILE_NAME)
-        administrators = {host.name: f"{host.address}:{host.admin_port}" for host in message.hosts}
-        self._host_membership = membership.create_membership(administrators, own=message.own_host, now=self.env.clock())
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
-        self.notifyOnSystemRegistrationChanges(True)  # noqa: FBT003 - Thespian's signature
+        self._set_hosts(message.hosts)
         self.wake_at("poll", self.env.clock() + POLL_INTERVAL_S)
+
+    def _set_hosts(self, hosts: tuple[HostSpec, ...]) -> None:
+        administrators, before = (
+            {host.name: f"{host.address}:{host.admin_port}" for host in hosts},
+            self._host_membership,
+        )
+        listed = membership.create_membership(administrators, own=self._own_host, now=self.env.clock())
+        self._host_membership = membership.keep_known_states(listed, before)
+        if self._host_membership == before:
+            return
+        for name in before.hosts.keys() - administrators.keys():
+            self._last_tree_views_by_host.pop(name, None)
+            self._stop_waiting_for_host(name)
+        # A new host may have greeted already. Only a new subscriber is told of those that are there.
+        if before.hosts:
+            self.notifyOnSystemRegistrationChanges(False)  # noqa: FBT003 - Thespian's signature
+        self.notifyOnSystemRegistrationChanges(True)  # noqa: FBT003 - likewise
 
     # Hosts that join and leave
 
@@ -202,7 +221,7 @@ class HostsActor(ProcessActor):
                 self._host_membership, administrator, capabilities, now
             )
         if before is None:
-            self.log.warning("%s is no host of the configuration", administrator)
+            self.log.info("%s is no host of the configuration", administrator)
         elif changed_host is not None:
             self._report_host_change(before, changed_host)
         if before is not None and message.remoteAdded:
@@ -378,6 +397,17 @@ class HostsActor(ProcessActor):
                 ask = asks.get(host.name, asks.get(ALL_HOSTS_WILDCARD))
                 view = replace(view, reason=self._explain_missing_answer(host, ask, request.patience_s))
             hosts.append(replace(view, is_current=host.name in answers))
+        # A command may still follow a host that was removed after its start.
+        hosts += [
+            HostView(
+                name=name,
+                address="",
+                state=HostConnectionState.LOST.value,
+                since=self.env.wall_clock(),
+                reason="it is not listed",
+            )
+            for name in sorted(asks.keys() - {ALL_HOSTS_WILDCARD, *self._host_membership.hosts})
+        ]
         others = tuple((name, answer) for name, answer in answers.items() if not isinstance(answer, StatusReply))
         return HostsReply(request_id=request.request_id, own=self._own_host, hosts=tuple(hosts), answers=others)
 

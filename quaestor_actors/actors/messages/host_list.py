@@ -10,6 +10,7 @@ from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceRe
 if TYPE_CHECKING:
     from quaestor_actors.core.changes.plan import ChangePlan
     from quaestor_actors.core.hosts.list_edit import HostListEdit
+    from quaestor_actors.core.hosts.list_versions import HostVersion
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,4 +34,16 @@ class HostListReply(MaintenanceReply):
     """The paths of the files that were written, or that a dry run would write."""
     plan: ChangePlan | None = None
     number: int = 0
-    """The number of the configuration with the edit in the host's history; 0 for a dry run."""
+    """The number of the configuration with the edit in the host's history; 0 if none was added."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostVersionsRequest(LauncherRequest):
+    """A launcher's request for the list of another one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostVersionsReply(MaintenanceReply):
+    """A host's list of hosts, with the numbers of its changes."""
+
+    versions: tuple[HostVersion, ...] = ()

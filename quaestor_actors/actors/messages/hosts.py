@@ -39,6 +39,13 @@ class StartHosts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ConfigureHosts:
+    """The root's message that gives the hosts actor a new list of hosts."""
+
+    hosts: tuple[HostSpec, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class HostsRequest(WireMessage):
     """An operator's request that a root send a request to each of several hosts, including its own."""
 

@@ -1,9 +1,9 @@
-"""Saves configuration files that were received from another host over this host's own files."""
+"""Saves configuration files that were received or edited over this host's own files."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from quaestor_actors.errors import OperationError
@@ -39,3 +39,13 @@ def write_configuration_files(contents: Mapping[Path, bytes]) -> None:
     finally:
         for temporary in unfinished.values():
             temporary.unlink(missing_ok=True)
+
+
+def require_replaceable(files: Iterable[Path]) -> None:
+    """Raise an `OperationError` if this user cannot replace one of the files."""
+    for file in files:
+        if not os.access(directory := Path(os.path.realpath(file)).parent, os.W_OK):
+            raise OperationError(
+                f"{file} cannot be written, because the cluster's user cannot write in {directory}; make the change in "
+                "that file yourself"
+            )

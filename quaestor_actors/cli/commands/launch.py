@@ -33,7 +33,7 @@ from quaestor_actors.daemon.launcher.console import (
     create_console,
     log_errors_as_json,
 )
-from quaestor_actors.errors import QuaestorError
+from quaestor_actors.errors import ConfigError, QuaestorError
 from quaestor_actors.operations.exit_codes import choose_exit_code
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
@@ -141,6 +141,8 @@ def _read_config_and_launch(
     # Members without a workingDirectory start here.
     save_current_directory_identity(here)
 
+    own_names: list[str] = []
+
     def reread_configuration(directory: Path | None, previous: Configuration | None) -> ConfigurationReadResult:
         # A process group of its own: cancelling the reader also ends the processes that it has started.
         os.setpgid(0, 0)
@@ -148,10 +150,14 @@ def _read_config_and_launch(
         with contextlib.suppress(OSError):
             bounded.write_with_timeout(here, os.chdir, here)
             os.environ["PWD"] = str(here)
-        if previous is None:
-            return read(directory)
         # Programs may be missing only for files that were in force before.
-        return read(directory, previous=previous, is_tolerant=bool(previous.digest))
+        reread = read if previous is None else partial(read, previous=previous, is_tolerant=bool(previous.digest))
+        try:
+            return reread(directory)
+        except ConfigError as error:
+            if not own_names or "--host" not in str(error):
+                raise
+            return reread(directory, host=own_names[-1])
 
     def start_configuration_reader(previous: Configuration | None) -> _ConfigurationReloadReader:
         return _ConfigurationReloadReader(
@@ -165,6 +171,7 @@ def _read_config_and_launch(
         read_at_ns=reader.reading_started_at_ns,
         writers=launch.writers,
         refusal=start.refusal,
+        name_this_host=own_names.append,
     )
     spec = replace(reading.spec, origin=reading.configuration)
     runner = click.get_current_context().obj

@@ -15,10 +15,12 @@ from types import MappingProxyType
 
 from quaestor_actors.core.agent import trial
 from quaestor_actors.core.agent.failing_calls import CallMonitorState
+from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
 from quaestor_actors.core.states import MemberState
 
 
@@ -162,3 +164,15 @@ def _build_adopted_member(
         drained=member.drained if member else None,
         state_deadline=now + rules.startup_deadline_s,
     )
+
+
+def upgrade_etcd_fingerprint(recorded: AgentState, agent: AgentSpec) -> AgentState:
+    """Return the state with today's fingerprint for an etcd that version 0.2 has started, so that it keeps running."""
+    if agent.agent_type != KEY_VALUE_STORE:
+        return recorded
+    launch = build_launch_spec(agent, 1)
+    members = {
+        name: replace(each, fingerprint=launch.fingerprint) if each.fingerprint == launch.hash_all_settings() else each
+        for name, each in recorded.members.items()
+    }
+    return replace(recorded, members=MappingProxyType(members))

@@ -9,14 +9,15 @@ as its field in `AgentSpec`.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import MISSING, dataclass, field, fields
+from dataclasses import MISSING, dataclass, field, fields, replace
 from typing import Final
 
+from quaestor_actors.core.etcd.flags import strip_other_members
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.probe import ProbeKind
-from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +80,15 @@ class LaunchSpec:
 
         Environment variables may hold secrets. All values are hashed together, so a single secret cannot be guessed
         from the hash.
+
+        A running etcd knows the other members from its data, so their list does not count.
         """
+        if self.agent_type == KEY_VALUE_STORE:
+            return replace(self, arguments=strip_other_members(self.arguments)).hash_all_settings()
+        return self.hash_all_settings()
+
+    def hash_all_settings(self) -> str:
+        """Return a hash of the settings as they are. In version 0.2, that was also the fingerprint of etcd."""
         digested: list[object] = []
         for each in fields(self):
             value = getattr(self, each.name)

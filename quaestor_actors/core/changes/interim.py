@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from quaestor_actors.core.changes.host_list import list_hosts_during_change
 from quaestor_actors.core.changes.verdict import ConfigurationChange
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
@@ -25,6 +26,7 @@ def build_spec_to_run_during_change(new: ClusterSpec, change: ConfigurationChang
     actors = {actor.name: actor for actor in (*new.actors, *old.actors)}
     return replace(
         new,
+        hosts=list_hosts_during_change(old, new),
         agents=tuple(agent for agent in agents if agent is not None),
         actors=tuple(actors.values()),
         static_agents=tuple(index_agents_by_type_name((*new.static_agents, *old.static_agents)).values()),

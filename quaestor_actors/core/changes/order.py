@@ -32,6 +32,7 @@ def build_ordered_change_steps(
     risks: Mapping[str, AgentDowntimeRisk],
     replaced: AbstractSet[str],
     conflicts: Sequence[MemberConflict],
+    first: Sequence[str] = (),
 ) -> tuple[ChangeStep, ...]:
     """Return the steps of a change before its commit, in the order of the agents' dependencies.
 
@@ -42,10 +43,11 @@ def build_ordered_change_steps(
         risks: the risk of each agent that has something to prove.
         replaced: the agents among these whose members get other processes.
         conflicts: the members that stop early.
+        first: the agents that come as early as the one-off steps.
     """
     graph = build_dependency_graph(agents)
     urgent = collect_agents_and_dependencies(
-        graph, [name for name, risk in risks.items() if risk is AgentDowntimeRisk.ONE_OFF]
+        graph, [name for name, risk in risks.items() if risk is AgentDowntimeRisk.ONE_OFF or name in first]
     )
     proofs = [
         ChangeStep(

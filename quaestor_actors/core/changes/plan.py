@@ -9,6 +9,7 @@ from typing import Final
 from quaestor_actors.core.agent.launch import LAUNCH_SPEC_FIELD_NAMES, compute_launch_fingerprints
 from quaestor_actors.core.changes.conflicts import find_moved_values
 from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs, format_ranges
+from quaestor_actors.core.changes.host_list import describe_tree_move, find_own_endpoint
 from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, is_multi_host_etcd, read_etcd_flags
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.keys.cluster import ClusterKeys
@@ -89,7 +90,7 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     actions = []
     settings = diff_specs(old, new, without={"agents", "actors", "balancer", "static_agents", "stores"})
     if settings := (*settings, *_diff_agent_order(old, new)):
-        actions.append(_build_action(new.name, "change", settings))
+        actions.append(_build_action(new.name, "change", settings, why=describe_tree_move(old, new)))
     before = {agent.agent_type: agent for agent in old.agents if not agent.is_builtin_balancer}
     after = {agent.agent_type: agent for agent in new.agents if not agent.is_builtin_balancer}
     for name, agent in before.items():
@@ -178,10 +179,7 @@ def _explain_why_change_is_refused(old: ClusterSpec, new: ClusterSpec) -> str | 
         return f"the cluster is called {old.name!r}, and its name cannot change to {new.name!r} while it runs"
     if not are_added_prerequisites_available(old, new):
         return "; ".join(new.lacks)
-    before, after = _strip_host_capabilities(old), _strip_host_capabilities(new)
-    if fixed := [
-        name for field, name in _IMMUTABLE_SETTINGS.items() if getattr(before, field) != getattr(after, field)
-    ]:
+    if fixed := _list_changed_immutable_settings(old, new):
         return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_WHY_SETTING_CANNOT_CHANGE_TEXT}"
     if (
         old.hosts
@@ -240,13 +238,18 @@ def _check_etcd_keeps_majority(old: ClusterSpec, new: ClusterSpec) -> str | None
     return (
         f"etcd on {format_address_list(before)} would lose its majority, and {format_address_list(after)} "
         "could not continue with its data; "
-        "first add hosts to its list, then remove one at a time (docs/etcd.md#etcd-on-several-hosts)"
+        "first add hosts to its list, then remove one at a time, as `quaestor hosts remove` does "
+        "(docs/etcd.md#etcd-on-several-hosts)"
     )
 
 
-def _strip_host_capabilities(spec: ClusterSpec) -> ClusterSpec:
-    # No process was started with them: they only decide on which hosts user actors run.
-    return replace(spec, hosts=tuple(replace(host, capabilities=()) for host in spec.hosts))
+def _list_changed_immutable_settings(old: ClusterSpec, new: ClusterSpec) -> list[str]:
+    if describe_tree_move(old, new):
+        return []
+    fixed = [name for field, name in _IMMUTABLE_SETTINGS.items() if getattr(old, field) != getattr(new, field)]
+    return fixed or (
+        ["the address and adminPort of this host"] if find_own_endpoint(old) != find_own_endpoint(new) else []
+    )
 
 
 def _has_floating_agents(spec: ClusterSpec) -> bool:

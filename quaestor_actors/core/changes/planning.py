@@ -20,7 +20,7 @@ from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ConfigurationChange, describe_steps
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
-from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 from quaestor_actors.core.states import (
     PlanActionKind,
 )
@@ -241,7 +241,9 @@ class _ChangePlanner:
             for name, risk in risks.items()
             if risk is not AgentDowntimeRisk.ONE_OFF and self._replaces_processes(self._new_agents[name])
         }
-        self.steps = build_ordered_change_steps(self._new_agents, risks, replaced, self.conflicts)
+        # No successor is offered while the registry waits for etcd at its new address.
+        first = (KEY_VALUE_STORE,) if old.has_other_hosts != new.has_other_hosts else ()
+        self.steps = build_ordered_change_steps(self._new_agents, risks, replaced, self.conflicts, first)
         self._step_by_agent = {
             name: at for at, step in reversed(list(enumerate(self.steps, 1))) for name in step.agents
         }
@@ -260,7 +262,7 @@ class _ChangePlanner:
             for each in (old, agent)
         )
         first, second = (build_launch_spec(replace(each, tokens=(), ports=()), 1) for each in (old, agent))
-        return count > 0 and (before != after or first != second)
+        return count > 0 and (before != after or first.fingerprint != second.fingerprint)
 
     def _assess_agent_downtime_risk(self, agent: AgentSpec) -> AgentDowntimeRisk | None:
         name, old = agent.agent_type, self._old_agents.get(agent.agent_type)

@@ -6,6 +6,7 @@ member has data; later it knows its cluster from its data.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -115,6 +116,18 @@ def has_generated_arguments(arguments: Sequence[str]) -> bool:
         tuple(word.partition("=")[0].removeprefix("--") for word in arguments[: len(GENERATED_FLAGS)])
         == GENERATED_FLAGS
     )
+
+
+def strip_other_members(arguments: str) -> str:
+    """Return a generated command line with only its own member in `--initial-cluster`, and any other one unchanged."""
+    try:
+        words = shlex.split(arguments)
+    except ValueError:
+        return arguments
+    if not has_generated_arguments(words):
+        return arguments
+    flags = parse_flags(words[: len(GENERATED_FLAGS)])
+    return arguments.replace(flags["initial-cluster"], f"{flags['name']}={flags['initial-advertise-peer-urls']}", 1)
 
 
 def has_initial_state_override(arguments: Sequence[str]) -> bool:

@@ -102,6 +102,13 @@ def create_membership(admin_addresses: Mapping[str, str], *, own: str, now: floa
     return HostMembership(hosts=MappingProxyType(hosts))
 
 
+def keep_known_states(new: HostMembership, before: HostMembership) -> HostMembership:
+    """Return a new list of hosts, in which those with the same name and address as before keep their states."""
+    known = {(host.name, host.admin_address): host for host in before.hosts.values()}
+    hosts = {name: known.get((name, host.admin_address), host) for name, host in new.hosts.items()}
+    return HostMembership(hosts=MappingProxyType(hosts))
+
+
 def record_host_online(
     membership: HostMembership, admin_address: str, capabilities: Capabilities, now: float
 ) -> tuple[HostMembership, KnownHost | None]:

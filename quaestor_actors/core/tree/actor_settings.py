@@ -65,7 +65,9 @@ def is_metrics_actor_outdated(before: ClusterSpec, after: ClusterSpec, *, has_ne
 
 def is_api_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
     """Return whether the actor that serves the API must be replaced."""
-    return before.api is not None and after.api not in {None, before.api}
+    # Its streams and its overview follow the hosts of its start.
+    has_other_names = {host.name for host in before.hosts} != {host.name for host in after.hosts}
+    return None not in {before.api, after.api} and (before.api != after.api or has_other_names)
 
 
 def is_notifier_outdated(before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool) -> bool:

@@ -126,6 +126,11 @@ class ConfigurationTracker(EventSource):
             return self._latest_entry
         return None if self._latest_entry.result is ConfigurationOutcome.PAUSED else self._last_good_entry
 
+    @property
+    def are_files_rolled_back(self) -> bool:
+        """Whether the files have a configuration that has failed, or from which an operator has gone back."""
+        return self._history_entry_of_rolled_back_files is not None
+
     def _read_history(self) -> ConfigurationHistory:
         """Read the configuration history, and fill in the secrets that are still stored for its entries."""
         past, runtime = self._history.read(), self._runtime_directory

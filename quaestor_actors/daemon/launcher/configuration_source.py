@@ -15,7 +15,7 @@ from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.changes.plan import are_added_prerequisites_available
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.listening_ports import check_new_balancer_ports
+from quaestor_actors.daemon.launcher.listening_ports import check_new_admin_port, check_new_balancer_ports
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 
 FILE_POLL_INTERVAL_S = 1.0
@@ -74,6 +74,8 @@ class ConfigurationSource:
     """
     refusal: str = ""
     """The reason why the launcher starts without the configuration files, or empty if it uses them."""
+    name_this_host: Callable[[str], None] = lambda _: None
+    """The function that tells later reads which host this is, in case several have addresses of this machine."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -263,6 +265,7 @@ class ConfigurationWatcher:
         if running is not None:
             try:
                 check_new_balancer_ports(running, spec)
+                check_new_admin_port(running, spec)
             except (ConflictError, OperationError) as error:
                 self._report_refusal(why, error)
                 return None

@@ -27,7 +27,7 @@ from quaestor_actors.actors.messages.launcher import (
 )
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.machine.user_name import find_owner_name, find_user_name
-from quaestor_actors.core.changes import interim, plan, scaling
+from quaestor_actors.core.changes import host_list, interim, plan, scaling
 from quaestor_actors.core.changes.confirmation import explain_digest_mismatch
 from quaestor_actors.core.changes.history import APPLIED_BY_FILE_WATCHER_TEXT, HistoryEntry
 from quaestor_actors.core.changes.planning import PlannedChange, plan_change, plan_rollback
@@ -324,8 +324,7 @@ class DeployManager(EventSource):
                 self._send_reply(loaded.operator_request, refusal=refusal)
             else:
                 self.config_watcher.mark_files_as_read()
-                self._launcher_callbacks.on_reload_begun()
-                self._apply_new_spec(loaded.spec, loaded.change_request, planned)
+                self.begin_change(loaded.spec, loaded.change_request, planned)
                 self._send_reply(loaded.operator_request)
 
     def _send_reply(
@@ -368,6 +367,23 @@ class DeployManager(EventSource):
             is_rollback=change_request.has_passed_earlier_trial,
             canary=change_request.canary,
         )
+
+    def plan_host_list(self, spec: ClusterSpec) -> tuple[ClusterSpec, PlannedChange]:
+        """Return the specification to run for one in which a command has edited the list of hosts, and its plan."""
+        if self._is_stopping:
+            raise OperationError("the cluster is stopping")
+        spec = plan.restore_env_variable_order(self.spec, host_list.keep_scaling(self.spec, spec))
+        members = describe_members(
+            self._member_views_by_name.values(), self._completed_agent_names, spec, self._port_operations
+        )
+        change = self.changes.choose_rollback_target(is_any_serving=self._is_any_member_serving)
+        return spec, plan_change(host_list.with_etcd_hosts_of(self.spec, spec), change, spec, members)
+
+    def begin_change(self, spec: ClusterSpec, change_request: ChangeRequest, planned: PlannedChange) -> int:
+        """Put a planned configuration on trial, and return its number in the history."""
+        self._launcher_callbacks.on_reload_begun()
+        self._apply_new_spec(spec, change_request, planned)
+        return self._latest_config_number
 
     def _apply_new_spec(
         self, spec: ClusterSpec, change_request: ChangeRequest, planned: PlannedChange | None = None

@@ -32,6 +32,9 @@ class EventSource:
     def handle_request(self, request: LauncherRequest, reply: Callable[[MaintenanceReply], None], /) -> None:
         """Handle a request from any host, if it is for this component, and call `reply` now or later."""
 
+    def handle_message(self, message: object, /) -> None:
+        """Handle a message of the root, if it concerns this component."""
+
     def tick(self) -> None:
         """Do this component's periodic work.
 

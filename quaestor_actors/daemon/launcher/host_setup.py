@@ -11,6 +11,7 @@ from quaestor_actors.adapters.machine.parent_process import adopt_orphans
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.records import process_locks, refused_configuration, runtime_directory, store_file
 from quaestor_actors.adapters.records.process_locks import ProcessRole
+from quaestor_actors.core.changes.host_list import find_own_endpoint
 from quaestor_actors.core.diagnosis.problems import build_kill_command, describe_leftover_members
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.member_name import MemberName
@@ -90,6 +91,7 @@ class HostSetup:
         members = find_live_members(self.directories.agents).values()
         deploys.choose_start_spec({MemberName.parse(name).agent for name in members})
         try:
+            self.actor_system_endpoint = build_host_endpoint(deploys.running_spec)
             self._configure_transport(deploys.running_spec)
             self._recover_from_previous_launcher(deploys.running_spec, deploys.removed_agents)
         except (ConflictError, OperationError):
@@ -147,12 +149,42 @@ class HostSetup:
         kill_and_wait(leftover)
         return True
 
+    def needs_other_endpoint(self, spec: ClusterSpec) -> bool:
+        """Return whether the actors must restart, as when this host gets its first other host or loses its last."""
+        own = self.actor_system_endpoint
+        return find_own_endpoint(spec) != (None if own.admin_port is None else (own.interface.address, own.admin_port))
+
+    def switch_endpoint_if_needed(self, deploys: DeployManager) -> None:
+        """Take the address and the cookie of the running configuration, while no tree runs.
+
+        Raises:
+            OperationError: the cookie cannot be used.
+        """
+        if not self.needs_other_endpoint(deploys.running_spec):
+            return
+        before, self.actor_system_endpoint = self.actor_system_endpoint, build_host_endpoint(deploys.running_spec)
+        try:
+            self._configure_transport(deploys.running_spec)
+        except OperationError:
+            self.actor_system_endpoint = before
+            raise
+        self.prepare_host_for_spec(deploys)
+
     def prepare_host_for_spec(self, deploys: DeployManager) -> None:
         """Set up cgroups and etcd certificates for the running configuration, and write its runtime files.
 
         Those files tell CLI commands and the next launcher the scaling, the etcd connection and how to stop members.
         """
         spec = deploys.running_spec
+        if self.needs_other_endpoint(spec):
+            return
+        listed = build_host_endpoint(spec)
+        self.actor_system_endpoint = replace(
+            self.actor_system_endpoint, interface=listed.interface, peer_admin_addresses=listed.peer_admin_addresses
+        )
+        settings.update_access(
+            allowed_networks=listed.interface.allowed_networks, peer_admin_addresses=listed.peer_admin_addresses
+        )
         self._cgroup_setup.enable_needed_controllers(spec)
         if error := write_etcd_certificates(spec, self.directories.runtime):
             self._print_line(error)

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from quaestor_actors.core.spec import BalancerSpec, ClusterSpec
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.transport.host_endpoint import HostEndpoint
+from quaestor_actors.transport.host_endpoint import HostEndpoint, build_host_endpoint
 from quaestor_actors.util import ports
 
 PORT_RELEASE_TIMEOUT_S = 1.0
@@ -58,6 +58,12 @@ def check_new_balancer_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
     for owner, host, port in _iter_balancer_ports(spec.balancer):
         if (host, port) not in current_ports and port not in of_members:
             _check_port(owner, host, port, PORT_RELEASE_TIMEOUT_S)
+
+
+def check_new_admin_port(running: ClusterSpec, spec: ClusterSpec) -> None:
+    """Check the address and the port of the actors, as `check_ports` does, if a lone host gets other hosts."""
+    if not running.has_other_hosts and (endpoint := build_host_endpoint(spec)).admin_port is not None:
+        _check_admin_port(endpoint, endpoint.admin_port, 0.0)
 
 
 def _check_port(owner: str, host: str, port: int, timeout_s: float) -> None:

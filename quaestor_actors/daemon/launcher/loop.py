@@ -8,11 +8,20 @@ them. When the cluster stops, the launcher itself ends any members that the acto
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from enum import StrEnum
 
 from quaestor_actors.actors.messages.hosts import ForwardedReply, ForwardedRequest, MaintenanceReply
-from quaestor_actors.actors.messages.launcher import AgentScaled, ClusterEnding, Ping, Pong, SpecReloaded, TreeChanged
+from quaestor_actors.actors.messages.launcher import (
+    AgentScaled,
+    ApplyClusterSpec,
+    ClusterEnding,
+    Ping,
+    Pong,
+    SpecReloaded,
+    TreeChanged,
+)
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree.readiness import RootMessageReceived, TreeLost
@@ -22,6 +31,8 @@ from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
+from quaestor_actors.daemon.launcher.host_list_sync import HostListSync
 from quaestor_actors.daemon.launcher.host_setup import HostSetup
 from quaestor_actors.daemon.launcher.root_watch import TreeWatch
 from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
@@ -30,6 +41,9 @@ from quaestor_actors.daemon.launcher.stop_state import ClusterShutdownState, Sig
 from quaestor_actors.daemon.launcher.tree_run import TreeRun, TreeRunner
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport.actor_system import ReadableDescriptors
+
+LAST_REPLY_DELAY_S = 0.5
+"""The seconds that a tree still runs before it moves to another address, to pass on the reply to that change."""
 
 
 class TreeEndReason(StrEnum):
@@ -76,7 +90,7 @@ class LauncherLoop:
             places.logs, callbacks.print_line, runtime=places.runtime, persistent_directory=places.persistent_secrets
         )
         deploy_callbacks = DeployManagerCallbacks(
-            send_to_root=trees.send_to_root,
+            send_to_root=self._send_deploy_message,
             print_line=callbacks.print_line,
             prepare_host_for_new_config=lambda: host.prepare_host_for_spec(deploys),
             record_refusal=host.record_config_refusal,
@@ -87,9 +101,12 @@ class LauncherLoop:
         self._deploys = deploys
         self._stop_state = ClusterShutdownState(deploys, manager, callbacks, trees.send_to_root)
         self._signals = SignalDispatcher(self._stop_state, deploys)
+        self._move_tree_at: float | None = None
+        editor = HostListEditor(deploys, source, callbacks.print_line)
         self._event_sources: tuple[EventSource, ...] = (
             *(host.runtime_files, self._command_socket, host.etcd_access),
             *(changes, trees, manager, deploys, self._stop_state),
+            *(editor, HostListSync(deploys, editor, places.logs, trees.send_to_root, callbacks.print_line)),
         )
         """The launcher's components that have descriptors or timers.
 
@@ -121,6 +138,8 @@ class LauncherLoop:
 
     def _run_tree(self, pipe: SignalPipe) -> TreeEndReason:
         try:
+            self._move_tree_at = None
+            self._host_setup.switch_endpoint_if_needed(self._deploys)
             run = self._tree_runner.begin_run(self._deploys.running_spec)
             try:
                 self._deploys.reset_for_new_root()
@@ -138,7 +157,7 @@ class LauncherLoop:
 
     def _handle_events(self, run: TreeRun, watch: TreeWatch, pipe: SignalPipe) -> TreeEndReason:
         """Handle events until the actor tree has stopped or must be replaced, and return which happened."""
-        while True:
+        while self._move_tree_at is None or time.monotonic() < self._move_tree_at:
             match watch.wait_for_event(self._event_sources, signal_fd=pipe.fd):
                 case TreeLost() as loss:
                     self._callbacks.print_line(
@@ -163,6 +182,18 @@ class LauncherLoop:
                     self._tick()
                 case message:
                     self._handle_message(message)
+        self._callbacks.print_line("the list of hosts gives the actors another address: starting the tree again")
+        self._service_manager.notify_reloaded(self._deploys.spec)
+        return TreeEndReason.LOST
+
+    def _send_deploy_message(self, message: object) -> None:
+        """Send a message to the root, unless it is a specification that only the next tree can run."""
+        if isinstance(message, ApplyClusterSpec) and self._host_setup.needs_other_endpoint(self._deploys.running_spec):
+            self._move_tree_at = time.monotonic() + LAST_REPLY_DELAY_S
+            if message.plan is not None:
+                self._callbacks.on_reload(message.spec, message.plan)
+        else:
+            self._tree_runner.send_to_root(message)
 
     def _handle_readable(self, ready: tuple[int, ...], pipe: SignalPipe) -> None:
         for source in self._event_sources:
@@ -175,6 +206,8 @@ class LauncherLoop:
 
     def _handle_message(self, message: object) -> None:
         self._deploys.handle(message)
+        for source in self._event_sources:
+            source.handle_message(message)
         match message:
             case TreeChanged():
                 self._callbacks.on_tree_changed(message)

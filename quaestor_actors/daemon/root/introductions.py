@@ -9,6 +9,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentDependenciesMet, ConfigureAgent, RegistryAvailable
+from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.prober import ProberAvailable
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, SubscribeToRegistry
 from quaestor_actors.actors.messages.supervision import CarriedActorAddress
@@ -16,6 +17,7 @@ from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import (
     COORDINATOR,
+    HOSTS_ACTOR_NAME,
     PROBER_ACTOR_NAME,
     REGISTRY_ACTOR_NAME,
     ChildActorPlanner,
@@ -62,6 +64,9 @@ class ChildActorConnector:
         if name == COORDINATOR:
             self._floating_agents.on_coordinator_ready(address, self._member_views_by_name)
             return
+        if name == HOSTS_ACTOR_NAME:
+            # The list may have changed while the actor was being created.
+            self._root_actor.send(address, ConfigureHosts(hosts=self._child_actor_planner.spec.hosts))
         self._connect_prober(name)
         self._send_updates_to_new_supervisor(name, address)
         self._connect_registry(name)

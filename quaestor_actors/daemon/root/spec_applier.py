@@ -7,18 +7,23 @@ from itertools import chain
 
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import AgentPlan, ConfigureAgent
+from quaestor_actors.actors.messages.agent import AgentPlan, ConfigureAgent, MemberCommand, MemberCommandMessage
+from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.registry import STATIC_REGISTRATIONS_OWNER, AnnounceRegistrations
 from quaestor_actors.actors.messages.supervision import SetLogLevel
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.changes.plan import with_members_killed_at_shutdown
 from quaestor_actors.core.changes.verdict import ConfigurationChange, apply_edit_to_last_good_spec
 from quaestor_actors.core.diagnosis.certificates import list_certificates
+from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME, find_managed_etcd
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.core.tree import actor_settings
 from quaestor_actors.core.tree.cluster_agents import ClusterReconfigured
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import (
     API_ACTOR_NAME,
+    HOSTS_ACTOR_NAME,
     KEEPER_ACTOR_NAME,
     METRICS_ACTOR_NAME,
     NOTIFIER_ACTOR_NAME,
@@ -84,6 +89,9 @@ class ClusterSpecApplier:
         self._user_actor_manager.replace_changed_actors(actors_before)
         self._replace_outdated_actors(before, spec, balancers_before)
         self._floating_agent_manager.on_spec_changed(before)
+        if before.hosts != spec.hosts:
+            self._child_actors.send(HOSTS_ACTOR_NAME, ConfigureHosts(hosts=spec.hosts))
+        self._restart_etcd_that_waits_for_other_hosts(before, spec)
         if before.log_level != spec.log_level:
             self._root_actor.send(self._root_actor.myAddress, SetLogLevel(level=spec.log_level))
 
@@ -111,6 +119,18 @@ class ClusterSpecApplier:
         for name in before.keys() & self._child_actor_planner.agents.keys():
             if (after := self._child_actor_planner.build_agent_plan(name)) != before[name]:
                 self.send_agent_plan(after, by=by)
+
+    def _restart_etcd_that_waits_for_other_hosts(self, before: ClusterSpec, spec: ClusterSpec) -> None:
+        """Give a new list of hosts to an etcd that has not served yet. One that serves does not need it."""
+        old, new = find_managed_etcd(before), find_managed_etcd(spec)
+        member = self._tree_view_builder.members.get(ETCD_MEMBER_NAME)
+        if old is None or new is None or member is None or member.state != MemberState.STARTING:
+            return
+        if old.arguments != new.arguments and compute_launch_fingerprints(old) == compute_launch_fingerprints(new):
+            command = MemberCommandMessage(
+                command=MemberCommand.RESTART, members=(ETCD_MEMBER_NAME,), requested_by="the new list of hosts"
+            )
+            self._child_actors.send(format_supervisor_name(new.agent_type), command)
 
     def _replace_outdated_actors(self, before: ClusterSpec, spec: ClusterSpec, balancers_before: list[str]) -> None:
         if actor_settings.is_balancer_outdated(before, spec):

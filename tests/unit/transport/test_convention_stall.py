@@ -11,7 +11,7 @@ from thespian.system import timing
 from thespian.system.messages.convention import ConventionRegister
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.transport import convention
+from quaestor_actors.transport import convention, settings
 from quaestor_actors.transport.convention import Convention, build_capabilities
 
 OWN, PEER = (TCPTransport.getAddressFromString(f"127.0.0.{number}:7071") for number in (1, 2))
@@ -34,9 +34,9 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
 @pytest.fixture
 def alone(clock: Clock) -> Convention:  # noqa: ARG001 - it starts at a known time
     """Return a host that knows one other."""
-    made = Convention(
-        OWN, build_capabilities(peers=("127.0.0.2:7071",), start_id="1", host="a1"), _Nothing(), lambda _: [None]
-    )
+    settings.configure_transport(cookie=bytes(32))
+    settings.update_access(peer_admin_addresses=("127.0.0.2:7071",))
+    made = Convention(OWN, build_capabilities(start_id="1", host="a1"), _Nothing(), lambda _: [None])
     made.setup_convention(activation=True)
     made.add_notification_handler(HANDLER)
     greet(made)
@@ -49,7 +49,7 @@ class _Nothing:
 
 
 def greet(host: Convention, start: str = "2") -> list[Any]:
-    capabilities = build_capabilities(peers=(), start_id=start, host="a2")
+    capabilities = build_capabilities(start_id=start, host="a2")
     return host.got_convention_register(ConventionRegister(PEER, capabilities, False))  # noqa: FBT003 - Thespian's signature
 
 

@@ -1,0 +1,153 @@
+"""Compares this host's list of hosts with those of the others whenever one joins, and makes the edits that it missed.
+
+It compares only then, so that it does not get ahead of a deploy that goes from host to host. The decisions are in
+`core.hosts.list_versions`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from quaestor_actors.actors.messages.host_list import (
+    HostListReply,
+    HostListRequest,
+    HostVersionsReply,
+    HostVersionsRequest,
+)
+from quaestor_actors.actors.messages.hosts import (
+    ALL_HOSTS_WILDCARD,
+    HostsReply,
+    HostsRequest,
+    LauncherRequest,
+    MaintenanceReply,
+)
+from quaestor_actors.actors.messages.launcher import TreeChanged
+from quaestor_actors.adapters.records.host_versions_file import (
+    HOST_VERSIONS_FILE_NAME,
+    load_host_versions,
+    save_host_versions,
+)
+from quaestor_actors.core.hosts import list_versions
+from quaestor_actors.core.hosts.list_edit import HostListEdit
+from quaestor_actors.core.hosts.list_versions import HostVersions
+from quaestor_actors.core.states import HostConnectionState
+from quaestor_actors.daemon.launcher.deploys import DeployManager
+from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
+
+COMPARISON_DELAY_S = 2.0
+"""The seconds from a host's greeting to the comparison, in which the other hosts that run have greeted, too."""
+MAX_COMPARISON_ATTEMPTS = 10
+"""How often a host that greets is asked for its list. One of version 0.2 never answers."""
+REFUSED_EDIT_RETRY_DELAY_S = 30.0
+
+_REQUEST_ID = "host list"
+
+
+class HostListSync(EventSource):
+    """Keeps the numbered changes of this host's list, and answers the requests about the list."""
+
+    def __init__(
+        self,
+        deploys: DeployManager,
+        editor: HostListEditor,
+        logs: Path,
+        send_to_root: Callable[[object], None],
+        print_line: Callable[[str], None],
+    ) -> None:
+        """Create the component, without reading its file yet."""
+        self._deploys, self._editor = deploys, editor
+        self._send_to_root, self._print_line = send_to_root, print_line
+        self._path = logs / HOST_VERSIONS_FILE_NAME
+        self._versions: HostVersions | None = None
+        self._compare_at: float | None = None
+        self._attempts_left = 0
+        self._missed_edit_refusal = ""
+
+    @property
+    def wake_at(self) -> float | None:
+        """The time of the next comparison."""
+        return self._compare_at
+
+    def tick(self) -> None:
+        """Ask the other hosts for their lists, if that is due."""
+        if self._compare_at is not None and time.monotonic() >= self._compare_at:
+            self._schedule_comparison(COMPARISON_DELAY_S, attempts=self._attempts_left - 1)
+            asks = ((ALL_HOSTS_WILDCARD, HostVersionsRequest(request_id="")),)
+            self._send_to_root(HostsRequest(request_id=_REQUEST_ID, asks=asks))
+
+    def handle_request(self, request: LauncherRequest, reply: Callable[[MaintenanceReply], None]) -> None:
+        """Answer another launcher's request for the list, or a command's request to edit it."""
+        if isinstance(request, HostVersionsRequest):
+            reply(HostVersionsReply(request_id=request.request_id, versions=tuple(self._record_own_list().values())))
+        elif isinstance(request, HostListRequest):
+            self._editor.begin_edit(request, partial(self._finish_command, request, reply))
+
+    def handle_message(self, message: object) -> None:
+        """Follow the configuration in force, the hosts that join, and their answers."""
+        if isinstance(message, HostsReply) and message.request_id == _REQUEST_ID:
+            self._compare_lists(message)
+        elif isinstance(message, TreeChanged):
+            if message.configuration is not None:
+                self._record_own_list()
+            if any(host.state == HostConnectionState.JOINED for host in message.hosts):
+                self._schedule_comparison(COMPARISON_DELAY_S)
+
+    def _schedule_comparison(self, delay_s: float, *, attempts: int = MAX_COMPARISON_ATTEMPTS) -> None:
+        self._compare_at, self._attempts_left = time.monotonic() + delay_s if attempts else None, attempts
+
+    def _compare_lists(self, reply: HostsReply) -> None:
+        answers = {name: each.versions for name, each in reply.answers if isinstance(each, HostVersionsReply)}
+        joined = [host.name for host in reply.hosts if host.state == HostConnectionState.JOINED]
+        # A host that has joined since the request has begun a new series of attempts.
+        if reply.hosts and answers.keys() >= {*joined} and self._attempts_left < MAX_COMPARISON_ATTEMPTS:
+            self._compare_at = None
+        others = [answers.get(name, ()) for name in joined]
+        versions = self._save(list_versions.merge_numbers(self._record_own_list(), others))
+        edit = list_versions.find_missed_edit(versions, others, own=reply.own)
+        if edit != HostListEdit():
+            self._compare_at = None
+            request = HostListRequest(request_id="", edit=edit, by="the other hosts")
+            self._editor.begin_edit(request, partial(self._finish_missed_edit, edit))
+
+    def _finish_missed_edit(self, edit: HostListEdit, result: HostListReply) -> None:
+        if result.refusal not in {"", self._missed_edit_refusal}:
+            self._print_line(f"the other hosts have changed their list ({edit.describe()}), but: {result.refusal}")
+        self._missed_edit_refusal = result.refusal
+        # After a success, the next comparison takes over the numbers.
+        self._schedule_comparison(COMPARISON_DELAY_S if result.number else REFUSED_EDIT_RETRY_DELAY_S)
+
+    def _finish_command(
+        self, request: HostListRequest, reply: Callable[[MaintenanceReply], None], result: HostListReply
+    ) -> None:
+        if not result.refusal and not request.only_plans:
+            self._save(list_versions.record_command(self._record_own_list(), request.edit))
+        reply(result)
+
+    def _record_own_list(self) -> HostVersions:
+        """Count the changes of the last good list, and return the versions."""
+        changes, spec = self._deploys.changes, self._deploys.spec
+        if self._versions is None and not spec.has_other_hosts:
+            return {}
+        if self._versions is None:
+            try:
+                self._versions = load_host_versions(self._path)
+            except (OSError, ValueError) as error:
+                self._print_line(f"{self._path} cannot be read, so the other hosts' lists count as newer: {error}")
+        if self._versions is not None and changes.are_files_rolled_back:
+            # A rollback leaves the files as they are, so it is no reason for other hosts to edit theirs.
+            return self._versions
+        good = spec if changes.change is None else changes.change.previous_spec or spec
+        return self._save(list_versions.record_own_list(self._versions, good.hosts))
+
+    def _save(self, versions: HostVersions) -> HostVersions:
+        if versions and versions != self._versions:
+            self._versions = versions
+            try:
+                save_host_versions(self._path, versions)
+            except OSError as error:
+                self._print_line(f"{self._path} cannot be written, so it is kept in memory: {error.strerror or error}")
+        return versions

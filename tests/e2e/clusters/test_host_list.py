@@ -1,0 +1,133 @@
+"""The list of hosts changes by `apply` while the cluster runs."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+from testbed.host_cluster import PATIENCE_S, SLEEPERS, all_joined, make_hosts, see, start_hosts
+from testbed.ports import free_port
+from testbed.waiting import wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+
+FILE = "quaestor.cluster.config.yml"
+FLOATING = f"""
+- agentType: Floater
+  executablePath: {shutil.which("sleep")}
+  commandLineArguments: "10000"
+  probe: none
+  floating: {{count: 1}}
+"""
+
+
+@pytest.fixture
+def make_four(tmp_path):
+    made = []
+
+    def make(listed, *, agents=SLEEPERS, extra=""):
+        addresses = [f"127.0.0.{number}" for number in range(1, 5)]
+        made.extend(
+            make_hosts(tmp_path, addresses=addresses, agents=agents, cluster_extra=f"applyChanges: manual\n{extra}")
+        )
+        for host in made:
+            shutil.copy(host.directory / FILE, host.directory / "all hosts")
+        for host in made[:listed]:
+            list_only(host, made[:listed])
+        return made
+
+    yield make
+    for host in made:
+        host.clean_up()
+
+
+def list_only(host, listed):
+    names = tuple(f"{each.host}:" for each in listed)
+    lines = (host.directory / "all hosts").read_text().splitlines(keepends=True)
+    kept = (line for line in lines if "adminPort" not in line or line.strip().startswith(names))
+    (host.directory / FILE).write_text("".join(kept))
+
+
+def own_etcd():
+    return f"etcd: {{port: {free_port()}, peerPort: {free_port()}, dataDirectory: data, leaseTtlSeconds: 30}}"
+
+
+def apply(host, *options):
+    answer = host.run("apply", "--yes", *options)
+    assert answer.returncode == 0, answer.stdout + answer.stderr + host.output
+    return answer.stdout
+
+
+def wait_for_members(host, count):
+    def count_serving():
+        return sum(each["state"] == "serving" for each in host.members().values())
+
+    wait_until(lambda: count_serving() == count, 2 * PATIENCE_S, f"{count} members to serve")
+
+
+def read_pids(host):
+    """Return the pids of all members, and of the actors that a new list must leave alone."""
+    actors = (each for each in host.status()["actors"] if each["name"] in {"agents", "hosts", "coordinator"})
+    return {name: each["pid"] for name, each in host.members().items()} | {
+        f"{each['name']}@{each['cluster_host']}": each["pid"] for each in actors
+    }
+
+
+def test__host_is_added_and_removed__nothing_restarts_and_etcd_follows(make_four):
+    hosts = make_four(3, agents=SLEEPERS + FLOATING, extra=own_etcd())
+    first, _, _, fourth = hosts
+    start_hosts(hosts[:3])
+    wait_for_members(first, 10)
+    before = read_pids(first)
+
+    list_only(first, hosts)
+    apply(first, "--hosts", "all", "--carry")
+    fourth.launch()
+    wait_for_members(first, 13)
+    wait_until(lambda: all_joined(hosts), PATIENCE_S, "all hosts to know of each other")
+    assert before.items() <= read_pids(first).items()
+
+    fourth.cut_power()
+    list_only(first, hosts[:3])
+    apply(first, "--hosts", "a1,a2,a3", "--carry")
+
+    def is_member_removed():
+        logs = (log for host in hosts[:3] for log in host.directory.rglob("system.log"))
+        return any("its member of etcd was removed" in log.read_text() for log in logs)
+
+    wait_until(is_member_removed, 2 * PATIENCE_S, "etcd to have three members")
+    wait_until(lambda: read_pids(first) == before, PATIENCE_S, "the same processes as at first")
+
+
+def test__host_that_was_away__takes_the_list_and_nothing_else(make_four):
+    hosts = make_four(3)
+    first, second, third, fourth = hosts
+    start_hosts(hosts[:3])
+    third.cut_power()
+    wait_until(lambda: see([first, second], third, "lost"), PATIENCE_S, "the loss to be noticed")
+    list_only(first, hosts)
+    apply(first, "--hosts", "a1,a2", "--carry")
+    file = third.directory / FILE
+    file.write_text(file.read_text().replace("processCount: 2", "processCount: 5  # not applied yet"))
+
+    fourth.launch()
+    third.launch()
+    wait_until(lambda: all_joined(hosts), PATIENCE_S, "all hosts to know of each other")
+    wait_for_members(third, 8)
+    assert "processCount: 5  # not applied yet" in file.read_text()
+    assert "127.0.0.4" in file.read_text()
+    assert f"hosts: add a4, by the other hosts; wrote {file}" in third.output
+    assert len({each["configuration"] for each in first.hosts().values()}) == 1
+
+
+def test__lone_host__gets_a_second_one_and_keeps_its_members(make_four):
+    first, second, *_ = make_four(1, extra=own_etcd())
+    first.launch()
+    wait_for_members(first, 3)
+    pid = first.members()["Sleeper/1@a1"]["pid"]
+    for host in (first, second):
+        list_only(host, [first, second])
+    assert "the actors restart, to listen on 127.0.0.1" in apply(first)
+    second.launch()
+    wait_for_members(first, 6)
+    assert first.members()["Sleeper/1@a1"]["pid"] == pid
