@@ -16,6 +16,7 @@ from quaestor_actors.adapters.members import limit_rights, processes
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
 from quaestor_actors.cli.doctor.etcd_risks import check_etcd_exposure_and_space, check_exposed_addresses
+from quaestor_actors.cli.doctor.firewall import check_firewall
 from quaestor_actors.core.agent.known_programs import describe_second_process_risk
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, check_certificate_expiry, check_descriptor_limit
@@ -49,6 +50,7 @@ def check_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
     yield from _check_ports(spec, directory)
     if spec.has_other_hosts:
         yield from _check_cookie(spec, directory)
+        yield from check_firewall(spec, directory)
     yield from _check_secret_files(spec)
     yield from _check_certificates(spec)
     yield from _check_receivers(spec, directory)

@@ -1,0 +1,20 @@
+"""The messages with which `quaestor doctor` has other hosts try the ports between the hosts."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceReply
+from quaestor_actors.core.diagnosis.blocked_ports import PortProbe
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PortProbesRequest(LauncherRequest):
+    """Asks a host to connect to the fixed ports of the hosts in its own configuration."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PortProbesReply(MaintenanceReply):
+    """The results of a `PortProbesRequest`."""
+
+    probes: tuple[PortProbe, ...] = ()
