@@ -18,7 +18,7 @@ from thespian.system.transport import ReceiveEnvelope, SendStatus
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.hosts.membership import Capabilities
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.transport import convention
+from quaestor_actors.transport import convention, settings
 from quaestor_actors.transport.transport import SealedTCPTransport
 
 ADMIN_ANSWER_TIMEOUT = timedelta(seconds=10)
@@ -95,8 +95,9 @@ def start_system(admin_port: int, *, peers: tuple[str, ...] = (), host: str = ""
     """
     capabilities = _build_capabilities(admin_port)
     if peers:
+        settings.update_access(peer_admin_addresses=peers)
         convention.install()
-        capabilities |= convention.build_capabilities(peers=peers, start_id=uuid.uuid4().hex, host=host)
+        capabilities |= convention.build_capabilities(start_id=uuid.uuid4().hex, host=host)
     try:
         base = SealedTCPBase(SimpleNamespace(capabilities=capabilities))
     except InvalidActorAddress as error:

@@ -273,7 +273,6 @@ class ClusterKeys(SectionKeys):
         "the machines of the cluster, by name: `{a1: {address: 10.0.0.7}}`",
         default_text="this machine alone",
         fills={ClusterSpec: "hosts"},
-        effect=ChangeEffect.REFUSE,
         display=ValueDisplayStyle.BY_NAME,
         section=HostKeys,
     )
@@ -282,7 +281,6 @@ class ClusterKeys(SectionKeys):
         "further addresses or networks that may connect to the actors, such as `10.0.0.0/24`",
         default_text="the hosts alone",
         fills={ClusterSpec: "allowed_networks"},
-        effect=ChangeEffect.REFUSE,
     )
     cookie_file: ConfigKey[FileName | None] = ConfigKey(
         None,
