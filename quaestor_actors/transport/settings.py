@@ -37,6 +37,8 @@ class TransportSettings:
     """The process-wide settings of the actor transport, as set by `configure_transport`."""
 
     access: SharedAccess
+    read_cookies: Callable[[], tuple[bytes, ...]]
+    """The function that returns the cookies that open frames at this moment. The first one seals."""
     process_title: str
     log_path: Path | None
     pid_path: Path | None
@@ -48,7 +50,7 @@ class TransportSettings:
     @property
     def cookie(self) -> bytes:
         """The cookie that seals frames at this moment."""
-        return self.access.read().cookies[0]
+        return self.read_cookies()[0]
 
 
 _settings: TransportSettings | None = None
@@ -56,7 +58,7 @@ _settings: TransportSettings | None = None
 
 def configure_transport(
     *,
-    cookie: bytes,
+    cookie: bytes | Callable[[], tuple[bytes, ...]],
     title: str = "",
     log_path: Path | None = None,
     pid_path: Path | None = None,
@@ -69,7 +71,7 @@ def configure_transport(
     Call this once, before the first endpoint opens.
 
     Args:
-        cookie: The key to this system's actors.
+        cookie: The key to this system's actors; or, outside the launcher, a function for the current keys.
         title: How ps names the processes of the actor system, in front of what each of them is.
         log_path: The file for the actor system's standard output and error; None leaves both alone.
         pid_path: The file to which the administrator writes its pid and start time.
@@ -79,8 +81,11 @@ def configure_transport(
     """
     global _settings  # noqa: PLW0603 - see the module's docstring
     interface = interface or NetworkInterface()
+    cookies = cookie() if callable(cookie) else (cookie,)
+    access = SharedAccess(TransportAccess(cookies=cookies, allowed_networks=interface.allowed_networks))
     _settings = TransportSettings(
-        access=SharedAccess(TransportAccess(cookies=(cookie,), allowed_networks=interface.allowed_networks)),
+        access=access,
+        read_cookies=cookie if callable(cookie) else lambda: access.read().cookies,
         process_title=title,
         log_path=log_path,
         pid_path=pid_path,
