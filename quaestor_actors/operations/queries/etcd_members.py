@@ -1,4 +1,4 @@
-"""Asks the etcd of a running cluster which hosts vote, serve and lead, and moves its leader."""
+"""Asks the etcd of a running cluster which hosts vote, serve and lead, moves its leader, and removes members."""
 
 from __future__ import annotations
 
@@ -67,6 +67,26 @@ def move_etcd_leader_away(
     except StoreError as error:
         raise OperationError(f"etcd's leader cannot move from {host} to {target.host}: {error}") from error
     return target.host
+
+
+def remove_etcd_member(directory: Path, voters: Sequence[EtcdVoter], host: str) -> None:
+    """Remove a host's member, through a server on another host.
+
+    Raises:
+        OperationError: etcd has refused, or has not answered.
+    """
+    spec, server = _find_managed_etcd(directory), choose_next_leader(voters, host)
+    if spec is None or server is None or (endpoint := server.endpoint) is None:
+        raise OperationError(f"etcd does not serve on any host but {host}")
+
+    async def remove() -> None:
+        async with _connect(spec, endpoint) as client:
+            await client.remove_member(next(each.member_id for each in voters if each.host == host))
+
+    try:
+        asyncio.run(remove())
+    except StoreError as error:
+        raise OperationError(f"etcd does not remove the member of {host}: {error}") from error
 
 
 def _find_managed_etcd(directory: Path) -> StoreSpec | None:
