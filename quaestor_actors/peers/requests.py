@@ -46,6 +46,7 @@ from quaestor_actors.peers.fields import (
     read_value_field,
 )
 from quaestor_actors.peers.group_session import DaemonEtcdSession
+from quaestor_actors.peers.host_drain import HostDrainFollower
 from quaestor_actors.peers.own_etcd import DaemonManagedEtcd
 from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.peers.session_updates import SessionUpdater
@@ -75,6 +76,7 @@ class RequestDispatcher:
         self._daemon_components = components
         self._loop = loop
         self._session_updater = SessionUpdater(sessions, components, loop)
+        self._drain_follower = HostDrainFollower(sessions, loop)
         self._sessions_by_connection: dict[int, DaemonEtcdSession] = {}
         """The session of each connection that has asked to join."""
         self._log = logging.getLogger("daemon")
@@ -253,6 +255,7 @@ class RequestDispatcher:
             since=time.time(),
             daemon_address="" if session.link_to_other_daemons is None else session.link_to_other_daemons.address,
         )
+        peer = self._drain_follower.track_member(connection.connection_id, request, peer)
         locations = tuple(
             replace(each, host_name=each.host_name or host) for each in stores.list_services_to_register(request)
         )

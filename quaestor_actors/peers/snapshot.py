@@ -49,7 +49,7 @@ def list_services_in_daemon_etcds(sessions: Iterable[DaemonEtcdSession]) -> list
         for session in sessions
         if session.store.is_run_by_daemon
         for group, peer in _iter_offered_members(session)
-        for service in peer.services
+        for service in peer.registered_services
     ]
     # Two sessions may be in the etcd of the same hosts.
     return list({tuple(each.values()): each for each in found}.values())

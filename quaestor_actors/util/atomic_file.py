@@ -74,3 +74,12 @@ def write_temporary_replacement(
         temporary.unlink(missing_ok=True)
         raise
     return temporary
+
+
+def sync_directory(directory: Path) -> None:
+    """Wait until the disk has the names in a directory."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -55,6 +55,14 @@ class SignalResultDocument(OptionalHostNameField):
     reason: str
 
 
+class MaintenanceResponseDocument(SchemaVersionAndClusterFields):
+    """The response to a request that drains, undrains or rebalances hosts."""
+
+    progress: str
+    steps: list[str]
+    error: NotRequired[str]
+
+
 class SignalResponseDocument(SchemaVersionAndClusterFields):
     """The JSON response of `/v1/signal`."""
 

@@ -77,6 +77,7 @@ class JobRunManager:
             member_rules=plan.member_rules,
             host=plan.host,
             is_floating=is_floating,
+            is_held=plan.is_drained,
         )
         self._fencing_token = agent.token(1)
         if not is_floating and (self._job_state is None or self._history_fencing_token is not None):
@@ -227,6 +228,7 @@ class JobRunManager:
             succeeded_at=record.last_success_at,
             totals=tuple(sorted(record.totals.items())),
             awaits_record=bool(self._history_read_error),
+            is_held=self._job_rules.is_held,
         )
 
     def add_job_status_to_member_view(self, member: MemberView) -> MemberView:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Callable
 from dataclasses import asdict, dataclass
@@ -12,7 +13,10 @@ from typing import Any
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
+from quaestor_actors.actors.messages.host_drain import RunningCallsReply
+from quaestor_actors.actors.messages.hosts import ForwardedReply
 from quaestor_actors.actors.messages.prober import (
+    CountRunningCalls,
     HealthUpdate,
     MemberHealthChanged,
     MemberIdle,
@@ -27,7 +31,7 @@ from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.tls import load_channel_credentials
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
-from quaestor_actors.adapters.health.idleness import IDLE_DETAIL, IdlenessPoller, IdlenessTarget
+from quaestor_actors.adapters.health.idleness import IDLE_DETAIL, IdlenessPoller, IdlenessTarget, count_running_requests
 from quaestor_actors.adapters.health.plain_probes import NonGrpcHealthChecker, NonGrpcProbeTarget
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
@@ -42,7 +46,7 @@ ProbeTarget = tuple[str, int]
 
 _UNKNOWN_HEALTH_HINT = "let it answer health checks, or set `probe: tcp`"
 
-ProbeReport = HealthReport[ProbeTarget] | MemberIdle | BaseException
+ProbeReport = HealthReport[ProbeTarget] | MemberIdle | ForwardedReply | BaseException
 
 
 @dataclass(slots=True, kw_only=True)
@@ -99,6 +103,8 @@ class ProberActor(ProcessActor):
                 self._watch_member(message)
             case WatchIdleness():
                 self._watch_idleness(message)
+            case CountRunningCalls():
+                self._event_loop_thread.post(lambda: self._event_loop_thread.spawn(self._count_running_calls(message)))
             case UnwatchMember(member_id=member_id, incarnation=incarnation):
                 self._event_loop_thread.post(lambda: self._idleness_watch.remove((member_id, incarnation)))
                 if (watched := self._members.get(member_id)) is not None and watched.member_id_and_incarnation[
@@ -187,14 +193,16 @@ class ProberActor(ProcessActor):
         self._check_counters[agent].record_duration_in_histogram(PROBE_LATENCY_BUCKETS, duration_s)
 
     def _watch_idleness(self, message: WatchIdleness) -> None:
-        plan = message.plan
-        where = IdlenessTarget(
-            address=join_address(plan.host_name, message.port),
-            service_names=plan.service_names,
-            credentials=partial(load_channel_credentials, **asdict(plan.tls)) if plan.use_tls else None,
-        )
-        target = (message.member_id, message.incarnation)
+        target, where = (message.member_id, message.incarnation), _build_idleness_target(message)
         self._event_loop_thread.post(lambda: self._idleness_watch.add(target, where))
+
+    async def _count_running_calls(self, request: CountRunningCalls) -> None:
+        counts = await asyncio.gather(*(count_running_requests(_build_idleness_target(m)) for m in request.members))
+        calls = tuple(
+            (m.member_id, count) for m, count in zip(request.members, counts, strict=True) if count is not None
+        )
+        reply = RunningCallsReply(request_id=request.request_id, calls=calls)
+        self._reports.post(ForwardedReply(reply=reply, reply_to=request.reply_to))
 
     def _report_idle(self, target: ProbeTarget, detail: str) -> None:
         idle = MemberIdle(member_id=target[0], incarnation=target[1], detail=detail, is_observed=detail == IDLE_DETAIL)
@@ -208,6 +216,9 @@ class ProberActor(ProcessActor):
         for report in self._reports.drain():
             if isinstance(report, BaseException):
                 raise report
+            if isinstance(report, ForwardedReply):
+                self.send(self.parent, report)
+                continue
             if isinstance(report, MemberIdle):
                 idle.setdefault(MemberName.parse(report.member_id).agent, []).append(report)
                 continue
@@ -228,6 +239,15 @@ class ProberActor(ProcessActor):
                 prober_incarnation=self.identity.incarnation, changes=tuple(changes), idle_members=tuple(idle)
             )
             self.send(self._supervisors[agent], update)
+
+
+def _build_idleness_target(member: WatchIdleness) -> IdlenessTarget:
+    plan = member.plan
+    return IdlenessTarget(
+        address=join_address(plan.host_name, member.port),
+        service_names=plan.service_names,
+        credentials=partial(load_channel_credentials, **asdict(plan.tls)) if plan.use_tls else None,
+    )
 
 
 def _build_start_watch_callback(

@@ -117,6 +117,7 @@ class AgentSpecifications:
             last_good_fingerprints=previous if plan.previous_spec is None else self._last_good_launch_settings_hashes,
             previous_ports={} if plan.previous_spec is None else build_spec_changed_event(plan.previous_spec).ports,
             stage=plan.stage,
+            moved_states=plan.moved_states,
             members_stopped_for_conflict=plan.members_to_stop_early,
             change_stop_reason=plan.config_change_failure_reason,
             max_members=plan.max_members_on_new_config,
@@ -170,6 +171,8 @@ class AgentSpecifications:
 
     def list_registrations(self, member: SupervisedMember, group: AgentState) -> tuple[Registration, ...]:
         """Return the service registrations that a member's process should have while it serves."""
+        if self.plan.is_drained:
+            return ()
         is_successor = member.member_id != strip_successor_suffix(member.member_id)
         if member.port is None or (is_successor and group.is_port_shared_within_member(member)):
             # A location has one registration, that of the member itself.

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import time
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from thespian.actors import ActorAddress
@@ -42,7 +43,7 @@ from quaestor_actors.core.hosts.grants import (
     RunningMembersChanged,
     StoredFloatingJobHistory,
 )
-from quaestor_actors.core.spec import Slot
+from quaestor_actors.core.spec import Slot, StoreSpec
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
 
 LEAVE_TIMEOUT_S = 2.5
@@ -63,6 +64,7 @@ class CoordinatorActor(ProcessActor):
     _term_file: LeaseTermFile
     _processes: FloatingMemberKiller
     _store_thread: StoreThread
+    _store_spec: StoreSpec
 
     def __init__(self) -> None:
         """Create the actor without state; StartCoordinator brings the settings."""
@@ -86,8 +88,7 @@ class CoordinatorActor(ProcessActor):
             case StartCoordinator():
                 self._start(message, sender)
             case ConfigureCoordinator():
-                self._rules = replace(self._rules, floating_agents=message.floating_agents)
-                self._apply_event(ClockAdvanced())
+                self._configure(message)
             case RunningMembersChanged() | HostLeaving():
                 self._apply_event(message)
             case StopActor():
@@ -118,12 +119,25 @@ class CoordinatorActor(ProcessActor):
         self._apply_event(ClockAdvanced())
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
 
+    def _configure(self, message: ConfigureCoordinator) -> None:
+        self._rules = replace(
+            self._rules, hosts=message.hosts, floating_agents=message.floating_agents, is_drained=message.is_drained
+        )
+        if message.etcd_endpoints != self._store_spec.endpoints:
+            self._store_spec = replace(self._store_spec, endpoints=message.etcd_endpoints)
+            timeout_s = self._rules.refresh_interval_s
+            self._store_thread.spawn(
+                partial(self._store.switch_endpoints, self._store_spec, keep_alive_timeout_s=timeout_s)
+            )
+        self._apply_event(ClockAdvanced())
+
     def _create_etcd_thread(self, message: StartCoordinator) -> StoreThread:
         # Imported only where it is needed, because it takes 4 MB.
         from quaestor_actors.adapters.etcd.store import EtcdStore  # noqa: PLC0415
 
         prefix = cluster_keys.build_cluster_prefix(self._rules.cluster)
-        store = self.env.create_adapter(
+        self._store_spec = message.store
+        self._store = self.env.create_adapter(
             EtcdStore,
             message.store,
             environ=os.environ,
@@ -134,7 +148,7 @@ class CoordinatorActor(ProcessActor):
         )
         return self.env.create_adapter(
             StoreThread,
-            [store],
+            [self._store],
             prefix=prefix,
             owner=None,
             on_event=self._store_events.post,
@@ -315,6 +329,7 @@ def _build_coordination_rules(message: StartCoordinator) -> HostCoordinationSett
         host=message.host,
         hosts=message.hosts,
         floating_agents=message.floating_agents,
+        is_drained=message.is_drained,
         ttl_s=ttl_s,
         refresh_interval_s=compute_lease_renewal_interval_s(ttl_s),
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
@@ -15,6 +16,7 @@ from quaestor_actors.core.agent.state import (
     Event,
     JobRunDue,
     MemberEventReported,
+    MovedMemberState,
     RestartMember,
     RollingRestartRequested,
 )
@@ -74,6 +76,12 @@ class AgentPlan:
     """The reason why members must neither start nor be replaced yet, or empty if they may."""
     one_off_step_permission: OneOffRunPermission = field(default_factory=OneOffRunPermission)
     """The coordinator's answer on whether this floating one-off step may run here, with its fencing token."""
+    is_drained: bool = False
+    """Whether the members stay out of discovery, and a job starts no scheduled run.
+
+    That holds on a drained host for agents that do not float, and for a floating job that is about to move.
+    """
+    moved_states: Mapping[str, MovedMemberState] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

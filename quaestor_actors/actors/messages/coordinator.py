@@ -26,13 +26,17 @@ class StartCoordinator:
     """The connection settings of the etcd that all hosts share."""
     directory: Path
     """The directory of the file in which the coordinator saves its lease and fencing tokens."""
+    is_drained: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigureCoordinator:
-    """The root's message that gives the coordinator a new list of floating agents."""
+    """The root's message that gives the coordinator its changed settings."""
 
+    hosts: tuple[str, ...]
     floating_agents: tuple[Floating, ...]
+    etcd_endpoints: tuple[tuple[str, int], ...]
+    is_drained: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -89,6 +89,15 @@ class WatchIdleness:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class CountRunningCalls:
+    """The root's request that the prober ask members for their load once, and send a `RunningCallsReply`."""
+
+    request_id: str
+    reply_to: ActorAddress
+    members: tuple[WatchIdleness, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class UnwatchMember:
     """A supervisor's request that the prober stop watching a member process's health and idleness."""
 

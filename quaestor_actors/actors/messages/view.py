@@ -49,6 +49,13 @@ class JobView(WireMessage):
     """The total number of the job's runs for each outcome."""
     awaits_record: bool = False
     """Whether the job's history file cannot be read yet, so that its runs are not known."""
+    is_held: bool = False
+    """Whether no scheduled run may begin, because the job is about to move, or its host is drained."""
+
+    @property
+    def is_held_and_idle(self) -> bool:
+        """Whether the job has no run, and begins none by itself."""
+        return self.is_held and not any(run.is_running for run in self.runs)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -439,6 +446,8 @@ class TreeView(WireMessage):
     """The names of all floating members that are configured, wherever they run, except one-off steps."""
     protocol: int = 0
     """The newest version of the messages that the host understands, or 0 if that is below 3."""
+    drain: str | None = None
+    """Who has drained the host, as in `drained by hand`, or None if it is not drained."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

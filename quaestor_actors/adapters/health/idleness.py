@@ -121,6 +121,19 @@ class IdlenessPoller(Generic[TargetKeyT]):
                 await asyncio.sleep(max(interval_s, len(self._tasks) / MAX_POLLS_PER_S))
 
 
+async def count_running_requests(target: IdlenessTarget) -> int | None:
+    """Return the running requests of a server's busiest service, or None if it is unknown whether it has any."""
+    try:
+        async with connect(target.address_and_credentials) as channel:
+            stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)
+            loads = await asyncio.gather(*(_fetch_load(stub, target, name) for name in target.service_names))
+    except OperationError:
+        # Its health check reports the same error.
+        return None
+    count = max(load.current_requests for load in loads)
+    return None if not count and any(load.unknown_reason for load in loads) else count
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _RunningRequestCount:
     current_requests: int = 0

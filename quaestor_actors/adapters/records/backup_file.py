@@ -18,7 +18,7 @@ from quaestor_actors.core.backup.file_format import (
     parse_header,
 )
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.util.atomic_file import write_atomically
+from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 
 _MAGIC_BYTES_BY_COMPRESSOR = {"gzip": b"\x1f\x8b", "zstd": b"\x28\xb5\x2f\xfd", "xz": b"\xfd7zXZ", "bzip2": b"BZh"}
 """The first bytes of the files of each compression program."""
@@ -59,7 +59,7 @@ def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
             unchecked.replace(target)
         finally:
             unchecked.unlink(missing_ok=True)
-        _sync_directory(target.parent)
+        sync_directory(target.parent)
     except OSError as error:
         raise OperationError(f"cannot write {path}: {error.strerror}") from error
     except UnusableBackupError as error:
@@ -103,11 +103,3 @@ def _open_backup(path: Path) -> Iterator[BinaryIO]:
             yield file
     except OSError as error:
         raise UnusableBackupError(f"cannot be read ({error.strerror})") from error
-
-
-def _sync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -52,6 +52,7 @@ _VISIBLE_HOST_FIELDS: Final = (
     "state",
     "since",
     "answered",
+    "drained",
     "configuration",
     "version",
     "balancer_address",

@@ -35,6 +35,7 @@ from quaestor_actors.core.agent.state import (
     MemberEventReported,
     MemberStartsAllowed,
     MemberStartsBlocked,
+    MovedMemberState,
     OfferAnswersReceived,
     RestartMember,
     RollingRestartRequested,
@@ -349,6 +350,19 @@ class _AgentStateTransition:
                 StartRequested(reason=event.reason_for_added_members),
             )
         self._restart_down_members_if_changed(has_new=has_new)
+        for name, moved in event.moved_states.items():
+            self._restore_moved_state(name, moved)
+
+    def _restore_moved_state(self, name: str, moved: MovedMemberState) -> None:
+        """Give a floating member the state that it had on its previous host, unless it has been started here."""
+        member, fingerprint = self._members.get(name), self._agent_state.configured_fingerprints.get(name)
+        if member is None or fingerprint is None or member.incarnation != member.last_incarnation_before_removal:
+            return
+        if moved.drained:
+            self._send_event_to_member_state_machines([name], DrainRequested(reason=moved.drained))
+        if moved.stopped:
+            self._send_event_to_member_state_machines([name], StopRequested(reason=moved.stopped))
+            self._members[name] = replace(self._members[name], completed=moved.completed, fingerprint=fingerprint)
 
     def _promote_successors_early(self, names: AbstractSet[str]) -> None:
         """Replace the named members by their healthy successors now, ahead of the normal order.

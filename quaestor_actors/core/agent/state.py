@@ -138,6 +138,17 @@ class AgentRestartRequested:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class MovedMemberState:
+    """What a floating member keeps when a command moves it to another host."""
+
+    stopped: str = ""
+    """The reason why it is stopped, or "" if it is to run."""
+    completed: bool = False
+    drained: str = ""
+    """The reason why an operator has drained it, or "" if none has."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class AgentSpecChanged:
     """The event that an agent has a new specification, which may add, replace or remove members."""
 
@@ -167,6 +178,8 @@ class AgentSpecChanged:
     """The maximum number of members that get the new specification, or None for all members."""
     has_new_health_check: bool = False
     """Whether the new specification changes the members' health check."""
+    moved_states: Mapping[str, MovedMemberState] = field(default_factory=lambda: MappingProxyType({}))
+    """The states in which floating members come from other hosts."""
 
     @property
     def trial(self) -> Trial:

@@ -7,6 +7,7 @@
     quaestor/clusters/{cluster}/claims/{agent}/{number}  the host that runs the member; under its lease
     quaestor/clusters/{cluster}/jobs/{agent}/{number}    the record of a floating job
     quaestor/clusters/{cluster}/steps/{agent}/{number}   the record of a floating one-off step
+    quaestor/clusters/{cluster}/moved/{agent}/{number}   the state that a member keeps on its next host
     quaestor/clusters/{cluster}/offset                   a number that is added to all fencing tokens; after a restore
 
 All other values are the name of a host. Names are escaped as in the keys of locations. Keys that are spelled
@@ -66,6 +67,11 @@ def build_one_off_step_key(cluster: str, slot: Slot) -> str:
     return f"{build_cluster_prefix(cluster)}steps/{_format_member_key_suffix(slot)}"
 
 
+def build_moved_state_key(cluster: str, slot: Slot) -> str:
+    """Return the key of the state that a floating member keeps on its next host."""
+    return f"{build_cluster_prefix(cluster)}moved/{_format_member_key_suffix(slot)}"
+
+
 def build_fencing_token_offset_key(cluster: str) -> str:
     """Return the key of the number that is added to all fencing tokens: `core.revision_offset`."""
     return f"{build_cluster_prefix(cluster)}offset"
@@ -104,6 +110,12 @@ def parse_job_record_key(cluster: str, key: str) -> Slot | None:
     """Return the floating job that a job record key refers to, or None for other keys."""
     slot = parse_member_from_key(key)
     return slot if slot is not None and key == build_job_record_key(cluster, slot) else None
+
+
+def parse_moved_state_key(cluster: str, key: str) -> Slot | None:
+    """Return the floating member that a key of `build_moved_state_key` refers to, or None for other keys."""
+    slot = parse_member_from_key(key) if "/moved/" in key else None
+    return slot if slot is not None and key == build_moved_state_key(cluster, slot) else None
 
 
 def _format_member_key_suffix(slot: Slot) -> str:

@@ -12,6 +12,9 @@ host, then released, then claimed and started on the new one. When a host is los
 vanish at once. One-off steps have claims too, but no places: see `core.hosts.step_claims`. The hosts and
 members are those of `core.hosts.agreement`; a host that it does not list withdraws, as one that leaves.
 
+A drained host does not coordinate. A command moves its members (`core.hosts.moves`), and after the last one it
+withdraws its presence, so that it gets no others. It still runs the one-off steps that it needs.
+
 A host that cannot keep its lease alive kills its floating members before the lease can end for others. It counts by
 its own clock, from before its last request to the store, less `HostCoordinationSettings.margin_s`.
 
@@ -25,6 +28,7 @@ from dataclasses import dataclass, field, replace
 from typing import assert_never
 
 from quaestor_actors.core import follower
+from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.follower import (
     MAX_ETCD_RETRY_DELAY_S,
     MIN_ETCD_RETRY_DELAY_S,
@@ -33,12 +37,13 @@ from quaestor_actors.core.follower import (
     KeyWatcherState,
     LeaseLoss,
 )
-from quaestor_actors.core.hosts import cluster_keys
+from quaestor_actors.core.hosts import cluster_keys, moves
 from quaestor_actors.core.hosts.grants import (
     FloatingMemberGrant,
     HostLease,
     HostLeaving,
     HostOneOffSteps,
+    MemberMove,
     OneOffRunAnswer,
     RunningMembersChanged,
     StoredFloatingJobHistory,
@@ -87,6 +92,7 @@ class HostCoordinationSettings:
     """
     refresh_interval_s: float = 1.0
     """The interval at which the lease is renewed."""
+    is_drained: bool = False
 
     @property
     def margin_s(self) -> float:
@@ -140,6 +146,7 @@ class CoordinationState:
     """The records of this host's floating jobs, as they should be written to etcd."""
     steps: HostOneOffSteps = field(default_factory=HostOneOffSteps)
     seen_one_off_step_requests: RequestAndLastRunNumberByStep = field(default_factory=dict)
+    requested_moves: Mapping[Slot, MemberMove] = field(default_factory=dict)
     is_leaving: bool = False
     """Whether the host is about to stop, so that it claims no more members and does not coordinate."""
 
@@ -302,6 +309,7 @@ def build_placement_planner(state: CoordinationState, rules: HostCoordinationSet
         host=rules.host,
         hosts=rules.hosts,
         floating_agents=rules.floating_agents,
+        is_drained=rules.is_drained,
     )
 
 
@@ -345,6 +353,7 @@ def _handle_event(
                 applied_grant_number=event.applied_grant,
                 job_records_to_store=event.job_records,
                 steps=event.steps,
+                requested_moves=event.moves,
             )
         case HostLeaving():
             return replace(state, is_leaving=True)
@@ -435,7 +444,8 @@ def _update_granted_members(state: CoordinationState, now: float, rules: HostCoo
     digests = {
         token: digest for slot, token in may_run.items() if (digest := keys.find_running_step_digest(slot, token))
     }
-    return _build_grant_and_kill_effects(state, may_run, lost, "the host's claim is lost", digests)
+    moved = moves.read_moved_states(build_placement_planner(state, rules), may_run)
+    return _build_grant_and_kill_effects(state, may_run, lost, "the host's claim is lost", digests, moved)
 
 
 def _build_grant_and_kill_effects(
@@ -444,6 +454,7 @@ def _build_grant_and_kill_effects(
     slots_to_kill: frozenset[Slot],
     reason: str,
     digests: Mapping[int, str] | None = None,
+    moved_states: Mapping[Slot, MovedMemberState] | None = None,
 ) -> Transition:
     kills: list[CoordinationEffect] = (
         [KillFloatingMembers(slots=slots_to_kill, reason=f"{reason}, so another host may run it")]
@@ -454,7 +465,12 @@ def _build_grant_and_kill_effects(
         return state, kills
     number = state.grant_number + 1
     # The grant goes first, so that no agent restarts a member that is killed.
-    grant = FloatingMemberGrant(number=number, token_by_member=slots, one_off_digest_by_fencing_token=digests or {})
+    grant = FloatingMemberGrant(
+        number=number,
+        token_by_member=slots,
+        one_off_digest_by_fencing_token=digests or {},
+        moved_states=moved_states or {},
+    )
     return replace(state, fencing_token_by_granted_member=slots, grant_number=number, has_sent_grant_to_agents=True), [
         grant,
         *kills,
@@ -523,12 +539,16 @@ def _plan_next_etcd_write(
         state.lease_with_expiry.lease,
         _is_host_taking_part_in_cluster(state, rules),
     )
+    granted = state.fencing_token_by_granted_member
     change = (
         (None if state.is_leaving else roles.plan_write_announcing_this_host(lease))
         or (None if has_role else roles.plan_write_withdrawing_this_host(lease))
+        or (roles.plan_write_withdrawing_this_host(lease, keeps_members=True) if rules.is_drained else None)
         or _plan_job_record_writes(state, rules)
         or _build_one_off_step_claim_planner(state, rules).plan_storing_run_result(state.steps)
         or _plan_claim_release(state, rules)
+        or moves.plan_moved_state_cleanup(roles, granted if state.applied_grant_number >= state.grant_number else ())
+        or moves.plan_move(roles, state.requested_moves, granted)
         or (
             (roles.plan_coordinator_writes(lease) or _plan_member_claim(state, state.lease_with_expiry, rules))
             if has_role
@@ -551,7 +571,9 @@ def _plan_member_claim(
         if slot is None or not _is_member_placed_on_this_host(state, slot, rules):
             continue
         claim = cluster_keys.build_claim_key(rules.cluster, slot)
-        if claim not in state.entries:
+        # The coordinator is about to move the members of a drained host that has no presence, as after its reboot.
+        is_withdrawn = rules.is_drained and cluster_keys.build_host_key(rules.cluster, rules.host) not in state.entries
+        if claim not in state.entries and not is_withdrawn:
             # The coordinator may have moved the member meanwhile.
             return [Put(key=claim, value=rules.host, lease=term.lease)], [
                 _build_key_unchanged_condition(state, key),

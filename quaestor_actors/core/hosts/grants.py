@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.spec import Slot
 
 
@@ -42,6 +43,17 @@ class FloatingMemberGrant:
 
     It is empty while this host's copy of the etcd keys is out of date.
     """
+    moved_states: Mapping[Slot, MovedMemberState] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberMove:
+    """A command's request that this host pass a floating member to another host."""
+
+    host: str
+    token: int
+    """The fencing token of the claim that is to end, so that a member that comes back does not move again."""
+    state: MovedMemberState | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -151,6 +163,8 @@ class RunningMembersChanged:
     job_records: Mapping[Slot, StoredFloatingJobHistory] = field(default_factory=dict)
     """The records of this host's floating jobs, as they should be written to etcd."""
     steps: HostOneOffSteps = field(default_factory=HostOneOffSteps)
+    moves: Mapping[Slot, MemberMove] = field(default_factory=dict)
+    """The requested moves that may begin now."""
 
 
 @dataclass(frozen=True, slots=True)

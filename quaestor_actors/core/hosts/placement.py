@@ -8,7 +8,7 @@ host, because a new configuration reaches the hosts one after the other.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
 from quaestor_actors.core.spec import Floating, Slot
@@ -51,15 +51,62 @@ def place_members(
 def _choose_best_host(agent: Floating, hosts: list[str], eligible: AbstractSet[str], placed: Mapping[Slot, str]) -> str:
     members = Counter(host for slot, host in placed.items() if slot.agent == agent.agent)
     load = Counter(placed.values())
-    preference = {host: number for number, host in enumerate(agent.prefer)}
 
     def rank_host(host: str) -> tuple[int, int, bool, int, int]:
         return (
             members[host] if agent.spread else 0,
-            preference.get(host, len(preference)),
+            _rank_preference(agent, host),
             host not in eligible,
             load[host],
             hosts.index(host),
         )
 
     return min(hosts, key=rank_host)
+
+
+def plan_rebalance(
+    agents: Sequence[Floating], placement: Mapping[Slot, str], eligible_hosts: Mapping[Slot, Sequence[str]]
+) -> dict[Slot, str]:
+    """Return the moves after which no member would get a better host if it were placed anew.
+
+    No host both loses and gets a member of the same agent, unless the hosts' configurations differ.
+
+    Args:
+        agents: All floating agents.
+        placement: The host of each member that may move.
+        eligible_hosts: For each of them, the hosts that can run it, in the order of the configuration.
+    """
+    placed = dict(placement)
+    while (move := _find_best_move(agents, placed, eligible_hosts)) is not None:
+        slot, host = move
+        source = placed[slot]
+        # Rather than two members of an agent that follow each other, one goes the whole way.
+        moved = [each for each in placed if each.agent == slot.agent and placed[each] != placement[each]]
+        slot = next((each for each in moved if placed[each] == source and host in eligible_hosts[each]), slot)
+        back = next((each for each in moved if placement[each] == host and placed[each] in eligible_hosts[slot]), slot)
+        placed[slot], placed[back] = placed[back], host
+    return {slot: host for slot, host in placed.items() if host != placement[slot]}
+
+
+def _find_best_move(
+    agents: Sequence[Floating], placed: Mapping[Slot, str], eligible_hosts: Mapping[Slot, Sequence[str]]
+) -> tuple[Slot, str] | None:
+    """Return the move that gains most: first by `spread`, then by `prefer`, then by the hosts' numbers of members."""
+    best, best_change, load = None, (0, 0, 0), Counter(placed.values())
+    for agent in agents:
+        own = {slot: placed[slot] for slot in agent.slots if slot in placed}
+        members = Counter(own.values())
+        for slot, source in own.items():
+            for host in eligible_hosts[slot]:
+                change = (
+                    members[host] + 1 - members[source] if agent.spread else 0,
+                    _rank_preference(agent, host) - _rank_preference(agent, source),
+                    load[host] + 1 - load[source],
+                )
+                if change < best_change:
+                    best, best_change = (slot, host), change
+    return best
+
+
+def _rank_preference(agent: Floating, host: str) -> int:
+    return agent.prefer.index(host) if host in agent.prefer else len(agent.prefer)

@@ -35,6 +35,7 @@ class PlacementPlanner:
     host: str
     hosts: tuple[str, ...]
     floating_agents: tuple[Floating, ...]
+    is_drained: bool = False
 
     @property
     def agreement(self) -> Agreement:
@@ -80,7 +81,7 @@ class PlacementPlanner:
     def plan_write_announcing_this_host(self, lease: int) -> EtcdOperationsAndConditions | None:
         """Return the etcd write that publishes this host's configuration and presence, or None.
 
-        The presence is published only if the agreement lists the host.
+        The presence is published only if the agreement lists the host, and the host is not drained.
         """
         key, shared = (
             cluster_keys.build_host_key(self.cluster, self.host),
@@ -95,7 +96,7 @@ class PlacementPlanner:
         )
         after = merge_host_config_into_agreement(before, self.host, own, self.online_hosts)
         operations: list[Operation] = []
-        if key not in self.entries and self.host in after.hosts:
+        if key not in self.entries and self.host in after.hosts and not self.is_drained:
             operations.append(Put(key=key, value=self.host, lease=lease))
         if after is not before:
             operations.append(Put(key=shared, value=format_agreement(after)))
@@ -105,12 +106,17 @@ class PlacementPlanner:
             else None
         )
 
-    def plan_write_withdrawing_this_host(self, lease: int) -> EtcdOperationsAndConditions | None:
+    def plan_write_withdrawing_this_host(
+        self, lease: int, *, keeps_members: bool = False
+    ) -> EtcdOperationsAndConditions | None:
         """Return the etcd write that deletes this host's presence and coordinator keys, or None.
 
-        Other hosts then take over its members and the coordination.
+        Other hosts then take over its members and the coordination. With `keeps_members`, the presence stays as long as
+        a member is placed here.
         """
         mine = [cluster_keys.build_host_key(self.cluster, self.host), cluster_keys.build_coordinator_key(self.cluster)]
+        if keeps_members and self.host in self._read_host_by_floating_member().values():
+            mine = [cluster_keys.build_coordinator_key(self.cluster)]
         mine = [key for key in mine if key in self.entries and self.entries[key].lease == lease]
         if not mine:
             return None
@@ -122,6 +128,8 @@ class PlacementPlanner:
         It does not take over from a coordinator that still belongs to the cluster according to the agreement.
         """
         key = cluster_keys.build_coordinator_key(self.cluster)
+        if self.is_drained:
+            return None
         if self.host not in self.online_hosts or self.host not in self.agreement.declared_config_by_host:
             return None
         found = self.entries.get(key)

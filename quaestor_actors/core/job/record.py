@@ -67,6 +67,11 @@ class JobRun(WireMessage):
     """The last line that the run wrote."""
 
     @property
+    def is_running(self) -> bool:
+        """Whether the run is not over. Its process may not have started yet."""
+        return self.outcome == JobRunOutcome.RUNNING
+
+    @property
     def has_failed(self) -> bool:
         """Whether the run has failed or was missed."""
         return self.outcome in {JobRunOutcome.FAILED, JobRunOutcome.MISSED}

@@ -63,6 +63,8 @@ class JobRules:
     member_rules: MemberRules
     host: str = ""
     is_floating: bool = False
+    is_held: bool = False
+    """Whether no scheduled run may begin, because the job is about to move, or else because its host is drained."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -428,7 +430,12 @@ class _JobTransitionBuilder:
     def start_due_run(self) -> None:
         """Record a due run in the job's history, and start its process once the history is safely stored."""
         due, can_start = self._history.due, self.agent_state.phase is AgentPhase.RUNNING and not self._has_live_process
-        if due is not None and self._history.current_run is None:
+        if due is not None and due.at is not None and self._rules.is_held:
+            # A run that stays due begins on the next host, or after the drain.
+            if not (self._rules.is_floating or due.is_patient):
+                self._add_run(JobRunOutcome.SKIPPED, due, f"{due.reason}, but the host is drained")
+                self._history = replace(self._history, due=None)
+        elif due is not None and self._history.current_run is None:
             is_late = due.at is not None and not due.is_patient and self._inputs.wall_time >= due.at + MAX_START_DELAY_S
             if is_late:
                 why = self.agent_state.reason or "its dependencies were not met"

@@ -75,6 +75,12 @@ class GroupState:
         return 0 if self.leader is None else self.leader.create_revision
 
     @property
+    def has_undrained_candidate(self) -> bool:
+        """Whether a member whose host is not drained takes part in the election."""
+        members = (self.members.get(each.value) for each in self.candidates.values())
+        return any(each is not None and each.peer.may_lead and not each.peer.is_drained for each in members)
+
+    @property
     def is_being_restored(self) -> bool:
         """Whether a restore from a backup holds the group's leadership, so that no member leads."""
         return (

@@ -92,13 +92,14 @@ def _plan_key_writes(
     operations: list[Operation] = []
     conditions: list[Condition] = [HasRevision(key=key, mod_revision=0 if member is None else member.revision)]
     if member is None or member.encoded_peer != local.value:
-        known = () if member is None else member.peer.services
-        added = (each for each in dict.fromkeys(local.services) if each not in known)
+        known = () if member is None else member.peer.registered_services
+        wanted = local.peer_record.registered_services
+        added = (each for each in dict.fromkeys(wanted) if each not in known)
         operations += (
             Put(key=location_key.build_location_key(each), value=each.service_name, lease=lease.number)
             for each in added
         )
-        outdated = tuple(each for each in known if each not in local.services)
+        outdated = tuple(each for each in known if each not in wanted)
         operations += _plan_location_deletes(state, local, outdated, now, rules)
         operations.append(Put(key=key, value=local.value, lease=lease.number))
     if local.peer_record.may_lead and find_own_candidate(state, local) is None:
@@ -174,6 +175,7 @@ def _plan_location_deletes(
     def is_serving(other: LocalMember) -> bool:
         is_over = (
             other.membership_end_reason
+            or other.peer_record.is_drained
             or other.has_heartbeat_timed_out(now, rules)
             or other.peer_record.is_same_process(local.peer_record)
         )

@@ -250,6 +250,10 @@ def _notify_member(
 def _find_reason_to_stop_leading(group: GroupState, local: LocalMember) -> str:
     if not local.peer_record.may_lead:
         return "it is on standby"
+    stored = group.members.get(local.peer_record.identifier)
+    # By the stored record, or the member itself would count as that candidate.
+    if stored is not None and stored.peer.is_drained and group.has_undrained_candidate:
+        return "its host is drained"
     asked = group.hand_over
     if asked is None or asked.token != group.token:
         return ""

@@ -46,6 +46,16 @@ class PeerRecord:
     """The locations at which the member serves. They are registered for the balancer while it is a member."""
     daemon_address: str = ""
     """The address at which the member's peers daemon accepts messages from other hosts, or empty if none."""
+    cluster: str | None = None
+    """The cluster that supervises the process, or empty if none does. It is None from a daemon of version 0.2."""
+    agent: str = ""
+    is_drained: bool = False
+    """Whether the member's host is drained. It then leads only if no other member can."""
+
+    @property
+    def registered_services(self) -> tuple[Location, ...]:
+        """The locations that are in discovery."""
+        return () if self.is_drained else self.services
 
     @property
     def may_lead(self) -> bool:
@@ -64,8 +74,12 @@ def encode_peer(peer: PeerRecord) -> str:
         "votes": peer.is_in_election,
         "boot": peer.boot,
         "start": peer.process.start_ticks,
-        "services": services,
+        "services": [] if peer.is_drained else services,
     }
+    if peer.is_drained:
+        own["drained"] = services
+    if peer.cluster is not None:
+        own |= {"cluster": peer.cluster, "agent": peer.agent}
     if peer.daemon_address:
         own["link"] = peer.daemon_address
     return json.dumps({**to_document(peer), **own})
@@ -113,8 +127,11 @@ def decode_peer(identifier: str, text: str) -> PeerRecord:
         since=float(read_field("since", (int, float), 0.0)),
         services=tuple(
             location
-            for key in read_field("services", list, [])
+            for key in read_field("drained" if "drained" in document else "services", list, [])
             if isinstance(key, str) and (location := location_key.parse_location_key(key)) is not None
         ),
         daemon_address=read_field("link", str, ""),
+        cluster=read_field("cluster", str, "") if "cluster" in document else None,
+        agent=read_field("agent", str, ""),
+        is_drained="drained" in document,
     )

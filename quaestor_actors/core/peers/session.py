@@ -373,6 +373,10 @@ def _handle_hand_over_request(
     line = sorted(group.candidates.values(), key=lambda each: each.create_revision)[1:]
     # A member that has just handed over is not in the line for a moment.
     able = sorted(name for name, each in group.members.items() if each.peer.may_lead and name != group.leader.value)
+    if group.has_undrained_candidate:
+        # A drained member would hand over again at once.
+        drained = {name for name in able if group.members[name].peer.is_drained}
+        able, line = sorted({*able} - drained), [each for each in line if each.value not in drained]
     if not (able or line):
         return build_reply(f"{event.group} has no other member that may lead")
     if event.to not in {"", *able}:

@@ -33,15 +33,16 @@ from quaestor_actors.actors.messages.supervision import ActorIdentity, StartCarr
 from quaestor_actors.actors.messages.user_actor import StartUserActor
 from quaestor_actors.actors.registry.registry_actor import CarriedRegistryActor, RegistryActor
 from quaestor_actors.core.agent.rules import build_member_rules
+from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import find_managed_etcd
 from quaestor_actors.core.etcd.space import derive_quota_settings
 from quaestor_actors.core.hosts.floating import list_placeable_agents
-from quaestor_actors.core.hosts.grants import OneOffRunPermission
+from quaestor_actors.core.hosts.grants import MemberMove, OneOffRunPermission
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.restart import RestartType
-from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction
+from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction, Slot
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.actor_settings import collect_registry_tls, list_static_registrations
 from quaestor_actors.core.tree.child_actors import ChildSpec, RestartRule
@@ -131,6 +132,12 @@ class ChildActorPlanner:
         """Whether each floating one-off step may run on this host, with its fencing token, by agent name."""
         self.initial_agent_plans: dict[str, AgentPlan] = {}
         """The plan that each agent's supervisor got at its start."""
+        self.drain: str | None = None
+        """Who has drained this host, as in `drained by hand`, or None if it is not drained."""
+        self.moves: Mapping[Slot, MemberMove] = {}
+        """The floating members that a command moves to other hosts."""
+        self.moved_states: Mapping[Slot, MovedMemberState] = {}
+        """The states in which floating members come from other hosts."""
         self.grant_number = 0
         """The number of the coordinator's last assignment of floating members, which `spec` reflects."""
         self._has_ever_had_agents = bool(start.removed_agents_to_stop)
@@ -233,6 +240,7 @@ class ChildActorPlanner:
         rules = build_member_rules(agent, self.spec, cpu_count=os.cpu_count() or 1)
         is_kept = agent.agent_type in self.changes.configured_agents
         grant = 0 if agent.floating is None else self.grant_number
+        is_moving_job = agent.job is not None and Slot(agent.agent_type, 1) in self.moves
         plan = AgentPlan(
             spec=agent,
             member_rules=replace(rules, is_one_off=True) if self._is_one_off(agent) else rules,
@@ -242,6 +250,10 @@ class ChildActorPlanner:
             host=self.spec.host,
             one_off_step_permission=self.one_off_step_permissions.get(agent.agent_type, OneOffRunPermission()),
             reason_to_delay_starts=self.changes.start_delay_reasons_by_agent.get(agent.agent_type, ""),
+            is_drained=self.drain is not None if agent.floating is None else is_moving_job,
+            moved_states={
+                slot.member_name: each for slot, each in self.moved_states.items() if slot.agent == agent.agent_type
+            },
         )
         progress = self.changes.change_progress
         return plan if progress is None or not is_kept else self._add_trial_state_to_agent_plan(plan, progress)
@@ -391,6 +403,7 @@ class ChildActorPlanner:
                 host=self.spec.host,
                 hosts=tuple(host.name for host in self.spec.hosts),
                 floating_agents=list_placeable_agents(self.spec),
+                is_drained=self.drain is not None,
                 store=self.spec.stores[0],
                 directory=self._start_root_message.state_directory,
             )

@@ -104,6 +104,11 @@ class RootEventRecorder:
                 [self._build_event(EventKind.HOST, after.host, before=states[0], after=states[1], reason=reason)]
             )
 
+    def record_drain(self, host: str, *, is_drained: bool, reason: str) -> None:
+        """Record that an operator has drained this host, or has undone that."""
+        after = "drained" if is_drained else "undrained"
+        self._event_recorder.write([self._build_event(EventKind.HOST, host, before=None, after=after, reason=reason)])
+
     def record_location_changes(self, changed: Iterable[LocationUpdateView]) -> None:
         """Record which locations the balancer has begun or ceased to offer, and which it has ejected or restored."""
         self._event_recorder.write(

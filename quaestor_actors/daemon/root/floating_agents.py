@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import assert_never
 
 from thespian.actors import ActorAddress
@@ -11,8 +12,9 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged, ConfigureAgent
 from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator, CoordinationReported
-from quaestor_actors.actors.messages.view import CoordinationView, MemberView
+from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, CoordinationView, MemberView
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
+from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.hosts.floating import (
     find_grant_applied_by_all_agents,
     limit_spec_to_granted_members,
@@ -24,6 +26,7 @@ from quaestor_actors.core.hosts.grants import (
     HostLeaving,
     HostOneOffSteps,
     JobHistoriesReadFromEtcd,
+    MemberMove,
     OneOffRunAnswer,
     OneOffRunAnswersReceived,
     OneOffRunPermission,
@@ -34,7 +37,7 @@ from quaestor_actors.core.hosts.grants import (
 )
 from quaestor_actors.core.member.state import TERMINAL_STATES
 from quaestor_actors.core.spec import ClusterSpec, Slot
-from quaestor_actors.core.states import ActorState
+from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.daemon.root.child_plans import (
     COORDINATOR,
     ChildActorPlanner,
@@ -44,6 +47,8 @@ from quaestor_actors.daemon.root.child_plans import (
 from quaestor_actors.daemon.root.events import RootEventRecorder
 
 _INACTIVE_STATES = frozenset(state.value for state in TERMINAL_STATES)
+_UNDECIDED_STATES = frozenset({MemberState.DRAINING.value, MemberState.STOPPING.value, UNKNOWN_MEMBER_STATE})
+"""The states that do not show whether a member will run again."""
 
 
 class FloatingAgentManager:
@@ -137,6 +142,7 @@ class FloatingAgentManager:
             case CoordinationReported():
                 self._events.record_coordination_change(self.view, message.view)
                 self.view = message.view
+                self._set_moves(self._child_actor_planner.moves)
             case _:
                 assert_never(message)
 
@@ -146,9 +152,60 @@ class FloatingAgentManager:
             return
         self._grant = grant
         self._child_actor_planner.grant_number = grant.number
+        self._child_actor_planner.moved_states = grant.moved_states
         self._child_actor_planner.spec = self.apply_grant(self._child_actor_planner.spec)
         self._update_one_off_step_permissions()
         self._send_agent_plans(self._list_floating_agents())
+        self._set_moves(self._child_actor_planner.moves)
+
+    def begin_move(self, member: str, host: str) -> None:
+        """Move a floating member to another host, if it is still here. A job first finishes its run."""
+        new = {
+            slot: MemberMove(host=host, token=token)
+            for slot, token in self._grant.token_by_member.items()
+            if slot.member_name == member
+        }
+        self._set_moves({**self._child_actor_planner.moves, **new})
+
+    def on_drain_changed(self) -> None:
+        """Notify the coordinator that the host was drained or undrained, and cancel the moves that still wait."""
+        self._set_moves({})
+        self._configure_coordinator(self._child_actors.find_address(COORDINATOR))
+
+    def _set_moves(self, moves: Mapping[Slot, MemberMove]) -> None:
+        """Keep those moves whose member is still here and whose target is online, and hold their jobs."""
+        plans, online = self._child_actor_planner, () if self.view is None else self.view.hosts
+        before = plans.moves
+        plans.moves = {
+            slot: move
+            for slot, move in moves.items()
+            if self._grant.token_by_member.get(slot) == move.token and move.host in online
+        }
+        self._send_agent_plans(
+            {slot.agent for slot in before.keys() ^ plans.moves.keys()} & self._list_floating_agents()
+        )
+
+    def _list_ready_moves(self, members: Mapping[str, MemberView]) -> dict[Slot, MemberMove]:
+        ready = {}
+        for slot, move in self._child_actor_planner.moves.items():
+            if (member := members.get(slot.member_name)) is None:
+                # Otherwise its supervisor has yet to report it.
+                if not any(slot in each.slots for each in list_placeable_agents(self._child_actor_planner.spec)):
+                    ready[slot] = move
+            elif member.state not in _UNDECIDED_STATES and (member.job is None or member.job.is_held_and_idle):
+                ready[slot] = replace(move, state=_extract_moved_state(member))
+        return ready
+
+    def _configure_coordinator(self, coordinator: ActorAddress | None) -> None:
+        spec = self._child_actor_planner.spec
+        if coordinator is not None and spec.stores and spec.hosts:
+            settings = ConfigureCoordinator(
+                hosts=tuple(host.name for host in spec.hosts),
+                floating_agents=list_placeable_agents(spec),
+                etcd_endpoints=spec.stores[0].endpoints,
+                is_drained=self._child_actor_planner.drain is not None,
+            )
+            self._root_actor.send(coordinator, settings)
 
     def _update_one_off_step_permissions(self) -> set[str]:
         """Update whether each floating one-off step may run here, and return the agents for which it changed.
@@ -245,6 +302,7 @@ class FloatingAgentManager:
             applied_grant=confirmed,
             job_records=dict(self._job_histories_to_store),
             steps=needs,
+            moves=self._list_ready_moves(members),
         )
         # A stopping coordinator needs the report, too: it waits until no floating member runs here.
         is_there = self._get_child_state(COORDINATOR) in {ActorState.RUNNING, ActorState.STOPPING}
@@ -258,9 +316,7 @@ class FloatingAgentManager:
         self._coordinator = coordinator
         if self._is_leaving:
             self._root_actor.send(coordinator, HostLeaving())
-        self._root_actor.send(
-            coordinator, ConfigureCoordinator(floating_agents=list_placeable_agents(self._child_actor_planner.spec))
-        )
+        self._configure_coordinator(coordinator)
         self.notify_coordinator(members, force=True)
 
     def leave_cluster(self) -> None:
@@ -271,16 +327,16 @@ class FloatingAgentManager:
     def on_spec_changed(self, before: ClusterSpec) -> None:
         """Update the coordinator after a configuration change.
 
-        It is restarted if the etcd connection settings have changed. Otherwise it gets the floating agents, if these
-        have changed.
+        It is restarted only if etcd's settings have changed in more than the endpoints.
         """
         spec, coordinator = self._child_actor_planner.spec, self._child_actors.find_address(COORDINATOR)
         if coordinator is None:
             return
-        if before.stores[:1] != spec.stores[:1]:
+        old, new = ([replace(store, endpoints=()) for store in each.stores[:1]] for each in (before, spec))
+        if old != new:
             self._child_actors.replace_child(COORDINATOR, "its configuration changed")
-        elif list_placeable_agents(before) != list_placeable_agents(spec):
-            self._root_actor.send(coordinator, ConfigureCoordinator(floating_agents=list_placeable_agents(spec)))
+        else:
+            self._configure_coordinator(coordinator)
 
     def _list_floating_agents(self) -> set[str]:
         return {agent.agent_type for agent in self._child_actor_planner.spec.agents if agent.floating is not None}
@@ -293,3 +349,11 @@ class FloatingAgentManager:
     def _get_child_state(self, name: str) -> ActorState | None:
         child = self._child_actors.state.children.get(name)
         return None if child is None else child.state
+
+
+def _extract_moved_state(member: MemberView) -> MovedMemberState | None:
+    """Return what a member keeps on its next host, if anything. A job's record has all of that."""
+    stopped = member.reason or "stopped" if member.state == MemberState.STOPPED else ""
+    if member.job is not None or not (stopped or member.drained):
+        return None
+    return MovedMemberState(stopped=stopped, completed=member.completed, drained=member.drained or "")

@@ -18,6 +18,7 @@ from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.balancer import BalancerChanged
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.coordinator import CoordinationReported
+from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
 from quaestor_actors.actors.messages.hosts import ForwardedReply, HostsChanged, HostsRequest, LauncherRequest
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
 from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, Ping, Pong, StartRoot, UpdateConfigurationView
@@ -44,7 +45,7 @@ from quaestor_actors.adapters.records.counter_file import remove_counter_files
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobHistoriesReadFromEtcd, OneOffRunAnswersReceived
 from quaestor_actors.core.hosts.membership import ROOT_ADDRESS_CAPABILITY
-from quaestor_actors.daemon.root import offer_inquiries, signal_requests
+from quaestor_actors.daemon.root import host_drain, offer_inquiries, signal_requests
 from quaestor_actors.daemon.root import view as root_view
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import ChildActorPlanner
@@ -107,6 +108,11 @@ class RootSupervisor(ProcessActor):
                 self.send(sender, self._operator_request_router.look_up_member_settings(message))
             case ReloadRequest() | ConfigurationRequest() | LauncherRequest():
                 self._operator_request_router.forward_to_launcher(message, sender)
+            case DrainRequest():
+                self._set_has_unpublished_changes()
+                self.send(sender, self._host_drain.handle_request(message))
+            case RunningCallsRequest():
+                self._host_drain.count_running_calls(message, sender)
             case RegistryRequest():
                 self._operator_request_router.forward_to_registry(message, sender)
             case LoadsRequest() | XdsClientsRequest():
@@ -152,6 +158,8 @@ class RootSupervisor(ProcessActor):
                 self._offered_locations_aggregator.reply_to_finished_requests()
             case signal_requests.SIGNAL_TIMEOUT_WAKE_KEY:
                 self._signal_router.reply_to_finished_requests()
+            case host_drain.DRAIN_FILES_WAKE_KEY:
+                self._host_drain.sync_files()
             case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
                 self._event_recorder.retry_pending_writes()
             case _ if not self._tree_subscribers.retry_sending_on_wakeup(key):
@@ -240,5 +248,6 @@ class RootSupervisor(ProcessActor):
             self, plans, children, view.members, followers.launcher, commands, start.state_directory.parent
         )
         self._tree_change_publisher = TreePublisher(self, children, view, followers, order, floating)
+        self._host_drain = host_drain.HostDrainKeeper(self, start, plans, children, view.members, floating, events)
         self._is_initialized = True
         return plans

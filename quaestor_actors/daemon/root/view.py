@@ -353,6 +353,7 @@ class TreeViewBuilder:
             configuration=self._child_actor_planner.spec.digest,
             scaled=tuple(agent for agent, _ in self._child_actor_planner.spec.scaled),
             version=self._package_version,
+            drain=self._child_actor_planner.drain,
             protocol=NEWEST_PROTOCOL_VERSION,
             coordination=coordination,
             change=self.configuration,

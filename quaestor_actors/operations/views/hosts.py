@@ -52,7 +52,8 @@ class HostRow:
         """Return the reason for the host's state, with the age of its last answer if it is unresponsive."""
         is_old = not self.view.is_current and self.view.tree_at is not None
         last = f"members as of {format_duration(now - (self.view.tree_at or now))} ago" if is_old else ""
-        return "; ".join(filter(None, (self.view.reason, last)))
+        drain = None if self.view.tree is None else self.view.tree.drain
+        return "; ".join(filter(None, (drain, self.view.reason, last)))
 
 
 def build_hosts_listing(status: ClusterStatus) -> OutputListing[HostRow]:

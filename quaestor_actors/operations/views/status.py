@@ -486,6 +486,7 @@ def list_tree_warnings(tree: TreeView, now: float) -> list[str]:
     coordination = tree.coordination
     coordination_error = "" if coordination is None else coordination.trouble
     return [
+        *([f"{tree.drain}: its members are out of discovery until `quaestor hosts undrain`"] if tree.drain else []),
         *list_registry_warnings(tree.registry, now),
         *([tree.registry.space_warning] if tree.registry is not None and tree.registry.space_warning else []),
         *(
@@ -546,6 +547,7 @@ def _format_host_warning(host: HostView, now: float) -> str | None:
     if host.is_current:
         return f"host {host.name}: {host.reason}"
     last = "" if host.tree_at is None else f"; its last answer is {format_duration(now - host.tree_at)} old"
+    last += f"; it was {host.tree.drain}" if host.tree is not None and host.tree.drain else ""
     return f"host {host.name}: {format_state(host.state)} for {format_duration(now - host.since)}: {host.reason}{last}"
 
 
@@ -764,6 +766,7 @@ def build_host_document(host: HostView, now: float) -> HostStateDocument:
         "configuration": None if host.tree is None else host.tree.configuration or None,
         "version": None if host.tree is None else host.tree.version or None,
         "scaled": [] if host.tree is None else list(host.tree.scaled),
+        "drained": host.tree is not None and host.tree.drain is not None,
     }
 
 

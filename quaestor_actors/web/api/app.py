@@ -24,6 +24,7 @@ from quaestor_actors.core.hosts.near_names import find_nearest_name
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.remarks import collect_remarks
 from quaestor_actors.web.api.guards import RequestGuard, authenticate_request
+from quaestor_actors.web.api.host_operations import OPERATIONS as MAINTENANCE
 from quaestor_actors.web.api.openapi import OPERATIONS as DESCRIPTION
 from quaestor_actors.web.api.operations import ApiOperation, ApiRequest, ParameterValues, StreamResult, parse_text
 from quaestor_actors.web.api.page import build_page_routes
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
     from quaestor_actors.web.documents import ErrorDocument
 
-OPERATIONS: tuple[ApiOperation, ...] = (*READING, *OPERATING, *STREAMS, *OVERVIEW, *DESCRIPTION)
+OPERATIONS: tuple[ApiOperation, ...] = (*READING, *OPERATING, *MAINTENANCE, *STREAMS, *OVERVIEW, *DESCRIPTION)
 
 T = TypeVar("T")
 ValidTokensGetter = Callable[[], Iterable[ApiToken]]

@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -40,8 +41,13 @@ def run_json_command(directory: Path, *arguments: str) -> JsonObject:
     Raises:
         QuaestorError: the command has failed, with its message.
     """
+    return run_command(directory, [*arguments, "--cluster", directory.name, "-o", "json"], timeout_s=COMMAND_TIMEOUT_S)
+
+
+def run_command(directory: Path, arguments: Sequence[str], *, timeout_s: float) -> JsonObject:
+    """Run a `quaestor` command that prints JSON, like `run_json_command`, but with exactly these arguments."""
     program = running_code.build_module_command("quaestor_actors.cli.main")
-    command = [*program, *arguments, "--cluster", directory.name, "-o", "json"]
+    command = [*program, *arguments]
     own = {"QUAESTOR_RUNTIME_DIR": str(directory.parent), COOKIE_VARIABLE: settings.get_settings().cookie.hex()}
     try:
         result = subprocess.run(
@@ -50,13 +56,11 @@ def run_json_command(directory: Path, *arguments: str) -> JsonObject:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=COMMAND_TIMEOUT_S,
+            timeout=timeout_s,
             check=False,
         )
     except subprocess.TimeoutExpired as error:
-        raise OperationError(
-            f"`quaestor {' '.join(arguments)}` has taken longer than {COMMAND_TIMEOUT_S:g} s"
-        ) from error
+        raise OperationError(f"`quaestor {' '.join(arguments)}` has taken longer than {timeout_s:g} s") from error
     message = result.stderr.removeprefix("quaestor: ").strip()
     if result.returncode != ExitCode.OK:
         raise _ERRORS_BY_EXIT_CODE.get(result.returncode, OperationError)(message)

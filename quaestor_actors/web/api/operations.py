@@ -53,8 +53,10 @@ class ParameterValues(TypedDict, total=False):
     count: int
     digest: str
     follow: bool
+    force: bool
     group: str | None
     health: bool
+    host: str
     hosts: tuple[str, ...]
     lines: int | None
     number: int | None

@@ -458,7 +458,7 @@ _CONFIG_ON_TRIAL_NUMBER_PARAMETER = replace(
     _CONFIG_NUMBER_PARAMETER,
     description="The configuration that is meant. If another is on trial, the answer is 409. Default: any.",
 )
-_WAIT_PARAMETER = ApiParameter(
+WAIT_PARAMETER = ApiParameter(
     name="wait",
     description="Wait up to this many seconds for the change to finish. Default: 0, which answers at once.",
     schema={"type": "number", "minimum": 0, "maximum": MAX_WAIT_PARAMETER_S},
@@ -489,7 +489,7 @@ def _build_cluster_change_operation(
         summary=summary,
         handler=answer,
         permission=ApiPermission.OPERATE,
-        parameters=(*parameters, _WAIT_PARAMETER),
+        parameters=(*parameters, WAIT_PARAMETER),
         schema_name="change",
         success_statuses=(
             (HTTP_STATUS_CHANGE_DONE, "The change is done."),

@@ -206,6 +206,7 @@ class HostStateDocument(StateDurationFields):
     configuration: str | None
     version: str | None
     scaled: Sequence[str]
+    drained: bool
 
 
 class HostInStatusDocument(HostStateDocument):

@@ -1,0 +1,144 @@
+"""Moves floating members between live hosts, and rebalances them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from quaestor_actors.actors.messages.host_drain import DrainRequest
+from quaestor_actors.core.hosts.near_names import format_name_list
+from quaestor_actors.core.spec import Slot
+from quaestor_actors.core.states import MemberState
+from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.actions.host_maintenance import CLIENT_UPDATE_DELAY_S, HostMaintenance
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.queries.hosts import read_own_host_name
+from quaestor_actors.operations.views.text import format_state
+from quaestor_actors.operations.waiting.host_drain import HostsSnapshot, plan_rebalance_moves
+
+_FAILING_STATES = frozenset({MemberState.BACKING_OFF, MemberState.FAILED})
+_SETTLED_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED, MemberState.STOPPED})
+
+
+@dataclass(slots=True, kw_only=True)
+class _Move:
+    source: str
+    target: str
+    settled_at: float | None = None
+
+
+class FloatingMemberMover:
+    """Moves one member of an agent at a time, and the next one when clients have that one again."""
+
+    def __init__(self, run: HostMaintenance, *, force: bool = False) -> None:
+        """Begin without moves. With `force`, a member that fails does not stop the others."""
+        self._run = run
+        self._force = force
+        self._moves: dict[Slot, _Move] = {}
+        self._unhealthy_before: set[Slot] = set()
+        """The members that did not work before their move, so that they need not work after it."""
+
+    def advance(self, hosts: HostsSnapshot, wanted: Mapping[Slot, str]) -> list[str]:
+        """Follow the moves, begin those of `wanted` that are due, and return what they wait for.
+
+        Raises:
+            OperationError: a member fails on its new host.
+        """
+        blockers = {slot: self._follow_move(hosts, slot, move) for slot, move in self._moves.items()}
+        self._moves = {slot: move for slot, move in self._moves.items() if blockers[slot]}
+        for slot, target in wanted.items():
+            if not any(blocker and each.agent == slot.agent for each, blocker in blockers.items()):
+                blockers[slot] = self._begin_move(hosts, slot, target)
+        return list(filter(None, blockers.values()))
+
+    def _begin_move(self, hosts: HostsSnapshot, slot: Slot, target: str) -> str:
+        source, member = hosts.places[slot].host, hosts.find_member(slot)
+        # An earlier run of the command may have moved one of these.
+        for other, place in hosts.places.items():
+            if other.agent == slot.agent and place.host != source and (blocker := self._check_arrival(hosts, other)):
+                return blocker
+        if member is not None and member.state in {*_FAILING_STATES, MemberState.PENDING}:
+            self._unhealthy_before.add(slot)
+        self._moves[slot] = _Move(source=source, target=target)
+        return self._follow_move(hosts, slot, self._moves[slot])
+
+    def _follow_move(self, hosts: HostsSnapshot, slot: Slot, move: _Move) -> str:
+        """Return what a move waits for, or "" if it is over or has become impossible."""
+        if (place := hosts.places.get(slot)) is None:
+            return ""
+        name, member = place.member, hosts.find_member(slot)
+        if place.host == move.source:
+            if move.target not in hosts.list_eligible_hosts(slot):
+                return ""
+            silence = self._run.send(move.source, DrainRequest(request_id="", moves=((name, move.target),)))
+            has_run = member is not None and member.job is not None and member.pid is not None
+            return next(iter(silence), f"{name} {'finishes its run' if has_run else f'moves to {move.target}'}")
+        if (blocker := self._check_arrival(hosts, slot)) or member is None:
+            move.settled_at = None
+            return blocker
+        move.settled_at = move.settled_at or time.monotonic()
+        if member.job is None and member.pid and time.monotonic() < move.settled_at + CLIENT_UPDATE_DELAY_S:
+            return f"{name} moves to {place.host}"
+        self._run.report(f"moved {name} from {move.source} to {place.host}: {format_state(member.display_state)}")
+        return ""
+
+    def _check_arrival(self, hosts: HostsSnapshot, slot: Slot) -> str:
+        place, member = hosts.places[slot], hosts.find_member(slot)
+        if member is None:
+            return f"{place.member} moves to {place.host}"
+        if member.job is not None or slot in self._unhealthy_before:
+            return ""
+        has_crashed = slot in self._moves and member.state == MemberState.STOPPED and member.failed_at is not None
+        if not has_crashed and member.state not in _FAILING_STATES:
+            is_over = member.state in _SETTLED_STATES or (self._force and member.state == MemberState.PENDING)
+            return "" if is_over else f"{place.member} is {member.state} on {place.host} ({member.reason})"
+        if self._force:
+            return ""
+        explain = format_advised_command("explain", f"{place.member}@{place.host}")
+        raise OperationError(
+            f"{place.member} fails on {place.host}: {member.last_failure or member.reason}; no further member is "
+            f"moved; see `{explain}`, and repeat this command when it serves"
+        )
+
+
+def rebalance_hosts(run: HostMaintenance) -> None:
+    """Spread the floating members by `spread` and `prefer`, one member at a time.
+
+    Raises:
+        ConflictError: a member would have to leave a host of version 0.2. Nothing was moved.
+        OperationError: a member fails on its new host, or the time is over.
+    """
+    own = read_own_host_name(run.directory)
+    hosts = run.wait(own, _list_unknown_places)
+    moves = plan_rebalance_moves(hosts)
+    if old := sorted({host for slot in moves if not hosts.trees[host := hosts.places[slot].host].protocol}):
+        raise ConflictError(
+            f"members would have to leave {format_name_list(old)}, where quaestor 0.2 or older cannot do that; "
+            "upgrade it first; nothing was moved"
+        )
+    mover = FloatingMemberMover(run)
+
+    def move_member(slot: Slot, target: str) -> None:
+        def advance(now: HostsSnapshot) -> list[str]:
+            is_open = slot in now.places and now.places[slot].host == hosts.places[slot].host
+            if is_open and target not in now.list_eligible_hosts(slot):
+                return [f"{target} cannot take {slot.member_name} at the moment"]
+            return mover.advance(now, {slot: target} if is_open else {})
+
+        run.wait(own, advance)
+
+    for slot, target in moves.items():
+        move_member(slot, target)
+    run.report("the floating members are balanced" if hosts.places else "there are no floating members")
+
+
+def _list_unknown_places(hosts: HostsSnapshot) -> list[str]:
+    view = hosts.coordination
+    if hosts.tree.floating and (view is None or view.trouble or not view.coordinator):
+        return [view.trouble if view is not None and view.trouble else "no host coordinates"]
+    return [
+        f"{each.member} is not known to run on {each.host}"
+        for each in hosts.places.values()
+        if each.claimed_by != each.host or each.host not in hosts.trees
+    ]

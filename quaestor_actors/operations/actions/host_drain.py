@@ -1,0 +1,254 @@
+"""Drains a host until it may be switched off, and undoes that.
+
+The host itself stores only that it is drained. Each step here begins with the cluster's current state, so a second run
+continues where the first one has ended.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
+from quaestor_actors.actors.messages.loads import LoadsRequest
+from quaestor_actors.core.etcd.voters import explain_lost_majority
+from quaestor_actors.core.hosts.selector import match_name_ignoring_case
+from quaestor_actors.core.location import join_address
+from quaestor_actors.core.peers.group import GroupState
+from quaestor_actors.core.states import ActorState
+from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.actions.floating_moves import FloatingMemberMover
+from quaestor_actors.operations.actions.host_maintenance import (
+    CLIENT_UPDATE_DELAY_S,
+    SLOW_REPLY_TIMEOUT_S,
+    HostMaintenance,
+)
+from quaestor_actors.operations.queries.etcd_groups import fetch_cluster_groups
+from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_host_views, send_requests_to_hosts
+from quaestor_actors.operations.waiting.host_drain import (
+    HostsSnapshot,
+    iter_drain_objections,
+    iter_group_blockers,
+    iter_run_blockers,
+    list_own_peers,
+    plan_drain_moves,
+)
+
+OBJECTION_TIMEOUT_S = 3.0
+"""The time for which an objection must last. That covers an election in etcd."""
+
+
+def drain_host(run: HostMaintenance, name: str, *, force: bool = False, is_removal: bool = False, by: str = "") -> None:
+    """Drain a host, and return when it may be switched off.
+
+    Args:
+        run: the cluster, the timeout and the output.
+        name: the host.
+        force: drain it even if the cluster needs it, and give running calls at most `drainSeconds`.
+        is_removal: the caller goes on to remove the host, and checks etcd's majority itself.
+        by: the name of an API client.
+
+    Raises:
+        ConflictError: the cluster needs the host, or it cannot be drained. Nothing was changed.
+        NotRunningError: the host does not answer.
+        OperationError: the drain is not complete. The host stays drained.
+    """
+    views = fetch_host_views(run.directory)
+    if LOCAL_HOST_PLACEHOLDER in views:
+        raise ConflictError(f"the cluster {run.directory.name!r} runs on this machine alone, so no host can take over")
+    _HostDrain(run, match_name_ignoring_case(name, views), force=force, is_removal=is_removal).perform(by)
+
+
+def undrain_host(run: HostMaintenance, name: str, *, by: str = "") -> None:
+    """Put a host's members back into discovery, and let it take floating members again."""
+    views = fetch_host_views(run.directory)
+    # All other hosts may have been removed since the drain.
+    host = LOCAL_HOST_PLACEHOLDER if LOCAL_HOST_PLACEHOLDER in views else match_name_ignoring_case(name, views)
+    before = run.wait(host, lambda _: run.send(host, DrainRequest(request_id="", is_drained=False, by=by)))
+
+    def iter_blockers(hosts: HostsSnapshot) -> Iterator[str]:
+        if (view := hosts.coordination) is None:
+            return
+        if view.trouble or view.host not in {*view.hosts, *view.unlisted}:
+            yield f"{view.host} is undrained, but etcd does not list it yet" + (view.trouble and f": {view.trouble}")
+            return
+        try:
+            peers = list_own_peers(hosts, fetch_cluster_groups(run.directory))
+        except OperationError as error:
+            yield str(error)
+        else:
+            yield from (f"{each.identifier} is still drained in its group" for each in peers if each.is_drained)
+
+    run.wait(host, iter_blockers)
+    if before.tree.drain is None:
+        run.report(f"{host or 'this machine'} is not drained")
+    else:
+        # The next host may be drained as soon as this returns.
+        time.sleep(CLIENT_UPDATE_DELAY_S)
+        run.report(f"{host or 'this machine'} is no longer drained")
+
+
+class _HostDrain:
+    def __init__(self, run: HostMaintenance, host: str, *, force: bool, is_removal: bool) -> None:
+        self._run = run
+        self._host = host
+        self._force = force
+        self._is_removal = is_removal
+        self._mover = FloatingMemberMover(run, force=force)
+        self._groups: Mapping[str, GroupState] = {}
+        self._is_etcd_down = False
+        """Whether etcd has failed at the last check for objections, so that a forced drain does without it."""
+        self._idle_members: set[str] = set()
+
+    def perform(self, by: str) -> None:
+        run, host = self._run, self._host
+        if (objections := self._collect_objections()) and not self._force:
+            raise ConflictError(f"{objections}; nothing was changed, and --force drains {host} all the same")
+        run.wait(host, lambda _: run.send(host, DrainRequest(request_id="", is_drained=True, by=by)))
+        if not self._is_etcd_down:
+            self._hand_over_groups()
+        self._wait(self._iter_discovery_blockers)
+        left_discovery_at = time.monotonic()
+        run.report(f"the members that stay on {host} are out of discovery")
+        if not self._is_etcd_down:
+            self._wait(self._move_floating_members)
+        self._wait(lambda hosts: (*self._iter_call_blockers(hosts, left_discovery_at), *iter_run_blockers(hosts.tree)))
+        if not self._is_etcd_down:
+            self._wait(self._hand_over_etcd)
+        # Another host may have been lost or drained meanwhile.
+        objections = self._collect_objections()
+        if objections and not self._force:
+            raise OperationError(f"{host} is drained, but must not be switched off: {objections}")
+        result = f", but {objections}" if objections else "" if self._is_removal else ", and may be switched off"
+        run.report(f"{host} is drained{result}")
+
+    def _wait(self, list_blockers: Callable[[HostsSnapshot], Iterable[str]]) -> HostsSnapshot:
+        def check(hosts: HostsSnapshot) -> Iterable[str]:
+            if hosts.tree.drain is None:
+                raise OperationError(f"{self._host} was undrained meanwhile")
+            return list(_iter_start_blockers(hosts)) or list_blockers(hosts)
+
+        return self._run.wait(self._host, check)
+
+    def _collect_objections(self) -> str:
+        found: list[str] = []
+        first_at: float | None = None
+
+        def check(hosts: HostsSnapshot) -> list[str]:
+            nonlocal first_at
+            if starting := list(_iter_start_blockers(hosts)):
+                return starting
+            found[:] = filter(None, (self._check_etcd(hosts), *iter_drain_objections(hosts, self._groups)))
+            first_at = first_at or time.monotonic()
+            patience_s = 0.0 if self._force and not self._is_etcd_down else OBJECTION_TIMEOUT_S
+            is_final = time.monotonic() >= min(first_at + patience_s, self._run.started_at + self._run.timeout_s)
+            return [] if is_final else found
+
+        self._run.wait(self._host, check)
+        return "; ".join(found)
+
+    def _check_etcd(self, hosts: HostsSnapshot) -> str:
+        self._is_etcd_down = True
+        if hosts.coordination is not None and hosts.coordination.trouble:
+            return f"{self._host} cannot hand anything over without etcd: {hosts.coordination.trouble}"
+        try:
+            self._groups = fetch_cluster_groups(self._run.directory)
+            voters = () if self._is_removal else fetch_etcd_voters(self._run.directory, hosts.views.values())
+        except OperationError as error:
+            return str(error)
+        self._is_etcd_down = False
+        return explain_lost_majority(voters, self._host, drained=hosts.drained_hosts)
+
+    def _hand_over_groups(self) -> None:
+        def list_blockers(hosts: HostsSnapshot) -> Iterable[str]:
+            try:
+                self._groups = fetch_cluster_groups(self._run.directory)
+            except OperationError as error:
+                return [str(error)]
+            return iter_group_blockers(hosts, self._groups)
+
+        before = {name: each.leader.value for name, each in self._groups.items() if each.leader is not None}
+        hosts = self._wait(list_blockers)
+        for name, group in self._groups.items():
+            own = {each.identifier for each in list_own_peers(hosts, {name: group})}
+            if group.leader is not None and group.leader.value in own:
+                self._run.report(f"{group.leader.value} goes on leading {name}, because no other member can")
+            elif group.leader is not None and before.get(name) in own:
+                self._run.report(f"{group.leader.value} now leads {name}")
+
+    def _iter_discovery_blockers(self, hosts: HostsSnapshot) -> Iterator[str]:
+        names = {join_address(each.host, each.port): each.member for each in hosts.list_staying_servers() if each.port}
+        if not self._is_etcd_down:
+            names |= {
+                at.address: each.identifier for each in list_own_peers(hosts, self._groups) for at in each.services
+            }
+        # `localhost` with the same port may be a member of another host.
+        others = (each for name, tree in hosts.trees.items() if name != self._host for each in tree.members)
+        addresses = names.keys() - {join_address(each.host, each.port) for each in others if each.port}
+        if not addresses:
+            return
+        asked = [self._host] if self._is_etcd_down else list(hosts.trees)
+        request = LoadsRequest(request_id="", addresses=tuple(addresses))
+        _, answers = send_requests_to_hosts(self._run.directory, dict.fromkeys(asked, request))
+        for host in asked:
+            if host not in answers or not answers[host].is_complete:
+                yield f"the balancer of {host} does not answer"
+            elif known := sorted({names[each.address] for each in answers[host].loads if each.address in addresses}):
+                yield f"the balancer of {host} still has {known[0]}"
+
+    def _move_floating_members(self, hosts: HostsSnapshot) -> list[str]:
+        host, view = self._host, hosts.coordination
+        if view is None:
+            return []
+        if blockers := [view.trouble] if view.trouble else self._mover.advance(hosts, plan_drain_moves(hosts)):
+            return blockers
+        if view.coordinator == host:
+            return [f"{host} still coordinates"]
+        if stuck := [each.member for each in hosts.places.values() if each.host == host]:
+            return [] if self._force else [f"no other host can take {each}" for each in stuck]
+        stopping = [f"{each.member} stops on {host}" for each in hosts.places.values() if each.claimed_by == host]
+        return stopping or ([f"{host} may still get floating members"] if host in view.hosts else [])
+
+    def _iter_call_blockers(self, hosts: HostsSnapshot, left_discovery_at: float) -> Iterator[str]:
+        out_s, agents = time.monotonic() - left_discovery_at, hosts.agents[self._host]
+        if out_s < CLIENT_UPDATE_DELAY_S:
+            yield "clients follow the change"
+            return
+        servers = {m.member: m.agent for m in hosts.list_staying_servers() if m.member not in self._idle_members}
+        request = RunningCallsRequest(request_id="", members=tuple(servers))
+        _, answers = send_requests_to_hosts(
+            self._run.directory, {self._host: request}, others_timeout_s=SLOW_REPLY_TIMEOUT_S
+        )
+        if self._host not in answers:
+            yield f"{self._host} does not report its running calls"
+            return
+        calls = dict(answers[self._host].calls)
+        peers = {each.identifier: each.agent for each in list_own_peers(hosts, self._groups) if each.services}
+        for name, agent in (servers | peers).items():
+            count, drain_s = calls.get(name), agents[agent].drain_s if agent in agents else 0.0
+            if count == 0:
+                self._idle_members.add(name)
+            elif count is not None and (out_s < drain_s or not self._force):
+                yield f"{name} has {count} running {'call' if count == 1 else 'calls'}"
+            elif out_s < drain_s:
+                yield f"{name} gets {drain_s:g} s, as its load is unknown"
+
+    def _hand_over_etcd(self, hosts: HostsSnapshot) -> list[str]:
+        directory = self._run.directory
+        try:
+            voters = fetch_etcd_voters(directory, hosts.views.values())
+            leader = move_etcd_leader_away(directory, voters, self._host, drained=hosts.drained_hosts)
+        except OperationError as error:
+            return [str(error)]
+        if leader:
+            self._run.report(f"{leader} now leads etcd")
+        return ["etcd has no leader"] if voters and not any(each.is_leader for each in voters) else []
+
+
+def _iter_start_blockers(hosts: HostsSnapshot) -> Iterator[str]:
+    """Yield why the status of a host that has just started, or whose actors hang, may lack members."""
+    for actor in hosts.tree.actors:
+        is_needed = actor.name == "coordinator" or actor.name.startswith("agent/")
+        if is_needed and actor.state != ActorState.RUNNING:
+            yield f"the actor {actor.name} of {hosts.host} is {actor.state}"

@@ -1,0 +1,89 @@
+"""What the commands that drain and rebalance hosts share: one deadline, the polls, and the requests to a host."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from quaestor_actors.actors.messages.host_drain import DrainReply, DrainRequest
+from quaestor_actors.core.hosts.near_names import format_name_list
+from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.operations.queries.hosts import fetch_host_views, send_requests_to_hosts
+from quaestor_actors.operations.waiting.host_drain import HostsSnapshot
+from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
+
+SLOW_REPLY_TIMEOUT_S = 5.0
+"""The time for a reply that waits for a disk, or for members."""
+SILENCE_TIMEOUT_S = 15.0
+"""The time for which a command waits for a silent host. That covers a restart of its tree."""
+CLIENT_UPDATE_DELAY_S = 1.0
+"""The time that clients get to follow a change in discovery."""
+
+
+class MaintenanceTimeoutError(OperationError):
+    """A drain or a rebalance has not finished in time. The same command continues it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostMaintenance:
+    """One run of a command."""
+
+    directory: Path
+    timeout_s: float
+    report: Callable[[str], None]
+    """Gets a line for each finished step."""
+    show_blockers: Callable[[str], None] = lambda _: None
+    """Gets what the command waits for, after each poll."""
+    started_at: float = field(default_factory=time.monotonic)
+
+    def wait(self, host: str, list_blockers: Callable[[HostsSnapshot], Iterable[str]]) -> HostsSnapshot:
+        """Poll the hosts until there is no blocker, and return the last poll.
+
+        Raises:
+            NotRunningError: this host or `host` stays silent.
+            MaintenanceTimeoutError: the command's time is over.
+        """
+        answered_at = time.monotonic()
+        while True:
+            try:
+                hosts = self._fetch_snapshot(host)
+                answered_at = time.monotonic()
+                if not (blockers := format_name_list(list(list_blockers(hosts)))):
+                    return hosts
+            except NotRunningError as error:
+                if time.monotonic() > answered_at + SILENCE_TIMEOUT_S:
+                    raise
+                blockers = str(error)
+            if time.monotonic() >= self.started_at + self.timeout_s:
+                raise MaintenanceTimeoutError(f"not done after {self.timeout_s:g} s: {blockers}; repeat it to continue")
+            self.show_blockers(blockers)
+            time.sleep(POLL_INTERVAL_S)
+
+    def send(self, host: str, request: DrainRequest) -> list[str]:
+        """Send a request to a host, and return a blocker if it does not confirm it.
+
+        Raises:
+            OperationError: it refuses.
+        """
+        views, answers = send_requests_to_hosts(self.directory, {host: request}, others_timeout_s=SLOW_REPLY_TIMEOUT_S)
+        if host not in answers:
+            return [f"{host}: {views[host].reason if host in views else 'is no longer listed'}"]
+        if answers[host].refusal:
+            raise OperationError(f"{host} {answers[host].refusal}")
+        return []
+
+    def _fetch_snapshot(self, host: str) -> HostsSnapshot:
+        asked, answers = send_requests_to_hosts(self.directory, DrainRequest(request_id=""))
+        views = fetch_host_views(self.directory)
+        if host not in views or host not in asked:
+            raise ConflictError(f"there is no host {host!r}; the hosts are {format_name_list(list(views))}")
+        view = views[host]
+        if view.is_current and view.tree is not None and not view.tree.protocol:
+            raise ConflictError(f"{host} runs quaestor 0.2 or older, which cannot be drained; upgrade it first")
+        if host not in answers or not view.is_current:
+            raise NotRunningError(f"{host} is {view.state}: {view.reason or asked[host].reason}")
+        replies = {name: each for name, each in answers.items() if isinstance(each, DrainReply)}
+        agents = {name: {agent.agent: agent for agent in each.agents} for name, each in replies.items()}
+        return HostsSnapshot(host=host, views=views, agents=agents)

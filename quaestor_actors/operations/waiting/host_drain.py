@@ -1,0 +1,183 @@
+"""Pure functions that decide from the hosts' status whether one may be drained, and where floating members go."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from quaestor_actors.actors.messages.host_drain import AgentDrainSettings
+from quaestor_actors.actors.messages.view import CoordinationView, HostView, MemberView, PlaceView, TreeView
+from quaestor_actors.core.hosts.near_names import format_name_list
+from quaestor_actors.core.hosts.placement import place_members, plan_rebalance
+from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.peers.group import GroupState
+from quaestor_actors.core.peers.peer import PeerRecord
+from quaestor_actors.core.spec import Floating, Slot
+from quaestor_actors.core.states import MemberState
+
+
+@dataclass(frozen=True, kw_only=True)
+class HostsSnapshot:
+    """The answers of all hosts at one moment."""
+
+    host: str
+    """The host that a command is about, and whose view of etcd counts. It has answered."""
+    views: Mapping[str, HostView]
+    agents: Mapping[str, Mapping[str, AgentDrainSettings]]
+    """The agents of each host that has answered, and whose version can be drained."""
+
+    @cached_property
+    def trees(self) -> dict[str, TreeView]:
+        """The trees of the hosts that have answered."""
+        return {name: each.tree for name, each in self.views.items() if each.is_current and each.tree is not None}
+
+    @property
+    def tree(self) -> TreeView:
+        """The tree of `host`."""
+        return self.trees[self.host]
+
+    @property
+    def coordination(self) -> CoordinationView | None:
+        """The coordination as `host` knows it, or None without etcd."""
+        return self.tree.coordination
+
+    @property
+    def drained_hosts(self) -> set[str]:
+        """The hosts that were drained at their last answer."""
+        return {name for name, each in self.views.items() if each.tree is not None and each.tree.drain is not None}
+
+    @cached_property
+    def places(self) -> dict[Slot, PlaceView]:
+        """The place of each floating member, except one-off steps."""
+        steps = {each.agent for each in self.tree.agents if each.is_one_off}
+        places = () if self.coordination is None else self.coordination.places
+        named = ((MemberName.parse(each.member), each) for each in places)
+        return {Slot(name.agent, name.number): each for name, each in named if name.agent not in steps}
+
+    def find_member(self, slot: Slot) -> MemberView | None:
+        """Return a floating member on the host of its place, or None if it is not known to have arrived there."""
+        place = self.places[slot]
+        tree = self.trees.get(place.host) if place.claimed_by == place.host else None
+        return None if tree is None else next((each for each in tree.members if each.member == place.member), None)
+
+    def list_eligible_hosts(self, slot: Slot) -> list[str]:
+        """Return the hosts that can take a floating member. One of version 0.2 would forget a stop or a drain."""
+        member, online = self.find_member(slot), () if self.coordination is None else self.coordination.hosts
+        has_state = member is not None and (_is_at_rest(member) or member.drained is not None)
+        return [
+            name
+            for name, tree in self.trees.items()
+            if name in online and tree.drain is None
+            if (
+                slot.member_name in tree.floating
+                if tree.protocol
+                else not has_state and any(each.agent == slot.agent for each in tree.agents)
+            )
+        ]
+
+    def list_floating_agents(self) -> list[Floating]:
+        """Return the agents that have placed members, with `spread` and `prefer` from `host` if it has them."""
+        known = {name: each for host in (*self.agents, self.host) for name, each in self.agents[host].items()}
+        return [
+            Floating(agent=name, count=count, spread=known[name].spread, prefer=known[name].prefer)
+            if name in known
+            else Floating(agent=name, count=count)
+            for name, count in {slot.agent: slot.number for slot in sorted(self.places)}.items()
+        ]
+
+    def list_services(self, host: str, member: MemberView) -> tuple[str, ...]:
+        """Return the services of a member. A host of version 0.2 is taken to have the same agents as `host`."""
+        agent = self.agents.get(host, self.agents[self.host]).get(member.agent)
+        return () if agent is None or member.job is not None else agent.services
+
+    def list_staying_servers(self) -> list[MemberView]:
+        """Return the members of `host` that have a process and services, and do not float."""
+        running = (each for each in self.tree.members if each.pid and each.member not in self.tree.floating)
+        return [each for each in running if self.list_services(self.host, each)]
+
+
+def _is_at_rest(member: MemberView) -> bool:
+    return member.job is None and member.state == MemberState.STOPPED
+
+
+def plan_drain_moves(hosts: HostsSnapshot) -> dict[Slot, str]:
+    """Return the next host of each floating member of the drained host, if there is one."""
+    agents, own = hosts.list_floating_agents(), [s for s, each in hosts.places.items() if each.host == hosts.host]
+    current: dict[Slot, str | None] = {slot: None for agent in agents for slot in agent.slots}
+    eligible = {slot: set(hosts.list_eligible_hosts(slot) if slot in own else ()) for slot in current}
+    current |= {slot: each.host for slot, each in hosts.places.items()}
+    placed = place_members(agents, hosts.views.keys() - {hosts.host}, hosts.views, current, eligible)
+    return {slot: placed[slot] for slot in own if slot in placed}
+
+
+def plan_rebalance_moves(hosts: HostsSnapshot) -> dict[Slot, str]:
+    """Return the moves that spread the floating members. Those that are stopped or given up stay, and do not count."""
+    members = {slot: hosts.find_member(slot) for slot in hosts.places}
+    placement = {
+        slot: hosts.places[slot].host
+        for slot, each in members.items()
+        if each is None or not (_is_at_rest(each) or each.state == MemberState.FAILED)
+    }
+    eligible = {slot: hosts.list_eligible_hosts(slot) for slot in placement}
+    return plan_rebalance(hosts.list_floating_agents(), placement, eligible)
+
+
+def iter_drain_objections(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) -> Iterator[str]:
+    """Yield what the cluster would lack without a host, apart from etcd's majority."""
+    host, peers = hosts.host, [each.peer for group in groups.values() for each in group.members.values()]
+    own = {
+        service
+        for member in hosts.list_staying_servers()
+        if member.state == MemberState.SERVING
+        for service in hosts.list_services(host, member)
+    } | {each.service_name for peer in list_own_peers(hosts, groups) for each in peer.services}
+    others = {
+        service
+        for name, tree in hosts.trees.items()
+        for member in tree.members
+        if name != host and tree.drain is None and member.state == MemberState.SERVING
+        for service in hosts.list_services(name, member)
+    } | {each.service_name for peer in peers if peer.machine != host for each in peer.registered_services}
+    if last := sorted(own - others):
+        yield f"{host} has the last serving member of {format_name_list(last)}"
+    moves = plan_drain_moves(hosts)
+    if stuck := [each.member for slot, each in hosts.places.items() if each.host == host and slot not in moves]:
+        is_mixed = not all(tree.protocol for tree in hosts.trees.values())
+        hint = " (a stopped or drained member needs a host that is newer than 0.2)" if is_mixed else ""
+        yield f"no other host can take {format_name_list(stuck)}{hint}"
+    if old := sorted({each.identifier for each in peers if each.machine == host and each.cluster is None}):
+        yield (
+            f"the peers daemon of {format_name_list(old)} has version 0.2, and cannot be drained (end it with SIGTERM "
+            "after the upgrade, and its members start a new one)"
+        )
+
+
+def list_own_peers(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) -> list[PeerRecord]:
+    """Return the group members that the drained host supervises, and that do not float."""
+    floating = {MemberName.parse(each).agent for each in hosts.tree.floating}
+    return [
+        peer
+        for group in groups.values()
+        for peer in (each.peer for each in group.members.values())
+        if (peer.machine, peer.cluster) == (hosts.host, hosts.tree.cluster) and peer.agent not in floating
+    ]
+
+
+def iter_group_blockers(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) -> Iterator[str]:
+    """Yield what the peers daemons of a drained host have yet to do."""
+    for name, group in groups.items():
+        for peer in list_own_peers(hosts, {name: group}):
+            if not peer.is_drained:
+                yield f"the peers daemon of {peer.identifier} has not noticed the drain"
+            elif group.leader is not None and group.leader.value == peer.identifier and group.has_undrained_candidate:
+                yield f"{peer.identifier} still leads {name}"
+
+
+def iter_run_blockers(tree: TreeView) -> Iterator[str]:
+    """Yield the jobs and one-off steps of a drained host that run, or may still begin a run."""
+    steps = {each.agent for each in tree.agents if each.is_one_off}
+    for member in tree.members:
+        is_job = member.job is not None and member.member not in tree.floating and not member.job.is_held_and_idle
+        if is_job or (member.agent in steps and member.pid is not None):
+            yield f"{member.member} has not finished its run"
