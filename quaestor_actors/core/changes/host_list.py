@@ -23,6 +23,12 @@ def describe_tree_move(old: ClusterSpec, new: ClusterSpec) -> str:
     return f"the actors restart, to listen on {'loopback' if endpoint is None else endpoint[0]}"
 
 
+def have_same_hosts(old: ClusterSpec, new: ClusterSpec) -> bool:
+    """Return whether two specifications have the same hosts at the same addresses, and allow the same networks."""
+    before, after = ([replace(host, capabilities=()) for host in spec.hosts] for spec in (old, new))
+    return (before, old.allowed_networks) == (after, new.allowed_networks)
+
+
 def list_hosts_during_change(old: ClusterSpec, new: ClusterSpec) -> tuple[HostSpec, ...]:
     """Return the hosts until the commit of a change: the new ones, and the removed ones whose places are free."""
     if not new.has_other_hosts or not old.has_other_hosts:

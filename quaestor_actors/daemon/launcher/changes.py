@@ -17,6 +17,7 @@ from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, Con
 from quaestor_actors.core.changes import plan, scaling
 from quaestor_actors.core.changes.conflicts import map_fixed_ports
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
+from quaestor_actors.core.changes.host_list import have_same_hosts
 from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_change_from_last_good_spec
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ChangeVerdict, ConfigurationChange
 from quaestor_actors.core.configuration import Configuration
@@ -67,6 +68,14 @@ def _plan_change_at_launch(
     return plan_change_from_last_good_spec(
         previous, spec, {name: RunningMember(port=port) for name, port in ports.items()}
     )
+
+
+def _may_stand_in_at_launch(first: ClusterSpec, second: ClusterSpec) -> bool:
+    """Return whether a launcher may run one configuration, and change to the other one later.
+
+    A start always takes the files' hosts, because the others may no longer be reached with an earlier list.
+    """
+    return have_same_hosts(first, second) and plan.build_plan(first, second).refusal is None
 
 
 def _describe_planned_actions(planned: PlannedChange) -> tuple[str, ...]:
@@ -313,7 +322,7 @@ class ConfigurationTracker(EventSource):
         """
         if spec.apply_changes is ApplyChanges.MANUAL:
             previous = read_previous(in_force.configuration)
-            if previous is not None and plan.build_plan(previous, spec).refusal is None:
+            if previous is not None and _may_stand_in_at_launch(previous, spec):
                 self._resume_configuration(in_force, previous, read_previous, past.find_entry(in_force.former or 0))
                 self._add_history_entry_for_new_secrets(in_force, previous)
                 if spec.origin is not None and not self._is_configuration_in_force(spec.origin):
@@ -324,7 +333,7 @@ class ConfigurationTracker(EventSource):
         best = past.last_good_entry or (in_force if is_trial else None)
         good = None if best is None else read_previous(best.configuration)
         # Even without a trial, the last good configuration stays the rollback target until this one has proven itself.
-        if best is not None and good is not None and (is_trial or plan.build_plan(spec, good).refusal is None):
+        if best is not None and good is not None and (is_trial or _may_stand_in_at_launch(spec, good)):
             self._last_good_spec, self._last_good_entry = good, self._accept_untested_config_as_good(best)
         previous = self._last_good_spec if is_trial else None
         unfinished = read_previous(in_force.configuration) if previous is not None and in_force is not best else None
