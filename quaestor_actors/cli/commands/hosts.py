@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from quaestor_actors.cli.commands.host_drain import drain, rebalance, undrain
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -27,3 +28,8 @@ def hosts(name: str | None, output: OutputOptions) -> None:
         context.default_map = {context.invoked_subcommand: {"name": name}} if name else None
         return
     output.print_or_watch_listing(lambda: fetch_hosts_listing(find_running_cluster(name)))
+
+
+hosts.add_command(drain)
+hosts.add_command(undrain)
+hosts.add_command(rebalance)
