@@ -114,7 +114,7 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
     "`quaestor peers` shows groups of services and their leaders, and `quaestor peers hand-over GROUP` changes one": (
         "leader leaders elect election promote failover switchover lock operator group groups"
     ),
-    "hosts join by the same configuration: `quaestor hosts` shows them": "join connect link peering",
+    "`quaestor hosts admit NAME ADDRESS` adds a host": "admit connect link peering",
     "`quaestor doctor` finds problems on this machine": (
         "diagnose fix repair debug diag report troubleshoot rescue emergency certificate tls"
     ),

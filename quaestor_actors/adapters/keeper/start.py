@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from quaestor_actors.adapters.etcd.first_start import LOST_LOG_REASON
+from quaestor_actors.adapters.joining.etcd_flag import REMOVAL_FLAG_FILE_NAME
 from quaestor_actors.adapters.keeper.hosts import EtcdJoinParameters, LocalEtcd, OtherHostsClient, fetch_host_reports
 from quaestor_actors.adapters.keeper.peer_port import fetch_cluster_version
 from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
@@ -149,6 +150,8 @@ async def _join_cluster(
         CannotJoinError: no host has admitted it.
         NoSuitableEtcdError: no etcd of this machine may join them.
     """
+    if (flag := local_etcd.files.directory / REMOVAL_FLAG_FILE_NAME).exists():
+        raise CannotJoinError(f"`quaestor hosts remove` has taken this host out of etcd; to undo that, remove {flag}")
     for host in (each for each in local_etcd.other_hosts if each.address in addresses_to_ask):
         if version := await fetch_cluster_version(host.url, local_etcd.tls):
             check_version(version)

@@ -1,0 +1,147 @@
+"""Issues the tokens of new hosts, and has a child process answer each of their connections."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import time
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import Final, NoReturn
+
+from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceReply
+from quaestor_actors.actors.messages.joining import JoinTokenReply, JoinTokenRequest
+from quaestor_actors.adapters.joining.admissions import AdmissionStore
+from quaestor_actors.adapters.machine.parent_process import die_with_parent
+from quaestor_actors.core.hosts.admission import JOIN_LISTENER_NAME, Admission, JoinToken
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.transport.routing import RoutedListener
+from quaestor_actors.transport.settings import get_access
+from quaestor_actors.util import bounded
+
+MAX_CONNECTIONS: Final = 8
+MAX_CONNECTIONS_PER_ADDRESS: Final = 3
+CONNECTION_TIMEOUT_S: Final = 40
+
+
+class JoinService(EventSource):
+    """Lets admitted hosts fetch the configuration and the cookie. The launcher itself reads nothing from them."""
+
+    def __init__(self, logs: Path, get_spec: Callable[[], ClusterSpec], print_line: Callable[[str], None]) -> None:
+        """Store the log directory, and the function that returns the configuration in force."""
+        self._store, self._get_spec, self._print_line = AdmissionStore(logs), get_spec, print_line
+        self._listener: RoutedListener | None = None
+        self._admin: tuple[str, int] | None = None
+        self._listen_error = ""
+        self._listed_names: set[str] = set()
+        self._sources_by_pipe: dict[int, str] = {}
+        """The address that each child talks to, by the pipe that brings its line for the log."""
+        # Actors outlive a killed launcher, and must not keep the name from the next one.
+        os.register_at_fork(after_in_child=self.close)
+
+    @property
+    def fds(self) -> tuple[int, ...]:
+        """The listener, and the pipes of the children."""
+        return (*self._sources_by_pipe, *(() if self._listener is None else (self._listener.fileno(),)))
+
+    def tick(self) -> None:
+        """Follow the list of hosts: listen at this host's address, and revoke the tokens of removed hosts."""
+        spec = self._get_spec()
+        admins = {host.name: (host.address, host.admin_port) for host in spec.hosts}
+        removed, self._listed_names = self._listed_names - admins.keys(), set(admins)
+        for name in removed:
+            try:
+                bounded.write_with_timeout(self._store.directory, self._store.revoke, name)
+            except OSError as error:
+                self._print_line(f"the record of the token of {name} stays: {error}")
+        if (admin := admins.get(spec.host) if spec.has_other_hosts else None) != self._admin:
+            self.close()
+            try:
+                self._listener = None if admin is None else RoutedListener(admin, JOIN_LISTENER_NAME)
+                self._admin = admin
+            except OSError as error:
+                self._listen_error = str(error)
+
+    def handle_request(self, request: LauncherRequest, reply: Callable[[MaintenanceReply], None], /) -> None:
+        """Revoke or issue a token."""
+        if isinstance(request, JoinTokenRequest):
+            self.tick()
+            try:
+                reply(self._issue_token(request))
+            except OSError as error:
+                reply(JoinTokenReply(request_id=request.request_id, refusal=f"cannot record the token: {error}"))
+
+    def _issue_token(self, request: JoinTokenRequest) -> JoinTokenReply:
+        if not request.valid_s:
+            bounded.write_with_timeout(self._store.directory, self._store.revoke, request.host)
+            return JoinTokenReply(request_id=request.request_id, refusal=_explain_obstacle())
+        host = next((each for each in self._get_spec().hosts if each.name.lower() == request.host.lower()), None)
+        if host is None or self._admin is None:
+            refusal = (
+                f"it cannot listen for new hosts: {self._listen_error}" if host else f"{request.host} is not listed"
+            )
+            return JoinTokenReply(request_id=request.request_id, refusal=refusal)
+        admission = Admission(
+            host=host.name, address=host.address, nonce=os.urandom(16).hex(), expires_at=time.time() + request.valid_s
+        )
+        bounded.write_with_timeout(self._store.directory, self._store.add, admission)
+        secret = admission.derive_secret(get_access().cookies[0])
+        token = JoinToken(admitting_host=self._admin, address=host.address, secret=secret)
+        return JoinTokenReply(request_id=request.request_id, token=token.format())
+
+    def handle_readable(self, ready: Collection[int], /) -> None:
+        """Log the results of children, and start one for a new connection."""
+        for pipe in self._sources_by_pipe.keys() & set(ready):
+            result = os.read(pipe, 4096).decode(errors="replace") or "ended without an answer"
+            self._print_line(f"join from {self._sources_by_pipe.pop(pipe)}: {result}")
+            os.close(pipe)
+        if self._listener is not None and self._listener.fileno() in ready:
+            try:
+                connection, (source, _) = self._listener.accept()
+                with connection:
+                    sources = list(self._sources_by_pipe.values())
+                    if len(sources) < MAX_CONNECTIONS and sources.count(source) < MAX_CONNECTIONS_PER_ADDRESS:
+                        self._start_child(connection, source)
+            except OSError as error:
+                self._print_line(f"a connection of a new host is lost: {error}")
+
+    def _start_child(self, connection: socket.socket, source: str) -> None:
+        cookie, obstacle = get_access().cookies[0], _explain_obstacle()
+        pipe, child_end = os.pipe()
+        self._sources_by_pipe[pipe] = source
+        try:
+            if not os.fork():
+                self._answer_and_exit(connection, child_end, cookie, obstacle)
+        finally:
+            os.close(child_end)
+
+    def _answer_and_exit(self, connection: socket.socket, pipe: int, cookie: bytes, obstacle: str) -> NoReturn:
+        try:
+            die_with_parent()
+            signal.set_wakeup_fd(-1)
+            signal.signal(signal.SIGALRM, signal.SIG_DFL)
+            signal.alarm(CONNECTION_TIMEOUT_S)
+            connection.settimeout(None)
+            from quaestor_actors.adapters.joining.server import answer_new_host  # noqa: PLC0415 - seldom needed
+
+            result = answer_new_host(connection, self._store, self._get_spec(), cookie, obstacle=obstacle)
+            os.write(pipe, result.encode())
+        except Exception as error:  # noqa: BLE001 - the launcher logs it
+            os.write(pipe, f"failed: {error}".encode(errors="replace"))
+        finally:
+            os._exit(0)
+
+    def close(self) -> None:
+        """Stop listening."""
+        if self._listener is not None:
+            self._listener.close()
+        self._listener = self._admin = None
+
+
+def _explain_obstacle() -> str:
+    """Return why no host can join at the moment, or an empty string."""
+    if len(get_access().cookies) > 1:
+        return "the cookie is being changed; finish that with `quaestor hosts rotate-cookie`, and admit the host then"
+    return ""

@@ -1,0 +1,138 @@
+"""Adds a new host to the list of all hosts, and gets the token with which it joins."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from quaestor_actors.actors.messages.joining import JoinTokenRequest
+from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.adapters.joining.files import read_cluster_setting
+from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
+from quaestor_actors.core.location import split_address
+from quaestor_actors.core.spec import ADMIN_PORT
+from quaestor_actors.core.states import HostConnectionState
+from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.actions.host_list import (
+    CommandRun,
+    HostListChange,
+    ask_launcher,
+    explain_unready_etcd,
+    is_reachable,
+)
+from quaestor_actors.operations.queries.hosts import fetch_host_views, read_own_host_name
+from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
+from quaestor_actors.util.atomic_file import sync_directory, write_atomically
+
+_COOKIE_FILE: Final = "cookie"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AdmissionOptions:
+    """What the user has said about a new host, and about this machine if it is alone. None: derive it."""
+
+    name: str
+    address: str
+    valid_s: float
+    admin_port: int | None = None
+    own_name: str | None = None
+    own_address: str | None = None
+
+
+def admit_host(directory: Path, options: AdmissionOptions, run: CommandRun) -> str | None:
+    """List a host everywhere, and return its token, or None if it has joined already. Earlier tokens are revoked.
+
+    Raises:
+        ConflictError: a host refuses, or the name belongs to another machine.
+        OperationError: a step has failed. Calling this again continues.
+    """
+    hosts = fetch_host_views(directory)
+    if read_own_host_name(directory):
+        new = _describe_new_host(hosts, read_own_host_name(directory), options)
+        if new.name in hosts and is_reachable(hosts[new.name]):
+            return None
+        edit = HostListEdit(added=(new,), cookie_file=_COOKIE_FILE)
+        change = HostListChange(directory=directory, edit=edit, subject=new.name, run=run)
+        for name in change.check():
+            ask_launcher(directory, name, JoinTokenRequest(request_id="", host=new.name))
+        change.apply()
+    else:
+        _add_second_host(directory, options, run)
+        run.wait(directory, lambda: explain_unready_etcd(directory, ()))
+    request = JoinTokenRequest(request_id="", host=options.name, valid_s=options.valid_s)
+    return str(ask_launcher(directory, read_own_host_name(directory), request).token)
+
+
+def _describe_new_host(hosts: Mapping[str, HostView], own: str, options: AdmissionOptions) -> ListedHost:
+    listed = next((each for each in hosts.values() if each.name.lower() == options.name.lower()), None)
+    port = options.admin_port or split_address((listed or hosts[own]).address)[1]
+    if listed and listed.address != f"{options.address}:{port}" and listed.state != HostConnectionState.AWAITED:
+        raise ConflictError(
+            f"{listed.name} is the host at {listed.address}; choose another name, or run "
+            f"`quaestor hosts remove {listed.name}` first"
+        )
+    return ListedHost(name=listed.name if listed else options.name, address=options.address, admin_port=port)
+
+
+def _add_second_host(directory: Path, options: AdmissionOptions, run: CommandRun) -> None:
+    record = require_system_record(directory)
+    if record.configuration is None:
+        raise ConflictError("this cluster was started from Python, and has no configuration files")
+    new = ListedHost(name=options.name, address=options.address, admin_port=options.admin_port or ADMIN_PORT)
+    own = () if record.configured_host_name else (_describe_this_machine(new, options),)
+    own_name = record.configured_host_name or own[0].name
+    if own_name.lower() == new.name.lower():
+        raise ConflictError(f"{own_name} is the name of this machine; give the new host another one")
+    edit = HostListEdit(added=(*own, new), cookie_file=_COOKIE_FILE)
+    change = HostListChange(directory=directory, edit=edit, subject=new.name, run=run, own_name=own_name)
+    created = _create_cookie_file(Path(record.configuration), load_cluster_cookie(directory, record))
+    try:
+        (reply,) = change.check().values()
+    except ConflictError:
+        if created is not None:
+            created.unlink()
+        raise
+    where = f"becomes the host {own_name} at {own[0].address}" if own else "gets a second host"
+    run.report(f"this machine {where}; its actors restart once")
+    for action in reply.plan.actions if reply.plan else ():
+        run.report(f"  {action}")
+    if created is not None:
+        run.report(f"{own_name}: wrote {created}")
+    change.apply()
+
+
+def _describe_this_machine(new: ListedHost, options: AdmissionOptions) -> ListedHost:
+    name = options.own_name or socket.gethostname().partition(".")[0]
+    if not name[:1].isalpha():
+        raise ConflictError(f"this machine's name {name!r} does not begin with a letter; choose one with --own-name")
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as route:
+            route.bind((options.own_address or "", 0))
+            # This only chooses a route, and sends nothing.
+            route.connect((new.address, new.admin_port))
+            address = route.getsockname()[0]
+    except OSError as error:
+        raise ConflictError(
+            f"there is no route from {options.own_address or 'this machine'} to {new.address}: {error.strerror}; "
+            "check ADDRESS and --own-address"
+        ) from error
+    return ListedHost(name=name, address=address, admin_port=new.admin_port)
+
+
+def _create_cookie_file(main: Path, cookie: bytes) -> Path | None:
+    """Write the cookie where the configuration will name it, and return that file; None: it exists already."""
+    try:
+        file = main.parent / (read_cluster_setting(main, main.read_bytes(), "cookieFile", os.environ) or _COOKIE_FILE)
+        if os.path.lexists(file):
+            return None
+        write_atomically(file, cookie, is_synced=True)
+        sync_directory(file.parent)
+    except OSError as error:
+        raise OperationError(
+            f"cannot create the cookie's file: {error}; set cookieFile in {main} to a path that you can write"
+        ) from error
+    return file

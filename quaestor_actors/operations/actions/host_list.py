@@ -1,0 +1,164 @@
+"""Has all reachable hosts change their list of hosts, for the commands that admit and remove one."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from quaestor_actors.actors.messages.host_list import HostListReply, HostListRequest
+from quaestor_actors.actors.messages.hosts import LauncherRequest
+from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.adapters.machine.user_name import find_user_name
+from quaestor_actors.core.hosts.list_edit import HostListEdit
+from quaestor_actors.core.states import ConfigurationOutcome, HostConnectionState
+from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.operations.actions.host_maintenance import MaintenanceTimeoutError
+from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters
+from quaestor_actors.operations.queries.hosts import (
+    LOCAL_HOST_PLACEHOLDER,
+    fetch_host_views,
+    read_own_host_name,
+    send_requests_to_hosts,
+)
+from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
+from quaestor_actors.transport.running_clusters import is_cluster_alive
+
+REPLY_TIMEOUT_S = 30.0
+"""The seconds within which a launcher answers a request that changes no configuration."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CommandRun:
+    """The deadline of a command, and its output."""
+
+    deadline: float
+    report: Callable[[str], None]
+    """Gets a line for each thing that was done."""
+    show_progress: Callable[[str], None]
+    """Gets what the command waits for."""
+
+    @property
+    def left_s(self) -> float:
+        """The seconds until the deadline, and at least the time for one request."""
+        return max(1.0, self.deadline - time.monotonic())
+
+    def wait(self, directory: Path, find_blocker: Callable[[], str]) -> None:
+        """Poll until a function returns nothing to wait for. The tree and etcd may restart meanwhile."""
+        while True:
+            try:
+                if not (blocker := find_blocker()):
+                    return
+            except (NotRunningError, OperationError) as error:
+                if not is_cluster_alive(directory):
+                    raise
+                blocker = (
+                    "the actors of this host do not answer yet" if isinstance(error, NotRunningError) else str(error)
+                )
+            if time.monotonic() >= self.deadline:
+                raise MaintenanceTimeoutError(f"not done in time: {blocker}; repeat it to continue")
+            self.show_progress(blocker)
+            time.sleep(POLL_INTERVAL_S)
+
+
+def is_reachable(host: HostView) -> bool:
+    """Return whether a host is this one, or greets it."""
+    return host.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
+
+
+def describe_operator(directory: Path) -> str:
+    """Return the user's name with that of this host."""
+    return "@".join(filter(None, (find_user_name(), read_own_host_name(directory))))
+
+
+def ask_launcher(directory: Path, host: str, request: LauncherRequest, *, timeout_s: float = REPLY_TIMEOUT_S) -> Any:
+    """Return the reply of a host's launcher.
+
+    Raises:
+        ConflictError: it refuses.
+        OperationError: it does not answer.
+    """
+    key = LOCAL_HOST_PLACEHOLDER if host == read_own_host_name(directory) else host
+    views, answers = send_requests_to_hosts(directory, {key: request}, timeout_s=timeout_s, others_timeout_s=timeout_s)
+    if key not in answers:
+        raise OperationError(f"{host}: {views[key].reason if key in views else 'it is no longer listed'}")
+    if answers[key].refusal:
+        raise ConflictError(f"{host or 'this host'}: {answers[key].refusal}")
+    return answers[key]
+
+
+def explain_unready_etcd(directory: Path, hosts: Iterable[HostView], host: str | None = None) -> str:
+    """Return "" once the cluster's etcd serves, with a vote on `host` if one is named; else what is missing."""
+    voters = fetch_etcd_voters(directory, hosts)
+    if not voters or any(each.is_serving and host in {None, each.host} for each in voters):
+        return ""
+    return f"the etcd of {host} does not vote yet" if host else "etcd does not serve yet"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostListChange:
+    """An edit for all hosts but the one that it is about."""
+
+    directory: Path
+    edit: HostListEdit
+    subject: str
+    """The name of the host that comes or goes."""
+    run: CommandRun
+    own_name: str = ""
+    """The name that this machine gets, if it has none yet."""
+    _done: set[str] = field(default_factory=set)
+
+    def check(self) -> dict[str, HostListReply]:
+        """Return what each reachable host would do, and raise an error if one cannot make the edit."""
+        try:
+            return {name: self._send(name, only_plans=True) for name in self._list_pending_hosts()}
+        except (ConflictError, OperationError) as error:
+            raise ConflictError(f"{error}\nnothing was changed") from error
+
+    def apply(self) -> None:
+        """Make the edit, and report the files. This host comes last, so that its list shows an unfinished edit."""
+        # Hosts may come back meanwhile.
+        while pending := self._list_pending_hosts():
+            name = pending[0]
+            is_own = name == read_own_host_name(self.directory)
+            self.run.show_progress(f"{name or 'this host'} changes its list of hosts")
+            reply = self._send(name, only_plans=False)
+            for file in reply.written:
+                self.run.report(f"{name or self.own_name or 'this host'}: wrote {file}")
+            self._done.add(name)
+            if is_own:
+                self.run.wait(self.directory, partial(self._explain_old_list, reply.number))
+                self._done.add(read_own_host_name(self.directory))
+        for name in sorted(fetch_host_views(self.directory).keys() - self._done - {self.subject}):
+            self.run.report(f"{name}: cannot be reached; it makes the change when it is back")
+
+    def _list_pending_hosts(self) -> list[str]:
+        hosts = sorted(
+            fetch_host_views(self.directory).values(), key=lambda each: each.state == HostConnectionState.HERE
+        )
+        return [each.name for each in hosts if is_reachable(each) and each.name not in {self.subject, *self._done}]
+
+    def _explain_old_list(self, number: int) -> str:
+        """Return why the configuration with this number is not in force here yet, or ""."""
+        hosts = fetch_host_views(self.directory)
+        tree = next(each.tree for each in hosts.values() if each.state == HostConnectionState.HERE)
+        if tree is not None and (change := tree.change) is not None and change.number == number:
+            if change.result == ConfigurationOutcome.TRIAL:
+                return change.step or f"configuration {number} is on trial"
+            if change.result != ConfigurationOutcome.GOOD:
+                raise ConflictError(
+                    f"the new list has failed on this host: {change.reason}; it stays in the files. Correct the "
+                    "cause, run `quaestor apply`, and run this command again"
+                )
+        is_listed = self.subject in hosts
+        return "" if is_listed == bool(self.edit.added) else "the actors of this host still have the previous list"
+
+    def _send(self, host: str, *, only_plans: bool) -> HostListReply:
+        by = describe_operator(self.directory)
+        request = HostListRequest(request_id="", edit=self.edit, by=by, only_plans=only_plans, own_name=self.own_name)
+        timeout_s = REPLY_TIMEOUT_S if only_plans else self.run.left_s
+        reply: HostListReply = ask_launcher(self.directory, host, request, timeout_s=timeout_s)
+        return reply
