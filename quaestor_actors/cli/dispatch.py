@@ -344,6 +344,13 @@ def _import_load_balancer_command() -> click.Command:
     return load_balancer
 
 
+@_declare_command("join", "Join a running cluster as a new host.")
+def _import_join_command() -> click.Command:
+    from quaestor_actors.cli.commands.joining import join
+
+    return join
+
+
 @_declare_command("install-service", "Write the systemd unit file for a cluster.")
 def _import_install_service_command() -> click.Command:
     from quaestor_actors.cli.commands.install_service import install_service

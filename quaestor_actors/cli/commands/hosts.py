@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from quaestor_actors.cli.commands.host_drain import drain, rebalance, undrain
+from quaestor_actors.cli.commands.joining import admit, remove
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -33,3 +34,5 @@ def hosts(name: str | None, output: OutputOptions) -> None:
 hosts.add_command(drain)
 hosts.add_command(undrain)
 hosts.add_command(rebalance)
+hosts.add_command(admit)
+hosts.add_command(remove)

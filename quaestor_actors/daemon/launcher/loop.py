@@ -34,6 +34,8 @@ from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
 from quaestor_actors.daemon.launcher.host_list_sync import HostListSync
 from quaestor_actors.daemon.launcher.host_setup import HostSetup
+from quaestor_actors.daemon.launcher.joining import JoinService
+from quaestor_actors.daemon.launcher.leaving import LeaveHandler
 from quaestor_actors.daemon.launcher.port_probes import PortProbeServer
 from quaestor_actors.daemon.launcher.root_watch import TreeWatch
 from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
@@ -106,6 +108,8 @@ class LauncherLoop:
         editor = HostListEditor(deploys, source, callbacks.print_line)
         self._event_sources: tuple[EventSource, ...] = (
             *(host.runtime_files, self._command_socket, host.etcd_access),
+            JoinService(places.logs, lambda: deploys.spec, callbacks.print_line),
+            LeaveHandler(lambda: deploys.running_spec, trees.send_to_root, callbacks.print_line),
             PortProbeServer(lambda: deploys.running_spec),
             *(changes, trees, manager, deploys, self._stop_state),
             *(editor, HostListSync(deploys, editor, places.logs, trees.send_to_root, callbacks.print_line)),
