@@ -13,7 +13,7 @@ from typing import Final, NoReturn
 from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceReply
 from quaestor_actors.actors.messages.joining import JoinTokenReply, JoinTokenRequest
 from quaestor_actors.adapters.joining.admissions import AdmissionStore
-from quaestor_actors.adapters.machine.parent_process import die_with_parent
+from quaestor_actors.adapters.machine.parent_process import die_with_parent_pid
 from quaestor_actors.core.hosts.admission import JOIN_LISTENER_NAME, Admission, JoinToken
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher.event_source import EventSource
@@ -35,6 +35,7 @@ class JoinService(EventSource):
         self._listener: RoutedListener | None = None
         self._admin: tuple[str, int] | None = None
         self._listen_error = ""
+        self._launcher_pid = os.getpid()
         self._listed_names: set[str] = set()
         self._sources_by_pipe: dict[int, str] = {}
         """The address that each child talks to, by the pipe that brings its line for the log."""
@@ -119,7 +120,7 @@ class JoinService(EventSource):
 
     def _answer_and_exit(self, connection: socket.socket, pipe: int, cookie: bytes, obstacle: str) -> NoReturn:
         try:
-            die_with_parent()
+            die_with_parent_pid(self._launcher_pid)
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGALRM, signal.SIG_DFL)
             signal.alarm(CONNECTION_TIMEOUT_S)

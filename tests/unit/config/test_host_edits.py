@@ -29,7 +29,7 @@ def edit(text: str, **changes) -> str:
     [
         TWO_HOSTS + "\n  # the name\n  name: x\n",
         "ClusterConfig:\n  HOSTS:\n    a1: {address: 10.0.0.1}  # first«\n    a2: {address: 10.0.0.2}»",
-        "clusterConfig:\n    hosts:\n        a1:\n            address: x\n«        a2:\n            address: 10.0.0.2\n»",
+        "clusterConfig:\n   hosts:\n      a1:\n         address: x\n«      a2:\n         address: 10.0.0.2\n»",
         "clusterConfig: {hosts: {a1: {address: x}«, a2: {address: 10.0.0.2}»}, name: x}\n",
         '{"clusterConfig": {"hosts": {\n\t"a1": {"address": "x"}«,\n\t"a2": {"address": "10.0.0.2"}»\n}}}',
         "---\n" + TWO_HOSTS + "...\n",
