@@ -22,6 +22,7 @@ from quaestor_actors.core.peers.join_request import Address, EtcdHostAddresses, 
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import own_etcd
+from quaestor_actors.peers.environment_tag import find_runtime_directory
 
 _CLUSTER_FILES_COPY_LOCK = threading.Lock()
 """The lock held while a cluster's files are copied.
@@ -139,7 +140,7 @@ def choose_etcd_for_group(request: JoinRequest) -> ChosenEtcd:
         is_own=False,
         cookie_file=request.cookie_file or ("" if host is None else host.cookie_file),
         is_run_by_cluster=cluster is not None and request.store is None and cluster.has_managed_etcd,
-        cluster=_find_runtime_directory(request.environment_tag) if request.store is None else None,
+        cluster=find_runtime_directory(request.environment_tag) if request.store is None else None,
         cluster_host=host,
     )
 
@@ -152,7 +153,7 @@ def update_cluster_files_copy(request: JoinRequest) -> None:
     Raises:
         UnusableMessageError: the member needs the cluster's etcd, and there is not even an earlier copy.
     """
-    directory = _find_runtime_directory(request.environment_tag)
+    directory = find_runtime_directory(request.environment_tag)
     if directory is None or not _is_owned_by_other_user(directory):
         return
     try:
@@ -309,7 +310,7 @@ def _read_cluster_etcd_settings(environment_tag: str) -> ClusterEtcdSettings | N
     Raises:
         OSError: its file cannot be read, for example because it belongs to another user.
     """
-    if (directory := _find_runtime_directory(environment_tag)) is None:
+    if (directory := find_runtime_directory(environment_tag)) is None:
         return None
     try:
         return store_file.read_cluster_etcd_settings(directory)
@@ -319,12 +320,6 @@ def _read_cluster_etcd_settings(environment_tag: str) -> ClusterEtcdSettings | N
         ):
             return copy
         raise
-
-
-def _find_runtime_directory(environment_tag: str) -> Path | None:
-    """Return the runtime directory of the cluster that a member's environment tag names."""
-    path, found, _ = environment_tag.partition("/agents/")
-    return Path(path) if found else None
 
 
 def _is_owned_by_other_user(directory: Path) -> bool:
