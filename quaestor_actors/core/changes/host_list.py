@@ -47,7 +47,7 @@ def keep_scaling(current: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
     return new
 
 
-def with_etcd_hosts_of(current: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
+def with_new_etcd_hosts(current: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
     """Return the current specification with the new hosts of etcd, so that a plan does not judge their majority.
 
     A plan can only compare the lists. The commands that edit them have asked etcd which members vote and serve.

@@ -133,7 +133,6 @@ class EtcdKeys(SectionKeys):
         (),
         "the names of the hosts that run etcd. The others only use it",
         default_text="all hosts, if there are at most five",
-        effect=ChangeEffect.REPLACE,
     )
     port: ConfigKey[Port] = ConfigKey(2379, "the port for clients", effect=ChangeEffect.REPLACE)
     peer_port: ConfigKey[Port | None] = ConfigKey(

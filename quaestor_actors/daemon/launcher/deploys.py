@@ -377,7 +377,7 @@ class DeployManager(EventSource):
             self._member_views_by_name.values(), self._completed_agent_names, spec, self._port_operations
         )
         change = self.changes.choose_rollback_target(is_any_serving=self._is_any_member_serving)
-        return spec, plan_change(host_list.with_etcd_hosts_of(self.spec, spec), change, spec, members)
+        return spec, plan_change(host_list.with_new_etcd_hosts(self.spec, spec), change, spec, members)
 
     def begin_change(self, spec: ClusterSpec, change_request: ChangeRequest, planned: PlannedChange) -> int:
         """Put a planned configuration on trial, and return its number in the history."""

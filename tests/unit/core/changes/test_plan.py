@@ -236,10 +236,9 @@ FLOATING = replace(
 @pytest.mark.parametrize(
     ("changes", "names"),
     [
-        ({"hosts": HOSTS[:1]}, "hosts"),
+        ({"hosts": (replace(HOSTS[0], admin_port=1), HOSTS[1])}, "the address and adminPort of this host"),
         ({"host": "a2"}, "the name of this host"),
-        ({"allowed_networks": ("10.0.0.0/8",)}, "allowedNetworks"),
-        ({"hosts": (), "cookie_file": "/cookie"}, "hosts and cookieFile"),
+        ({"host": "a2", "cookie_file": "/cookie"}, "the name of this host and cookieFile"),
     ],
 )
 def test__diff__settings_of_running_actors__are_refused(changes: dict[str, Any], names: str) -> None:

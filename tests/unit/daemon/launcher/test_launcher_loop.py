@@ -79,12 +79,12 @@ def test__tree_is_lost_while_an_agent_is_removed__its_members_still_end(tmp_path
 def test__refused_configuration__removes_no_member__also_when_the_tree_is_lost_or_stops(tmp_path: Path) -> None:
     left = small("exec sleep 1000", shutdown_action=ShutdownAction.NONE)
     kept = small("exec sleep 1000", agent_type="Kept")
-    refused = replace(kept, allowed_networks=("192.0.2.0/24",))
+    refused = replace(kept, cookie_file="/cookie")
     with launched(tmp_path, replace(kept, agents=(*kept.agents, *left.agents)), then=refused) as launcher:
         launcher.expect("all 2 members serve")
         (first,) = re.findall(r"Worker/1 +serving .* pid ([0-9]+)", launcher.printed)
         launcher.send(signal.SIGHUP)
-        launcher.expect("refused      allowedNetworks cannot change while the cluster runs")
+        launcher.expect("refused      cookieFile cannot change while the cluster runs")
         launcher.actor("root").kill()
         launcher.expect("the root actor ended unexpectedly: starting the tree again")
         os.kill(int(first), signal.SIGKILL)

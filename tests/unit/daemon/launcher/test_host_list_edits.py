@@ -1,0 +1,145 @@
+"""A launcher edits the list of hosts in its files, and puts that edit alone in force."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from quaestor_actors.actors.messages.host_list import HostListRequest
+from quaestor_actors.actors.messages.launcher import ConfigurationTrialEnded, ReloadRequested
+from quaestor_actors.config import load_cluster
+from quaestor_actors.core.agent.adoption import upgrade_etcd_fingerprint
+from quaestor_actors.core.agent.launch import build_launch_spec
+from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.changes.scaling import scale_agent
+from quaestor_actors.core.changes.verdict import ChangeVerdict, try_parse_canary
+from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
+from quaestor_actors.core.member.state import SupervisedMember
+from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
+from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
+from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
+
+TEXT = """\
+clusterConfig:
+  name: demo
+  cookieFile: cookie
+  etcd: {dataDirectory: data}
+  hosts:
+    a1: {address: 127.0.0.1}
+    a2: {address: 127.0.0.2}
+    a3: {address: 127.0.0.3}
+agents:
+  Web: {executablePath: /bin/sh, commandLineArguments: one, probe: none}
+"""
+ADD = HostListEdit(added=(ListedHost(name="a4", address="127.0.0.4"),))
+
+
+class Launcher:
+    def __init__(self, directory, readable):
+        self.file = directory / "quaestor.cluster.config.yml"
+        self.file.write_text(TEXT)
+        (directory / "cookie").touch(mode=0o600)
+        (directory / "cookie").write_bytes(os.urandom(32))
+
+        def load(previous):
+            loaded = load_cluster(directory, environ={}, previous=previous, host="a1")
+            return replace(loaded.spec, origin=loaded.configuration)
+
+        def begin(previous):
+            return SimpleNamespace(fileno=readable.fileno, wait_for_result=lambda: load(previous), cancel=list)
+
+        source = ConfigurationSource(files=(self.file,), begin_reading=begin)
+        callbacks = DeployManagerCallbacks(
+            send_to_root=id,
+            print_line=str,
+            prepare_host_for_new_config=list,
+            record_refusal=str,
+            on_reload_begun=list,
+            on_reload_without_change=list,
+        )
+        self.deploys = DeployManager(load(None), source, ConfigurationTracker(directory / "logs", str), callbacks)
+        self.deploys.choose_start_spec(())
+        self.editor, self.replies = HostListEditor(self.deploys, source, str), []
+        self.judge()
+
+    def judge(self, error=""):
+        verdict = ChangeVerdict(number=self.deploys.changes.change.number, error=error)
+        self.deploys.handle(ConfigurationTrialEnded(verdict=verdict))
+        self.editor.tick()
+
+    def edit(self, edit, **more):
+        self.editor.begin_edit(HostListRequest(request_id="", edit=edit, **more), self.replies.append)
+        self.editor.tick()
+
+    def deploy(self, **more):
+        self.file.write_text(TEXT.replace(" one,", " two,"))
+        self.deploys.handle(ReloadRequested(**more))
+        self.deploys.apply_finished_reads()
+
+    @property
+    def hosts(self):
+        return " ".join(host.name for host in self.deploys.running_spec.hosts)
+
+
+@pytest.fixture
+def launcher(tmp_path):
+    (tmp_path / "logs").mkdir()
+    with (tmp_path / "readable").open("w+") as readable:
+        yield Launcher(tmp_path, readable)
+
+
+def test__edit__keeps_scaling_and_leaves_other_edits_unapplied(launcher):
+    launcher.deploys.edit_current_and_rollback_specs(lambda spec: scale_agent(spec, "Web", 3))
+    launcher.file.write_text(TEXT.replace(" one,", " two,"))
+    launcher.edit(ADD)
+    assert launcher.replies == []
+    launcher.judge()
+    (reply,) = launcher.replies
+    assert (reply.refusal, reply.written, reply.number) == ("", (str(launcher.file),), 2)
+    assert [each.subject for each in reply.plan.actions if each.verb != "change"] == ["registry"]
+    web = launcher.deploys.spec.agents[-1]
+    assert (launcher.hosts, web.process_count, web.arguments) == ("a1 a2 a3 a4", 3, "one")
+    assert " two," in launcher.file.read_text()
+    launcher.edit(ADD)
+    assert (launcher.replies[1].refusal, launcher.replies[1].written, launcher.replies[1].number) == ("", (), 0)
+
+
+def test__dry_run__changes_nothing(launcher):
+    launcher.edit(ADD, only_plans=True)
+    assert (launcher.replies[0].written, launcher.hosts) == ((str(launcher.file),), "a1 a2 a3")
+    assert launcher.file.read_text() == TEXT
+
+
+def test__removed_host__stays_until_the_commit(launcher):
+    launcher.edit(HostListEdit(removed=("a2",)))
+    assert "a2" in launcher.hosts
+    launcher.judge()
+    assert launcher.hosts == "a1 a3"
+
+
+def test__edit_during_a_canary__is_refused(launcher):
+    launcher.deploy(canary=try_parse_canary("1"))
+    launcher.edit(ADD)
+    assert "configuration 2 is on trial" in launcher.replies[0].refusal
+
+
+def test__edit_during_a_trial__waits_and_does_not_deploy_the_failed_files_again(launcher):
+    launcher.deploy()
+    launcher.edit(ADD)
+    assert launcher.replies == []
+    launcher.judge("it crashed")
+    assert "correct them first" in launcher.replies[0].refusal
+    assert "a4" not in launcher.file.read_text()
+
+
+def test__etcd_of_the_last_release__is_not_outdated(launcher):
+    agent = launcher.deploys.spec.agents[0]
+    launch = build_launch_spec(agent, 1)
+    assert launch.hash_all_settings() != launch.fingerprint
+    for recorded, expected in ((launch.hash_all_settings(), launch.fingerprint), ("other", "other")):
+        state = AgentState(members={"etcd": SupervisedMember(member_id="etcd", fingerprint=recorded)})
+        assert upgrade_etcd_fingerprint(state, agent).members["etcd"].fingerprint == expected
