@@ -38,7 +38,7 @@ from quaestor_actors.errors import (
 from quaestor_actors.transport import settings
 from quaestor_actors.transport.actor_system import ActorSystemConnection, attach_to_actor_system
 from quaestor_actors.transport.host_endpoint import MAX_HOST_CLOCK_SKEW_S
-from quaestor_actors.transport.running_clusters import find_cluster_of_user, load_cluster_cookie, require_system_record
+from quaestor_actors.transport.running_clusters import ClusterCookies, find_cluster_of_user, require_system_record
 
 TIMEOUT_S = 5.0
 
@@ -98,7 +98,7 @@ class RemoteCluster:
         if record.host:
             # Actors on other hosts answer directly, and their clocks may differ.
             interface = replace(interface, clock_skew_s=MAX_HOST_CLOCK_SKEW_S)
-        settings.configure_transport(cookie=load_cluster_cookie(directory, record), interface=interface)
+        settings.configure_transport(cookie=ClusterCookies(directory, record), interface=interface)
         self._connection = ActorSystemConnection(attach_to_actor_system(record.admin_port))
 
     def __enter__(self) -> Self:

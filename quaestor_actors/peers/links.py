@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, cast, overload
@@ -21,12 +22,19 @@ from quaestor_actors.adapters.connections.cookie_identity import (
     make_identity_in_subprocess,
 )
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
-from quaestor_actors.adapters.records.cookie_file import read_cookie
+from quaestor_actors.adapters.peers.link_tags import bind_link_tag
+from quaestor_actors.adapters.records.cookie_file import read_accepted_cookies
 from quaestor_actors.adapters.records.store_file import IDENTITY_FILE_NAME
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.background import run_in_daemon_thread
-from quaestor_actors.peers.streams import ForeignCookieError, HostStream, HostUnreachableError, StreamMessageWriter
+from quaestor_actors.peers.streams import (
+    CLOSING_NUMBER,
+    ForeignCookieError,
+    HostStream,
+    HostUnreachableError,
+    StreamMessageWriter,
+)
 from quaestor_actors.util.secret_file import COOKIE_FILE_RULES, describe_read_error, load_secret
 
 if TYPE_CHECKING:
@@ -47,6 +55,8 @@ GRPC_SERVICE_NAME = "quaestor.Peers"
 GRPC_METHOD_NAME = "Talk"
 RESPONSE_GRACE_PERIOD_S = 0.5
 """The extra seconds to wait after a request's timeout, so that the other host can report why it failed."""
+REOPEN_GRACE_PERIOD_S = 1.0
+"""The seconds in which requests may finish before a link closes its connections for other cookies."""
 MAX_STREAM_MESSAGE_BYTES = 8_000_000
 """The maximum size of one message on a stream."""
 _COMMON_GRPC_OPTIONS = (
@@ -108,8 +118,15 @@ class PeersDaemonLink:
         self._credentials: grpc.ChannelCredentials | None = None
         self._streams_by_address: dict[str, HostStream] = {}
         self._open_lock = asyncio.Lock()
-        self._cookie = b""
+        self._secret = b""
+        self._tag: socket.socket | None = None
+        self._served_streams: set[StreamMessageWriter] = set()
         self._log = logging.getLogger("daemon")
+
+    @property
+    def is_opening(self) -> bool:
+        """Whether a call of `open` is under way."""
+        return self._open_lock.locked()
 
     async def open(self) -> str:
         """Start listening, or restart if the cookie has changed, and return the address for other hosts.
@@ -118,21 +135,26 @@ class PeersDaemonLink:
             OperationError: the cookie or the port cannot be used.
         """
         async with self._open_lock:
-            cookie = await run_in_daemon_thread(self._read_secret)
-            if cookie != self._cookie:
-                identity = await run_in_daemon_thread(self._make_tls_identity, cookie)
-                # Members that have joined before have named the previous address.
-                listen_address = self.address or join_address(self.settings.host, self.settings.port)
-                await self.close()
-                self.set_client_identity(identity)
-                self.address = await self._listen(identity, listen_address)
-                self._cookie = cookie
+            # A launcher must not miss a link that has read its cookies, and does not listen yet.
+            with bind_link_tag(Path(self.settings.cookie_file), self._secret):
+                while (secret := await run_in_daemon_thread(self._read_secret)) != self._secret:
+                    await self._reopen(secret)
             return self.address
+
+    async def _reopen(self, secret: bytes) -> None:
+        """Replace the server and all connections, because TLS checks a certificate only when a connection opens."""
+        identity = await run_in_daemon_thread(self._make_tls_identity, secret)
+        # Members that have joined before have named the previous address.
+        listen_address = self.address or join_address(self.settings.host, self.settings.port)
+        self.set_client_identity(identity)
+        await self.close(REOPEN_GRACE_PERIOD_S)
+        self.address = await self._listen(identity, listen_address)
+        self._secret, self._tag = secret, bind_link_tag(Path(self.settings.cookie_file), secret)
 
     def _read_secret(self) -> bytes:
         path = Path(self.settings.cookie_file)
         if path.name != IDENTITY_FILE_NAME:
-            return read_cookie(path, remedy="copy that of the other hosts")
+            return b"".join(read_accepted_cookies(path, remedy="copy that of the other hosts"))
         try:
             return load_secret(path, COOKIE_FILE_RULES)
         except OSError as error:
@@ -166,8 +188,8 @@ class PeersDaemonLink:
                 "or the address is not "
                 "one of this machine"
             ) from error
-        await server.start()
         self._server = server
+        await server.start()
         self._log.info("other hosts reach this one at %s", join_address(self.settings.host, port))
         return join_address(self.settings.host, port)
 
@@ -196,7 +218,7 @@ class PeersDaemonLink:
             ForeignCookieError: it has another cookie.
             HostUnreachableError: it does not answer; it may have done what it was asked for.
         """
-        if (stream := self._streams_by_address.get(address)) is None or stream.is_closed:
+        if (stream := self._streams_by_address.get(address)) is None or stream.is_closed or stream.is_closing:
             assert self._credentials is not None  # noqa: S101 - the link is open
             # The next daemon of a host may have another address.
             self._streams_by_address = {at: each for at, each in self._streams_by_address.items() if not each.is_closed}
@@ -215,7 +237,10 @@ class PeersDaemonLink:
 
     async def _serve_stream(self, questions: AsyncIterator[bytes], context: Any) -> None:
         """Handle the requests of another host until its stream closes."""
+        if self._server is None:
+            return
         writer = StreamMessageWriter(context.write)
+        self._served_streams.add(writer)
         writer.send({"clock": read_boot_clock()})
         answer_tasks: set[asyncio.Task[None]] = set()
         try:
@@ -224,6 +249,7 @@ class PeersDaemonLink:
                 answer_tasks.add(task)
                 task.add_done_callback(answer_tasks.discard)
         finally:
+            self._served_streams.remove(writer)
             for each in (writer.task, *answer_tasks):
                 each.cancel()
 
@@ -238,10 +264,13 @@ class PeersDaemonLink:
             answer = {"kind": "input", "reason": f"the other host cannot answer: {error!r}"}
         writer.send({"number": question["number"], "answer": answer})
 
-    async def close(self) -> None:
-        """Close the streams to other hosts, and stop the server."""
-        for stream in self._streams_by_address.values():
-            await stream.close()
-        self._streams_by_address = {}
-        if self._server is not None:
-            await self._server.stop(None)
+    async def close(self, grace_s: float = 0.0) -> None:
+        """Close the streams to other hosts and stop the server, after at most `grace_s` seconds for their requests."""
+        streams, server, tag = self._streams_by_address, self._server, self._tag
+        self._streams_by_address, self._server, self._tag, self._secret = {}, None, None, b""
+        for writer in self._served_streams:
+            writer.send({"number": CLOSING_NUMBER, "answer": {}})
+        stopping = () if server is None else (server.stop(grace_s or None),)
+        await asyncio.gather(*stopping, *(each.close(grace_s) for each in streams.values()))
+        if tag is not None:
+            tag.close()

@@ -25,7 +25,7 @@ from quaestor_actors.core.peers.routing import (
 from quaestor_actors.core.peers.session_state import LocalMember
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.group_session import DaemonEtcdSession
-from quaestor_actors.peers.streams import ForeignCookieError, HostUnreachableError
+from quaestor_actors.peers.streams import ForeignCookieError, HostUnreachableError, NotConnectedError
 from quaestor_actors.util.backoff import grow_delay
 
 if TYPE_CHECKING:
@@ -180,7 +180,9 @@ class MessageRouter:
         except ForeignCookieError as error:
             return {"kind": "input", "reason": str(error)}
         except HostUnreachableError as error:
-            return {"kind": CONNECTION_CUT, "reason": str(error)}
+            # A message without a key is repeated only if it has certainly not arrived.
+            is_unsent = isinstance(error, NotConnectedError) and envelope["key"] is None
+            return {"kind": RECEIVER_ABSENT if is_unsent else CONNECTION_CUT, "reason": str(error)}
 
     # To members here
 

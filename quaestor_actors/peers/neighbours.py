@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from quaestor_actors.peers.link_protocol import DeliverRequestHandler, LinkRequestHandlers
 
 ETCD_CHECK_INTERVAL_S = 1.0
+LINK_CHECK_INTERVAL_S = 2.0
 
 
 class HostLinkManager:
@@ -66,6 +67,8 @@ class HostLinkManager:
                     "Defragment": cluster.handle_defragment,
                 }
             link = self._links_by_settings[settings] = PeersDaemonLink(settings, handlers)
+            if cluster is None:
+                self._loop.spawn(self._close_when_unused(settings, link))
         if cluster is not None and store.multi_host_addresses is not None:
             cluster.hosts = store.multi_host_addresses.address_strings
         try:
@@ -81,6 +84,17 @@ class HostLinkManager:
         ):
             raise UnusableMessageError(start_error)
         return link
+
+    async def _close_when_unused(self, settings: LinkSettings, link: PeersDaemonLink) -> None:
+        """Close a link that no session has. Only sessions update a link, so it would keep a retired cookie."""
+        was_used = is_used = True
+        # Two checks, because one may fall between the calls of two members that open the link.
+        while was_used or is_used:
+            await asyncio.sleep(LINK_CHECK_INTERVAL_S)
+            was_used = is_used
+            is_used = link.is_opening or any(each.link_to_other_daemons is link for each in self._sessions)
+        del self._links_by_settings[settings]
+        await link.close()
 
     def get_etcd_error(self, store: ChosenEtcd) -> str:
         """Return why the etcd process that this host runs for a multi-host etcd is down.
@@ -104,7 +118,7 @@ class HostLinkManager:
 
     async def close(self) -> None:
         """Close all links, and stop all etcds."""
-        for open_link in self._links_by_settings.values():
+        for open_link in tuple(self._links_by_settings.values()):
             await open_link.close()
         for cluster in self._etcds_by_address.values():
             await cluster.stop()

@@ -26,6 +26,8 @@ MAX_GREETING_DELAY_S = 2.0
 
 A later message would give too inexact a time.
 """
+CLOSING_NUMBER = 0
+"""The number of the response by which a host announces the end of a stream. No request has it."""
 _CERTIFICATE_ERRORS = ("CERTIFICATE_VERIFY_FAILED", "CERTIFICATE_REQUIRED", "UNKNOWN_CA", "DECRYPT_ERROR")
 """The substrings by which gRPC's TLS errors show that a certificate comes from an unknown CA."""
 
@@ -35,6 +37,10 @@ class HostUnreachableError(Exception):
 
     The message says why.
     """
+
+
+class NotConnectedError(HostUnreachableError):
+    """The stream to another host has not opened, so the request was not sent."""
 
 
 class ForeignCookieError(HostUnreachableError):
@@ -78,6 +84,8 @@ class HostStream:
             method: the name of the stream.
         """
         self.is_closed = False
+        self.is_closing = False
+        """Whether the stream only waits for its last responses, so that further requests need a new one."""
         self._address = address
         self._channel = channel
         self._remote_clock_ahead_s = 0.0
@@ -95,7 +103,14 @@ class HostStream:
             HostUnreachableError: it does not answer.
         """
         until = read_boot_clock() + timeout_s
-        writer = await asyncio.shield(self._writer)
+        try:
+            writer = await asyncio.shield(self._writer)
+        except ForeignCookieError:
+            raise
+        except HostUnreachableError as error:
+            raise NotConnectedError(str(error)) from error
+        if self.is_closing or self.is_closed:
+            raise NotConnectedError(f"{self._address} has ended")
         if writer.unsent_bytes > MAX_UNSENT_BYTES:
             raise HostUnreachableError(f"{self._address} does not read what it is sent")
         self._last_request_number += 1
@@ -139,16 +154,24 @@ class HostStream:
         now = read_boot_clock()
         if now > begun_at + MAX_GREETING_DELAY_S:
             raise HostUnreachableError(f"{self._address} was too slow")
-        self._remote_clock_ahead_s = 0.0 if greeting is grpc.aio.EOF else json.loads(greeting)["clock"] - now
+        if greeting is grpc.aio.EOF:
+            return
+        self._remote_clock_ahead_s = json.loads(greeting)["clock"] - now
         self._writer.set_result(StreamMessageWriter(stream.write))
         while (data := await stream.read()) is not grpc.aio.EOF:
             found: ResponseFrame = json.loads(data)
             answer = self._pending_responses.get(found["number"])
             if answer is not None and not answer.done():
                 answer.set_result(found["answer"])
+            self.is_closing |= found["number"] == CLOSING_NUMBER
+            if self.is_closing and all(each.done() for each in self._pending_responses.values()):
+                return
 
-    async def close(self) -> None:
-        """Close the stream to the other host."""
+    async def close(self, grace_s: float = 0.0) -> None:
+        """Close the stream to the other host, after at most `grace_s` seconds for the pending responses."""
+        self.is_closing = True
+        if self._pending_responses:
+            await asyncio.wait(self._pending_responses.values(), timeout=grace_s)
         self._task.cancel()
         with suppress(asyncio.CancelledError):
             await self._task

@@ -6,11 +6,13 @@ import os
 import shlex
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
 from quaestor_actors.adapters.records import process_locks, runtime_directory
+from quaestor_actors.adapters.records.cookie_file import ACCEPTED_COOKIES_FILE_NAME, read_changing_cookies, read_cookie
 from quaestor_actors.adapters.records.launchers import (
     BALANCER_ONLY_CLUSTER_NAME_PATTERN,
     select_default_cluster_candidates,
@@ -378,6 +380,40 @@ def load_cluster_cookie(directory: Path, record: ActorSystemRecord) -> bytes:
     finally:
         if digits is not None:
             os.environ[COOKIE_VARIABLE] = digits
+
+
+class ClusterCookies:
+    """The cookies of a running cluster for a program that connects to it, which follow a change of the cookie."""
+
+    def __init__(self, directory: Path, record: ActorSystemRecord) -> None:
+        """Load the cookies.
+
+        Raises:
+            OperationError: they cannot be used.
+        """
+        self._directory, self._record = directory, record
+        self._accepted_file = directory / ACCEPTED_COOKIES_FILE_NAME
+        self._signature = self._read_signature()
+        own, changing = load_cluster_cookie(directory, record), read_changing_cookies(directory)
+        self._cookies = changing if own in changing else (own,)
+
+    def __call__(self) -> tuple[bytes, ...]:
+        """Return the cookies that the cluster accepts now, beginning with the one in use."""
+        if (signature := self._read_signature()) != self._signature:
+            # The launcher restores files that were removed. Until then, the previous cookies stay.
+            with suppress(OperationError):
+                self._cookies = read_changing_cookies(self._directory) or (
+                    read_cookie(_find_cookie(self._directory, self._record), remedy=""),
+                )
+                self._signature = signature
+        return self._cookies
+
+    def _read_signature(self) -> tuple[int, ...]:
+        try:
+            found = self._accepted_file.stat()
+        except OSError:
+            return ()
+        return found.st_ino, found.st_size, found.st_mtime_ns
 
 
 def _find_cookie(directory: Path, record: ActorSystemRecord) -> Path:

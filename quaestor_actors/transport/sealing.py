@@ -175,6 +175,13 @@ def _derive_cipher(cookie: bytes) -> AESGCM:
     return AESGCM(HKDF(algorithm=SHA256(), length=32, salt=None, info=b"quaestor-actors frame key 1").derive(cookie))
 
 
+def _decrypt(frame: bytes, destination: bytes, cookies: Sequence[bytes]) -> bytes:
+    for cookie in cookies:
+        with suppress(InvalidTag):
+            return _derive_cipher(cookie).decrypt(frame[1 : 1 + NONCE_BYTES], frame[1 + NONCE_BYTES :], destination)
+    raise RejectedFrameError("it has another cookie or destination, or was altered")
+
+
 class FrameCipher:
     """Encrypts the frames that one endpoint sends, and decrypts and verifies those that it receives.
 
@@ -195,6 +202,8 @@ class FrameCipher:
         without any adjustment.
         """
         self._get_cookies = cookie if callable(cookie) else lambda: (cookie,)
+        self.last_cookie = b""
+        """The cookie with which the last frame was sealed."""
         self._clock = clock
         self._max_clock_skew_s = clock_skew_s
         self._created_at = clock()
@@ -217,9 +226,20 @@ class FrameCipher:
         if at is None:
             at = self._clock() + self._clock_offsets.get(destination, 0.0)
         head = _FRAME_HEADER.pack(kind, self._sender_id, self._frame_counter, at)
-        nonce = os.urandom(NONCE_BYTES)
-        cipher = _derive_cipher(self._get_cookies()[0])
-        return b"".join((FRAME_FORMAT_VERSION, nonce, cipher.encrypt(nonce, head + payload, destination)))
+        return self._encrypt(head + payload, destination)
+
+    def seal_again(self, frame: bytes, destination: bytes, cookie: bytes) -> bytes:
+        """Return a frame that this endpoint has sealed with an earlier cookie, sealed with the current one.
+
+        It keeps its counter, so a receiver that has accepted it before knows it as a duplicate.
+        """
+        return self._encrypt(_decrypt(frame, destination, (cookie,)), destination)
+
+    def _encrypt(self, plain: bytes, destination: bytes) -> bytes:
+        nonce, self.last_cookie = os.urandom(NONCE_BYTES), self._get_cookies()[0]
+        return b"".join(
+            (FRAME_FORMAT_VERSION, nonce, _derive_cipher(self.last_cookie).encrypt(nonce, plain, destination))
+        )
 
     def seal_answer(self, kind: FrameKind, opened: DecryptedFrame, destination: bytes) -> bytes:
         """Return a sealed ACK or NAK frame for the sender of a received frame."""
@@ -251,7 +271,7 @@ class FrameCipher:
         """
         if len(frame) < OVERHEAD_BYTES or frame[:1] != FRAME_FORMAT_VERSION:
             raise RejectedFrameError("it has another version")
-        plain = self._decrypt(frame, own_name)
+        plain = _decrypt(frame, own_name, self._get_cookies())
         kind, sender, counter, sealed_at = _FRAME_HEADER.unpack_from(plain)
         if kind not in _FRAME_KINDS:
             raise RejectedFrameError("it has an unknown kind")
@@ -268,12 +288,6 @@ class FrameCipher:
             encrypted_at=sealed_at,
             is_duplicate=not self._record_frame_counter_if_new(sender, counter, now),
         )
-
-    def _decrypt(self, frame: bytes, own_name: bytes) -> bytes:
-        for cookie in self._get_cookies():
-            with suppress(InvalidTag):
-                return _derive_cipher(cookie).decrypt(frame[1 : 1 + NONCE_BYTES], frame[1 + NONCE_BYTES :], own_name)
-        raise RejectedFrameError("it has another cookie or destination, or was altered")
 
     def _record_frame_counter_if_new(self, sender: bytes, counter: int, now: float) -> bool:
         window = self._windows_by_sender.get(sender)

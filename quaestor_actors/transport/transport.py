@@ -27,7 +27,7 @@ from thespian.system.transport import ReceiveEnvelope, SendStatus
 from thespian.system.transport import TCPTransport as stock  # noqa: N813 - a module, not a class
 
 from quaestor_actors.transport import forked_process, settings, thespian_patches, wire
-from quaestor_actors.transport.frames import FrameBuffer, MalformedFrameError, to_wire
+from quaestor_actors.transport.frames import FrameBuffer, MalformedFrameError, from_wire, to_wire
 from quaestor_actors.transport.routed_transport import RoutedTCPTransport
 from quaestor_actors.transport.sealing import (
     AUTHENTICATION_TAG_BYTES,
@@ -101,8 +101,9 @@ class SealedTCPTransport(RoutedTCPTransport):
         own = settings.get_settings()
         if isinstance(kind, stock.TCPEndpoint):
             forked_process.set_up_process(own, is_admin=kind.args[1] is not None)
-        self._frame_cipher = FrameCipher(lambda: own.access.read().cookies, clock_skew_s=own.interface.clock_skew_s)
+        self._frame_cipher = FrameCipher(own.read_cookies, clock_skew_s=own.interface.clock_skew_s)
         self._access = own.access
+        self._read_cookies = own.read_cookies
         self._own_ip_address = own.interface.address
         self._rejection_logged_at = 0.0
         self._protocol_versions_by_endpoint: dict[bytes, int] = {}
@@ -160,7 +161,10 @@ class SealedTCPTransport(RoutedTCPTransport):
         payload = (
             self._own_endpoint_name + _SENDER_NAME_SEPARATOR + wire.dumps((self.myAddress, intent.message), version)
         )
-        return to_wire(self._frame_cipher.seal(FrameKind.DATA, payload, target))
+        frame = self._frame_cipher.seal(FrameKind.DATA, payload, target)
+        intent.cookie = self._frame_cipher.last_cookie
+        intent.accepted_cookies = self._read_cookies()
+        return to_wire(frame)
 
     # Receiving
 
@@ -344,6 +348,10 @@ class SealedTCPTransport(RoutedTCPTransport):
         except (MalformedFrameError, RejectedFrameError) as error:
             self._log_rejected_frame(intent.socket, error)
             intent.extraRead = b""
+            if intent.accepted_cookies != self._read_cookies():
+                # The answer's cookie may have been retired while this process was busy.
+                intent.stage = self._XMITStepRetry
+                return bool(self._nextTransmitStep(intent))
             return bool(self._finishIntent(intent, SendStatus.Failed))
         if opened is None:
             rest, intent.extraRead = intent.extraRead, b""
@@ -393,6 +401,11 @@ class SealedTCPTransport(RoutedTCPTransport):
         if hasattr(intent, "ackbuf"):
             # The peer has accepted the connection, and closed it in place of an answer.
             intent.is_turned_away = True
+        intent.accepted_cookies = self._read_cookies()
+        if intent.cookie != intent.accepted_cookies[0]:
+            target = _format_endpoint_name(intent.targetAddr)
+            intent.serMsg = to_wire(self._frame_cipher.seal_again(from_wire(intent.serMsg), target, intent.cookie))
+            intent.cookie = self._frame_cipher.last_cookie
         shorten_retry_delay(intent)
         return super()._next_XMIT_6(intent)
 

@@ -16,13 +16,13 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from quaestor_actors.adapters.records.cookie_file import read_cookie
+from quaestor_actors.adapters.records.cookie_file import read_accepted_cookies
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import running_code
 
@@ -87,6 +87,12 @@ def list_own_addresses() -> set[str]:
 
     found = (each for interface in psutil.net_if_addrs().values() for each in interface)
     return {each.address.partition("%")[0] for each in found if each.family in {socket.AF_INET, socket.AF_INET6}}
+
+
+def make_identity_for_cookies(cookies: Sequence[bytes], addresses: Iterable[str]) -> CookieIdentity:
+    """Return an identity from the first cookie that trusts the CAs of all, as a change of the cookie needs."""
+    own = make_identity(cookies[0], addresses)
+    return own._replace(authority=own.authority + "".join(make_identity(each, ()).authority for each in cookies[1:]))
 
 
 def make_identity(cookie: bytes, addresses: Iterable[str]) -> CookieIdentity:
@@ -177,8 +183,10 @@ def _build_alternative_names(addresses: Iterable[str]) -> list[x509.GeneralName]
 
 def main(cookie_file: str, *addresses: str) -> None:
     """Print a new TLS certificate, its key and the CA's certificate as JSON."""
-    cookie = read_cookie(Path(cookie_file), remedy="write one with (umask 077; head -c 32 /dev/urandom > cookie)")
-    sys.stdout.write(json.dumps(make_identity(cookie, addresses)._asdict()))
+    cookies = read_accepted_cookies(
+        Path(cookie_file), remedy="write one with (umask 077; head -c 32 /dev/urandom > cookie)"
+    )
+    sys.stdout.write(json.dumps(make_identity_for_cookies(cookies, addresses)._asdict()))
 
 
 if __name__ == "__main__":

@@ -68,6 +68,10 @@ def main(program: str, arguments: list[str]) -> None:
         start = asyncio.run(_prepare_etcd_start(kept, flags, spec, choose_program if owner is None else lambda _: None))
     if kept.files.has_plaintext_peer_port:
         arguments.append(f"--listen-peer-urls={flags['listen-peer-urls'].replace('https:', 'http:')}")
+    if uses_cookie_certificates(flags):
+        from quaestor_actors.adapters.keeper.certificates import record_loaded_cas  # noqa: PLC0415 - it delays a start
+
+        record_loaded_cas(kept.files.etcd_data_dir)
     if owner is not None:
         os.environ.update(options.variables)
         os.setresgid(owner.gid, owner.gid, owner.gid)

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_NAME
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util.secret_file import COOKIE_FILE_RULES, RefusedFileError, load_secret
+from quaestor_actors.util.secret_file import COOKIE_FILE_RULES, RefusedFileError, describe_read_error, load_secret
 
 COOKIE_BYTES = 32
+ACCEPTED_COOKIES_FILE_NAME = "accepted.cookie"
+"""The name of the runtime directory's file with all cookies that the host accepts during a change of the cookie.
+
+The cookie in use comes first. At other times the file is empty.
+"""
 
 
 def is_cookie_incomplete(content: bytes) -> bool:
@@ -39,3 +45,28 @@ def read_cookie(path: Path, *, remedy: str) -> bytes:
     if is_cookie_incomplete(cookie):
         raise OperationError(f"the cookie {path} contains only zeros: {remedy}")
     return cookie
+
+
+def read_accepted_cookies(path: Path, *, remedy: str) -> tuple[bytes, ...]:
+    """Return the cookie in a file; or, if that is a cluster's runtime copy, all that its host accepts.
+
+    The cookie in use comes first. The arguments and errors are those of `read_cookie`.
+    """
+    changing = read_changing_cookies(path.parent) if path.name == COOKIE_COPY_FILE_NAME else ()
+    return changing or (read_cookie(path, remedy=remedy),)
+
+
+def read_changing_cookies(directory: Path) -> tuple[bytes, ...]:
+    """Return the cookies that a runtime directory's host accepts during a change of the cookie, and otherwise none.
+
+    Raises:
+        OperationError: their file cannot be read.
+    """
+    path = directory / ACCEPTED_COOKIES_FILE_NAME
+    try:
+        content = load_secret(path, COOKIE_FILE_RULES)
+    except FileNotFoundError:
+        return ()
+    except OSError as error:
+        raise OperationError(describe_read_error(path, error)) from error
+    return tuple(content[start : start + COOKIE_BYTES] for start in range(0, len(content), COOKIE_BYTES))

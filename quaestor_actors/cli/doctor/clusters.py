@@ -6,6 +6,7 @@ import os
 import resource
 import shlex
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
@@ -15,6 +16,7 @@ from quaestor_actors.adapters.members.processes import is_stopped
 from quaestor_actors.adapters.output.member_output import build_log_path
 from quaestor_actors.adapters.output.output_file import writes_to_removed_file
 from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.adapters.records.cookie_file import ACCEPTED_COOKIES_FILE_NAME
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
@@ -24,6 +26,7 @@ from quaestor_actors.core.states import (
 )
 from quaestor_actors.daemon.launcher.leftover_members import find_unconfigured_members
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.operations.queries.cookies import describe_unfinished_cookie_change
 from quaestor_actors.operations.queries.disks import find_disk_errors
 from quaestor_actors.operations.queries.hosts import ask_root
 from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME
@@ -187,7 +190,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             f"{_format_down_command(directory)}",
         )
     else:
-        yield from _check_replaced_cookie(directory, cookie)
+        yield from _check_cookie_change(directory, cookie)
         yield from _check_orphans(directory, reply.tree)
         yield from _check_descriptor_use(reply.tree)
         yield from _check_suspended_members(reply.tree)
@@ -263,6 +266,27 @@ def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
             )
 
 
+def _check_cookie_change(directory: Path, file: Path) -> Iterator[Finding]:
+    """Yield a finding for an unfinished change of the cookie, or else for a cookie file that was replaced."""
+    unfinished = ""
+    # A launcher of version 0.2 has no such file, and would not answer.
+    if (directory / ACCEPTED_COOKIES_FILE_NAME).exists():
+        # Other checks report a cluster that does not answer.
+        with suppress(NotRunningError):
+            unfinished = describe_unfinished_cookie_change(directory)
+    if not unfinished:
+        yield from _check_replaced_cookie(directory, file)
+        return
+    command = shlex.join(("quaestor", "hosts", "rotate-cookie", "--cluster", directory.name))
+    yield Finding(
+        check="cookie",
+        severity=Severity.WARNING,
+        what=f"{unfinished}, so the old cookie may still be accepted",
+        where=directory.name,
+        remedy=f"unless its command still runs, repeat it, with --from-file if it had that: {command}",
+    )
+
+
 def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
     """Yield a finding if the hosts' shared cookie file no longer holds the cookie that is in use."""
     copy = directory / runtime_directory.COOKIE_COPY_FILE_NAME
@@ -274,7 +298,8 @@ def _check_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
                 f"the cookie file does not have the cookie with which {directory.name} was started, or cannot be read"
             ),
             where=str(file),
-            remedy=f"restore it from {copy}; or copy the new one to all hosts, and restart the cluster on each",
+            remedy=f"restore it from {copy}; or change to the new one: "
+            + shlex.join(("quaestor", "hosts", "rotate-cookie", "--from-file", str(file), "--cluster", directory.name)),
         )
 
 

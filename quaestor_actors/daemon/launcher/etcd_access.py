@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from quaestor_actors.adapters.connections.cookie_identity import make_identity
+from quaestor_actors.adapters.connections.cookie_identity import make_identity_for_cookies
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.records import store_file
+from quaestor_actors.adapters.records.drain_file import DRAIN_FILE_NAME
 from quaestor_actors.adapters.records.store_access import (
     derive_launcher_socket_address,
     read_peer_uid,
@@ -43,8 +44,7 @@ class EtcdAccessServer(EventSource):
             environ: the environment, which has the user of a store that names none.
             print_line: gets a line for the log.
         """
-        self.cookie = b""
-        """The cluster's cookie, which signs the certificate that is handed out to members."""
+        self._cookies: tuple[bytes, ...] = ()
         self._directory = directory
         self._environ = environ
         self._print_line = print_line
@@ -61,6 +61,17 @@ class EtcdAccessServer(EventSource):
     def fds(self) -> tuple[int, ...]:
         """The descriptors that are readable when a process connects."""
         return () if self._listener is None else (self._listener.fileno(),)
+
+    def set_cookies(self, cookies: tuple[bytes, ...]) -> None:
+        """Set the cookies that this host accepts. The first one signs the certificate that is handed out."""
+        if cookies != self._cookies:
+            self._cookies, self._tls_identity = cookies, b""
+
+    def issue_identity(self) -> bytes:
+        """Return the certificate, key and CAs that are handed out. They stay the same until the cookies change."""
+        if not self._tls_identity:
+            self._tls_identity = json.dumps(make_identity_for_cookies(self._cookies, ())._asdict()).encode()
+        return self._tls_identity
 
     def configure(self, spec: ClusterSpec, agents: Iterable[AgentSpec]) -> None:
         """Set which etcd's credentials are handed out, and the agents whose Unix users may get them."""
@@ -131,8 +142,9 @@ class EtcdAccessServer(EventSource):
             tls = {name: add_file(name, path) for name, path in asdict(store.tls).items() if store.use_tls}
             stores.append(replace(store, tls=ClientTls(**tls), password_file=add_file("password", store.password_file)))
         if self._spec.has_other_hosts:
-            self._tls_identity = self._tls_identity or json.dumps(make_identity(self.cookie, ())._asdict()).encode()
-            files[store_file.IDENTITY_FILE_NAME] = self._tls_identity
+            files[store_file.IDENTITY_FILE_NAME] = self.issue_identity()
+        with contextlib.suppress(FileNotFoundError):
+            files[DRAIN_FILE_NAME] = (self._directory / DRAIN_FILE_NAME).read_bytes()
         # This one comes last, so that a reader finds all that it names.
         return {
             **files,

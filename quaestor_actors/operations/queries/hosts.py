@@ -29,10 +29,10 @@ from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.transport import settings
 from quaestor_actors.transport.actor_system import ActorSystemConnection, attach_to_actor_system
 from quaestor_actors.transport.running_clusters import (
+    ClusterCookies,
     find_cluster_of_user,
     format_launch_command,
     is_cluster_alive,
-    load_cluster_cookie,
     require_system_record,
 )
 
@@ -101,7 +101,7 @@ def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection,
     """
     record = require_system_record(directory)
     settings.configure_transport(
-        cookie=load_cluster_cookie(directory, record), interface=settings.NetworkInterface(address=record.address)
+        cookie=ClusterCookies(directory, record), interface=settings.NetworkInterface(address=record.address)
     )
     connection = ActorSystemConnection(attach_to_actor_system(record.admin_port))
     try:

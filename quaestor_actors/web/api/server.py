@@ -62,9 +62,7 @@ class ApiServer:
         spec = self._api_settings = start.spec
         self.url = spec.url
         self._runtime_directory = start.directory
-        self._token_derived_from_cookie = build_api_token(
-            find_user_name(), derive_api_token_from_cookie(settings.get_settings().cookie), ApiPermission.OPERATE
-        )
+        self._user_name = find_user_name()
         self._tokens_from_file: tuple[ApiToken, ...] = ()
         self._last_read_tokens_file_signature: FileSignature = ("", 0, 0, 0, 0, 0)
         """The signature of the token file when it was last read, used to detect changes.
@@ -127,8 +125,12 @@ class ApiServer:
 
         An unusable file grants no access.
         """
+        derived = tuple(
+            build_api_token(self._user_name, derive_api_token_from_cookie(each), ApiPermission.OPERATE)
+            for each in settings.get_access().cookies
+        )
         if self._api_settings.tokens_file is None:
-            return (self._token_derived_from_cookie,)
+            return derived
         path = Path(self._api_settings.tokens_file)
         signature = read_file_signature(path)
         if signature != self._last_read_tokens_file_signature:
@@ -140,7 +142,7 @@ class ApiServer:
                     # The next request tries again.
                     self._last_read_tokens_file_signature = None
                 _log.error("no token in %s is valid: %s", path, error)
-        return (self._token_derived_from_cookie, *self._tokens_from_file)
+        return (*derived, *self._tokens_from_file)
 
 
 def _handle_loop_exception(crash_handler: Any, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -79,7 +79,7 @@ def test__only_the_user_of_an_agent__gets_the_present_credentials_and_never_the_
                 access.handle_readable(ready)
             return json.loads(daemon.stdout.readline())
 
-        access.cookie = COOKIE
+        access.set_cookies((COOKIE,))
         assert "its launcher does not answer" in join()
         access.configure(spec, [AgentSpec(agent_type="Other", user="root")])
         assert f"no agent of this host has uid {NOBODY} as its `user`" in join()

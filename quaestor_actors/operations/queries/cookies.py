@@ -1,0 +1,32 @@
+"""Asks the hosts of a running cluster about a change of the cookie."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from quaestor_actors.actors.messages.cookies import CookieReply, CookieRequest
+from quaestor_actors.core.access.keyring import CookiePhase
+from quaestor_actors.errors import ConflictError
+from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.queries.hosts import send_requests_to_hosts
+
+
+def describe_unfinished_cookie_change(directory: Path) -> str:
+    """Return a sentence about an unfinished change of the cookie, or "" if no host that answers has one.
+
+    Raises:
+        NotRunningError: this host does not answer.
+    """
+    _, answers = send_requests_to_hosts(directory, CookieRequest(request_id=""))
+    phases = [
+        f"{host or 'this host'}: {each.status.phase.name.lower()}"
+        for host, each in sorted(answers.items())
+        if isinstance(each, CookieReply) and each.status.phase is not CookiePhase.FINISHED
+    ]
+    return f"a change of the cookie is unfinished ({', '.join(phases)})" if phases else ""
+
+
+def require_no_cookie_change(directory: Path) -> None:
+    """Raise a `ConflictError` if a change of the cookie is unfinished."""
+    if found := describe_unfinished_cookie_change(directory):
+        raise ConflictError(f"{found}; finish it first: {format_advised_command('hosts', 'rotate-cookie')}")
