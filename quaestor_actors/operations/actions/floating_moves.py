@@ -7,13 +7,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from quaestor_actors.actors.messages.host_drain import DrainRequest
+from quaestor_actors.actors.messages.offers import OffersRequest
+from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.hosts.near_names import format_name_list
+from quaestor_actors.core.location import join_address
+from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.actions.host_maintenance import CLIENT_UPDATE_DELAY_S, HostMaintenance
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import read_own_host_name
+from quaestor_actors.operations.queries.hosts import read_own_host_name, send_requests_to_hosts
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.host_drain import HostsSnapshot, plan_rebalance_moves
 
@@ -58,10 +62,32 @@ class FloatingMemberMover:
         for other, place in hosts.places.items():
             if other.agent == slot.agent and place.host != source and (blocker := self._check_arrival(hosts, other)):
                 return blocker
+        if member is not None and not self._force and (blocker := self._check_offers(hosts, source, member)):
+            return blocker
         if member is not None and member.state in {*_FAILING_STATES, MemberState.PENDING}:
             self._unhealthy_before.add(slot)
         self._moves[slot] = _Move(source=source, target=target)
         return self._follow_move(hosts, slot, self._moves[slot])
+
+    def _check_offers(self, hosts: HostsSnapshot, source: str, member: MemberView) -> str:
+        """Return why a balancer that offers a member does not offer one of its agent on another host, or ""."""
+        others = filter(None, (hosts.find_member(slot) for slot in hosts.places if slot.agent == member.agent))
+        questions = tuple(
+            IsSuccessorOfferedQuery(
+                service=service,
+                address=join_address(each.host, each.port),
+                replaced=(join_address(member.host, member.port),),
+            )
+            for each in others
+            if each.state == MemberState.SERVING and each.host != member.host and each.port and member.port
+            for service in hosts.list_services(source, member)
+        )
+        if not questions:
+            return ""
+        request = OffersRequest(request_id="", questions=questions)
+        _, answers = send_requests_to_hosts(self._run.directory, dict.fromkeys(hosts.agents, request))
+        found = {host: answers[host].objections if host in answers else ["does not answer"] for host in hosts.agents}
+        return next((f"{host}: {each}" for host, objections in found.items() for each in objections if each), "")
 
     def _follow_move(self, hosts: HostsSnapshot, slot: Slot, move: _Move) -> str:
         """Return what a move waits for, or "" if it is over or has become impossible."""

@@ -46,7 +46,7 @@ def drain_host(run: HostMaintenance, name: str, *, force: bool = False, is_remov
         run: the cluster, the timeout and the output.
         name: the host.
         force: drain it even if the cluster needs it, and give running calls at most `drainSeconds`.
-        is_removal: the caller goes on to remove the host, and checks etcd's majority itself.
+        is_removal: the caller then removes the host, and checks etcd's majority itself.
         by: the name of an API client.
 
     Raises:
@@ -141,8 +141,8 @@ class _HostDrain:
                 return starting
             found[:] = filter(None, (self._check_etcd(hosts), *iter_drain_objections(hosts, self._groups)))
             first_at = first_at or time.monotonic()
-            patience_s = 0.0 if self._force and not self._is_etcd_down else OBJECTION_TIMEOUT_S
-            is_final = time.monotonic() >= min(first_at + patience_s, self._run.started_at + self._run.timeout_s)
+            timeout_s = 0.0 if self._force and not self._is_etcd_down else OBJECTION_TIMEOUT_S
+            is_final = time.monotonic() >= min(first_at + timeout_s, self._run.started_at + self._run.timeout_s)
             return [] if is_final else found
 
         self._run.wait(self._host, check)
@@ -173,7 +173,7 @@ class _HostDrain:
         for name, group in self._groups.items():
             own = {each.identifier for each in list_own_peers(hosts, {name: group})}
             if group.leader is not None and group.leader.value in own:
-                self._run.report(f"{group.leader.value} goes on leading {name}, because no other member can")
+                self._run.report(f"{group.leader.value} keeps leading {name}, because no other member can")
             elif group.leader is not None and before.get(name) in own:
                 self._run.report(f"{group.leader.value} now leads {name}")
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, assert_never
 
 from support.simulated_etcd import NO_ANSWER, Call, SimEtcdStore
 
+from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.hosts import coordination
 from quaestor_actors.core.hosts.coordination import CoordinationEffect, Event, KillFloatingMembers
 from quaestor_actors.core.hosts.grants import (
@@ -17,6 +18,7 @@ from quaestor_actors.core.hosts.grants import (
     HostLease,
     HostLeaving,
     HostOneOffSteps,
+    MemberMove,
     OneOffRunAnswer,
     OneOffRunOutcome,
     OneOffRunRequest,
@@ -114,6 +116,7 @@ class Machine:
         self.allowed: dict[Slot, int] = {}
         self.processes: dict[Slot, Process] = {}
         self.applied_grant, self.told_at = 0, 0.0
+        self.moves: dict[Slot, MemberMove] = {}
         self.steps, self.answer = (
             HostOneOffSteps(),
             OneOffRunAnswer(run_request_number=0, outcome=OneOffRunOutcome.RUNNING, host=""),
@@ -380,13 +383,22 @@ class Machine:
         for process in list(self.processes.values()):
             self._end(process)
 
+    def move(self, slot: Slot, host: str, state: MovedMemberState | None = None) -> None:
+        """Ask for the move of a member that may run here. The request is never taken back."""
+        self.moves[slot] = MemberMove(host=host, token=self.allowed[slot], state=state)
+        self.world.requested_moves.add((slot, self.allowed[slot], host))
+        self._report()
+
     def _tell(self, do: Callable[[], None], *, dies_with: int) -> None:
         self.told_at = max(self.told_at, self.world.now + self.world.random.uniform(0, MESSAGE_S))
         self.after(self.told_at - self.world.now, do, dies_with=dies_with)
 
     def _report(self) -> None:
         event = RunningMembersChanged(
-            running_members=frozenset(self.processes), applied_grant=self.applied_grant, steps=self.steps
+            running_members=frozenset(self.processes),
+            applied_grant=self.applied_grant,
+            steps=self.steps,
+            moves=dict(self.moves),
         )
         self._tell(partial(self.on, event), dies_with=ACTOR)
 

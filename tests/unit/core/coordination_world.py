@@ -118,6 +118,8 @@ class World:
         """When no earlier request is on its way to the store any more."""
         self.moves = 0
         """The number of moves of members between hosts."""
+        self.requested_moves: set[tuple[Slot, int, str]] = set()
+        """The member, its fencing token, and the target of each move that a command has asked for."""
         self.protected: set[Slot] = set()
         """Members whose places and records nobody may delete."""
         self.runs: dict[Slot, tuple[str, int]] = {}
@@ -181,6 +183,9 @@ class World:
         """Change the configuration of one host."""
         listed = tuple(self.machines if hosts is None else hosts)
         self.rules[name] = replace(self.rules[name], floating_agents=floating, hosts=listed)
+
+    def drain(self, name: str, *, is_drained: bool = True) -> None:
+        self.rules[name] = replace(self.rules[name], is_drained=is_drained)
 
     def heal(self) -> None:
         """End all faults."""
@@ -334,7 +339,11 @@ class World:
             for name, machine in present.items()
             if machine.state.lease_with_expiry
         }
-        here = {cluster_keys.build_host_key(CLUSTER, name): (name, lease) for name, lease in leases.items()}
+        here = {
+            cluster_keys.build_host_key(CLUSTER, name): (name, lease)
+            for name, lease in leases.items()
+            if not self.rules[name].is_drained or [name] in served.values()
+        }
         claims = {
             cluster_keys.build_claim_key(CLUSTER, slot): (hosts[0], leases[hosts[0]]) for slot, hosts in served.items()
         }
@@ -350,6 +359,7 @@ class World:
         assert leases.get(coordinator, NO_LEASE) == lease, "no host coordinates"
         if present:
             assert found == here | claims | places
+            assert not self.rules[coordinator].is_drained, "a drained host coordinates"
         assert {coordination.find_coordinator(each.state, self.rules[name]) for name, each in present.items()} <= {
             coordinator
         }
@@ -373,6 +383,14 @@ class World:
             if slot is None or (
                 slot == STEP and STEP in machine.steps.configured_step_members and isinstance(each, Put)
             ):
+                continue
+            claim = before.get(cluster_keys.build_claim_key(CLUSTER, slot))
+            if isinstance(each, Put) and cluster_keys.build_moved_state_key(CLUSTER, slot) == change.operations[-1].key:
+                assert claim is not None, "a member is moved that nobody holds"
+                assert claim.lease in machine.leases, "a member is moved by another than its holder"
+                assert (slot, claim.create_revision, each.value) in self.requested_moves, "a move is repeated"
+                assert cluster_keys.build_host_key(CLUSTER, each.value) in before, "a move is to a host that is away"
+                self.moves += 1
                 continue
             coordinator = before.get(cluster_keys.build_coordinator_key(CLUSTER))
             assert coordinator is not None, "a place is written without a coordinator"

@@ -1,7 +1,7 @@
 """The coordination of three hosts under any faults: no member runs twice, and all recover soon after the last one.
 
 What must hold at any time is checked by the support's `World` as things happen. `Deploys` adds hosts whose
-configurations differ.
+configurations differ, and `Drains` adds commands that drain hosts and move members.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from support.simulated_etcd import SERVERS
 from unit.core.coordination_host import Machine
 from unit.core.coordination_world import CLUSTER, World
 
+from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.spec import Floating
 
@@ -176,6 +177,36 @@ class Faults(Hosts):
         self.world.run(then_s)
 
 
+class Drains(Hosts):
+    """Two hosts are drained and undrained, and members move on request, also to a host that is lost or drained."""
+
+    @rule(name=st.sampled_from(["a2", "a3"]), is_drained=st.sampled_from([True, True, False]), then_s=then)
+    def drain(self, name: str, is_drained: bool, then_s: float) -> None:  # noqa: FBT001 - by name
+        self.world.drain(name, is_drained=is_drained)
+        self.world.run(then_s)
+
+    @rule(number=numbers, to=numbers, state=st.sampled_from([None, MovedMemberState(drained="by hand")]), then_s=then)
+    def move(self, number: int, to: int, state: MovedMemberState | None, then_s: float) -> None:
+        machine = self.machine(number)
+        if machine.is_up and not machine.is_paused and machine.allowed:
+            machine.move(min(machine.allowed), self.machine(to).name, state)
+        self.world.run(then_s)
+
+    @rule()
+    def converge(self) -> None:
+        """Finish the drains, as the command does, and check that the drained hosts run nothing."""
+        self.halt_leaving()
+        self.world.heal()
+        self.world.recover()
+        self.world.converge()
+        drained = [each for name, each in self.world.machines.items() if self.world.rules[name].is_drained]
+        for machine in drained:
+            for slot in machine.allowed:
+                machine.move(slot, "a1")
+        self.world.converge()
+        assert not any(each.executing() for each in drained)
+
+
 class Deploys(Hosts):
     """Hosts get configurations at any time, or lose them again. None deletes what the newest one has."""
 
@@ -253,3 +284,5 @@ Faults.TestCase.settings = settings(max_examples=examples(60), stateful_step_cou
 test_any_faults = Faults.TestCase
 Deploys.TestCase.settings = settings(max_examples=examples(15), stateful_step_count=20)
 test_configurations_that_differ = pytest.mark.long(Deploys.TestCase)
+Drains.TestCase.settings = settings(max_examples=examples(10), stateful_step_count=20)
+test_drains_and_moves = pytest.mark.long(Drains.TestCase)

@@ -15,6 +15,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   members: 2
   serving: 1
   coordinates: null
@@ -29,6 +30,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   members: 3
   serving: 1
   coordinates: null
@@ -43,6 +45,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   members: 2
   serving: 1
   coordinates: null
@@ -57,6 +60,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   members: null
   serving: null
   coordinates: null
@@ -71,6 +75,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   members: 2
   serving: 1
   coordinates: null

@@ -13,6 +13,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   balancer_address: 127.0.0.1:5150
   registry: null
   change: null
@@ -27,6 +28,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   balancer_address: 127.0.0.1:5150
   registry:
     store: etcd at 10.0.0.7:2379
@@ -53,6 +55,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   balancer_address: 127.0.0.1:5150
   registry: null
   change: null
@@ -67,6 +70,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   balancer_address: null
   registry: null
   change: null
@@ -81,6 +85,7 @@ hosts:
   configuration: null
   version: null
   scaled: []
+  drained: false
   balancer_address: 127.0.0.1:5150
   registry: null
   change: null
