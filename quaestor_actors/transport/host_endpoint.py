@@ -48,11 +48,6 @@ class HostEndpoint:
     The cookie is then in the environment, or in a file that a single host creates itself.
     """
 
-    @property
-    def should_create_cookie(self) -> bool:
-        """Whether this host creates the cookie itself, in a file of the cluster's runtime directory."""
-        return not self.peer_admin_addresses and COOKIE_VARIABLE not in os.environ
-
     def obtain_cookie(self, directory: Path) -> bytes:
         """Load the cluster's cookie, or create it if this is the only host.
 

@@ -33,6 +33,10 @@ WIRE_CLASSES = {
     "ConfigurationReply": ("actors.messages.configuration:ConfigurationReply", ""),
     "ConfigurationRequest": ("actors.messages.configuration:ConfigurationRequest", ""),
     "ConfigurationView": ("actors.messages.view:ConfigurationView", ""),
+    "CookiePhase": ("core.access.keyring:CookiePhase", ""),
+    "CookieReply": ("actors.messages.cookies:CookieReply", ""),
+    "CookieRequest": ("actors.messages.cookies:CookieRequest", ""),
+    "CookieStatus": ("core.access.cookie_rotation:CookieStatus", ""),
     "CoordinationView": ("actors.messages.view:CoordinationView", "actors.view"),
     "CountedCalls": ("core.offer_question:LocationCallCounts", ""),
     "DrainReply": ("actors.messages.host_drain:DrainReply", ""),
@@ -227,7 +231,8 @@ def _resolve_class(name: str) -> Any:
 def _resolve_enum_member(member_path: str) -> Enum:
     """Return the enumeration member for a wire text such as `Step/apply`."""
     kind, _, value = member_path.partition("/")
-    member: Enum = _resolve_class(kind)(value)
+    enumeration = _resolve_class(kind)
+    member: Enum = enumeration(int(value) if issubclass(enumeration, int) else value)
     return member
 
 

@@ -6,6 +6,7 @@ import click
 
 from quaestor_actors.cli.commands.host_drain import drain, rebalance, undrain
 from quaestor_actors.cli.commands.joining import admit, remove
+from quaestor_actors.cli.commands.rotate_cookie import rotate_cookie
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -36,3 +37,4 @@ hosts.add_command(undrain)
 hosts.add_command(rebalance)
 hosts.add_command(admit)
 hosts.add_command(remove)
+hosts.add_command(rotate_cookie)

@@ -19,6 +19,7 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher import scale_file, stop_file
 from quaestor_actors.daemon.launcher.actor_tree import kill_and_wait
 from quaestor_actors.daemon.launcher.admin_record import ActorSystemAdminPidRecord
+from quaestor_actors.daemon.launcher.cookies import LauncherCookies
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.directories import LauncherDirectories
 from quaestor_actors.daemon.launcher.etcd_access import EtcdAccessServer
@@ -33,8 +34,7 @@ from quaestor_actors.daemon.launcher.member_limits import LauncherCgroupPreparer
 from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.transport import settings
-from quaestor_actors.transport.cookie import is_cookie_incomplete
-from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME, build_host_endpoint
+from quaestor_actors.transport.host_endpoint import build_host_endpoint
 
 PORT_RELEASE_TIMEOUT_S = 10.0
 """The seconds to wait for the balancer of a killed launcher to release its port.
@@ -59,6 +59,7 @@ class HostSetup:
         self.member_environ = dict(environ)
         """The environment that the members inherit."""
         self.etcd_access = EtcdAccessServer(directories.runtime, self.member_environ, print_line)
+        self.cookies = LauncherCookies(directories.runtime, self.runtime_files, self.etcd_access, print_line)
         self.admin_record = ActorSystemAdminPidRecord(directories.runtime)
         self._cgroup_setup = LauncherCgroupPreparer(directories.agents, print_line)
         self._print_line = print_line
@@ -101,16 +102,10 @@ class HostSetup:
         self.record_config_refusal(deploys.config_watcher.refusal)
 
     def _configure_transport(self, spec: ClusterSpec) -> None:
-        makes_cookie = self.actor_system_endpoint.should_create_cookie
-        cookie = self.actor_system_endpoint.obtain_cookie(self.directories.runtime)
+        self.cookies.load(self.actor_system_endpoint)
         self.member_environ.pop(COOKIE_VARIABLE, None)
-        self.etcd_access.cookie = cookie
-        if makes_cookie:
-            self.runtime_files.write_and_maintain(COOKIE_FILE_NAME, cookie, is_damaged=is_cookie_incomplete)
-        if self.actor_system_endpoint.peer_admin_addresses:
-            self.runtime_files.write_and_maintain(runtime_directory.COOKIE_COPY_FILE_NAME, cookie)
         settings.configure_transport(
-            cookie=cookie,
+            cookie=self.cookies.current,
             title=f"quaestor: {spec.name}",
             log_path=self.directories.actor_system_log_path,
             pid_path=self.directories.runtime / runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME,
@@ -119,6 +114,7 @@ class HostSetup:
             sign_in=self.admin_record.register_as_admin,
             interface=self.actor_system_endpoint.interface,
         )
+        settings.update_access(cookies=self.cookies.accepted)
 
     def _recover_from_previous_launcher(self, spec: ClusterSpec, removed_agents: tuple[AgentSpec, ...]) -> None:
         """Clean up what a previous launcher has left, and check that the cluster's ports are free.
@@ -185,6 +181,7 @@ class HostSetup:
         settings.update_access(
             allowed_networks=listed.interface.allowed_networks, peer_admin_addresses=listed.peer_admin_addresses
         )
+        self.cookies.spec = spec
         self._cgroup_setup.enable_needed_controllers(spec)
         if error := write_etcd_certificates(spec, self.directories.runtime):
             self._print_line(error)

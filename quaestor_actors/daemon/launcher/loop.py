@@ -107,7 +107,7 @@ class LauncherLoop:
         self._move_tree_at: float | None = None
         editor = HostListEditor(deploys, source, callbacks.print_line)
         self._event_sources: tuple[EventSource, ...] = (
-            *(host.runtime_files, self._command_socket, host.etcd_access),
+            *(host.runtime_files, self._command_socket, host.etcd_access, host.cookies),
             JoinService(places.logs, lambda: deploys.spec, callbacks.print_line),
             LeaveHandler(lambda: deploys.running_spec, trees.send_to_root, callbacks.print_line),
             PortProbeServer(lambda: deploys.running_spec),
