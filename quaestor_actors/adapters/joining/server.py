@@ -54,7 +54,8 @@ def answer_new_host(
         channel.send({"refusal": f"{refusal}; {remedy}" if refusal else obstacle})
         return f"refused: {refusal or obstacle}"
     channel.send(_build_answer(admission, request, spec, cookie))
-    return f"{admission.host} has fetched the configuration and the cookie"
+    more = ", and its ports were tried" if request["tries_ports"] else ""
+    return f"{admission.host} has fetched the configuration and the cookie{more}"
 
 
 def _build_answer(admission: Admission, request: JoinRequestJson, spec: ClusterSpec, cookie: bytes) -> JoinAnswerJson:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 import time
@@ -50,6 +51,8 @@ def _run_with_progress(timeout_s: float, *, reports_to_stderr: bool = False) -> 
     from quaestor_actors.operations.actions.host_list import CommandRun
     from quaestor_actors.operations.actions.host_maintenance import MaintenanceTimeoutError
 
+    # Otherwise gRPC prints a line for each attempt while etcd restarts with new certificates.
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     progress = create_stderr_progress()
 
     def report(line: str) -> None:

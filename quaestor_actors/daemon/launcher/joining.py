@@ -77,7 +77,7 @@ class JoinService(EventSource):
     def _issue_token(self, request: JoinTokenRequest) -> JoinTokenReply:
         if not request.valid_s:
             bounded.write_with_timeout(self._store.directory, self._store.revoke, request.host)
-            return JoinTokenReply(request_id=request.request_id, refusal=_explain_obstacle())
+            return JoinTokenReply(request_id=request.request_id)
         host = next((each for each in self._get_spec().hosts if each.name.lower() == request.host.lower()), None)
         if host is None or self._admin is None:
             refusal = (

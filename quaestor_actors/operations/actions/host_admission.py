@@ -22,9 +22,11 @@ from quaestor_actors.operations.actions.host_list import (
     HostListChange,
     ask_launcher,
     explain_unready_etcd,
+    fetch_settled_hosts,
     is_reachable,
 )
-from quaestor_actors.operations.queries.hosts import fetch_host_views, read_own_host_name
+from quaestor_actors.operations.queries.cookies import require_no_cookie_change
+from quaestor_actors.operations.queries.hosts import read_own_host_name
 from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 
@@ -50,7 +52,8 @@ def admit_host(directory: Path, options: AdmissionOptions, run: CommandRun) -> s
         ConflictError: a host refuses, or the name belongs to another machine.
         OperationError: a step has failed. Calling this again continues.
     """
-    hosts = fetch_host_views(directory)
+    hosts = fetch_settled_hosts(directory, run)
+    require_no_cookie_change(directory)
     if read_own_host_name(directory):
         new = _describe_new_host(hosts, read_own_host_name(directory), options)
         if new.name in hosts and is_reachable(hosts[new.name]):
@@ -99,7 +102,8 @@ def _add_second_host(directory: Path, options: AdmissionOptions, run: CommandRun
     where = f"becomes the host {own_name} at {own[0].address}" if own else "gets a second host"
     run.report(f"this machine {where}; its actors restart once")
     for action in reply.plan.actions if reply.plan else ():
-        run.report(f"  {action}")
+        if action.subject != directory.name:
+            run.report(f"  {action.verb} {action.subject}{f': {action.effect}' if action.effect else ''}")
     if created is not None:
         run.report(f"{own_name}: wrote {created}")
     change.apply()
@@ -120,6 +124,8 @@ def _describe_this_machine(new: ListedHost, options: AdmissionOptions) -> Listed
             f"there is no route from {options.own_address or 'this machine'} to {new.address}: {error.strerror}; "
             "check ADDRESS and --own-address"
         ) from error
+    if address == new.address:
+        raise ConflictError(f"{address} is the address of this machine; name that of the new host")
     return ListedHost(name=name, address=address, admin_port=new.admin_port)
 
 

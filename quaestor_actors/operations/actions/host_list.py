@@ -11,7 +11,7 @@ from typing import Any
 
 from quaestor_actors.actors.messages.host_list import HostListReply, HostListRequest
 from quaestor_actors.actors.messages.hosts import LauncherRequest
-from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.actors.messages.view import ConfigurationView, HostView
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.core.hosts.list_edit import HostListEdit
 from quaestor_actors.core.states import ConfigurationOutcome, HostConnectionState
@@ -29,6 +29,8 @@ from quaestor_actors.transport.running_clusters import is_cluster_alive
 
 REPLY_TIMEOUT_S = 30.0
 """The seconds within which a launcher answers a request that changes no configuration."""
+RETURN_TIMEOUT_S = 5.0
+"""The seconds for which a silent host is waited for. Its tree, or that of this host, may just be restarting."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +69,29 @@ class CommandRun:
 def is_reachable(host: HostView) -> bool:
     """Return whether a host is this one, or greets it."""
     return host.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
+
+
+def fetch_settled_hosts(directory: Path, run: CommandRun) -> dict[str, HostView]:
+    """Return the hosts, once no restart and no trial is under way. An interrupted command may have begun one."""
+    hosts: dict[str, HostView] = {}
+
+    def find_blocker() -> str:
+        nonlocal hosts
+        hosts = fetch_host_views(directory)
+        for host in hosts.values():
+            if not host.is_current:
+                if is_reachable(host) or 0 <= time.time() - host.since < RETURN_TIMEOUT_S:
+                    return f"{host.name}: {host.reason}"
+            elif (change := host.tree.change if host.tree else None) and _is_on_trial(change):
+                return f"configuration {change.number} is on trial on {host.name or 'this host'}"
+        return ""
+
+    run.wait(directory, find_blocker)
+    return hosts
+
+
+def _is_on_trial(change: ConfigurationView) -> bool:
+    return change.result == ConfigurationOutcome.TRIAL and change.former is not None
 
 
 def describe_operator(directory: Path) -> str:

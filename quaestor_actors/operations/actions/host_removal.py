@@ -22,6 +22,7 @@ from quaestor_actors.operations.actions.host_list import (
     ask_launcher,
     describe_operator,
     explain_unready_etcd,
+    fetch_settled_hosts,
     is_reachable,
 )
 from quaestor_actors.operations.actions.host_maintenance import HostMaintenance
@@ -42,7 +43,7 @@ def remove_host(directory: Path, name: str, run: CommandRun, *, force: bool) -> 
         ConflictError: the removal is refused.
         OperationError: a step has failed.
     """
-    hosts = fetch_host_views(directory)
+    hosts = fetch_settled_hosts(directory, run)
     host = next((each for each in hosts.values() if each.name.lower() == name.lower()), None)
     if host is None:
         listed = f"the hosts are {format_name_list(list(hosts))}" if len(hosts) > 1 else "this is the only host"
