@@ -104,7 +104,7 @@ class ProberActor(ProcessActor):
             case WatchIdleness():
                 self._watch_idleness(message)
             case CountRunningCalls():
-                self._event_loop_thread.post(lambda: self._event_loop_thread.spawn(self._count_running_calls(message)))
+                self._event_loop_thread.post(partial(self._begin_counting_calls, message))
             case UnwatchMember(member_id=member_id, incarnation=incarnation):
                 self._event_loop_thread.post(lambda: self._idleness_watch.remove((member_id, incarnation)))
                 if (watched := self._members.get(member_id)) is not None and watched.member_id_and_incarnation[
@@ -195,6 +195,9 @@ class ProberActor(ProcessActor):
     def _watch_idleness(self, message: WatchIdleness) -> None:
         target, where = (message.member_id, message.incarnation), _build_idleness_target(message)
         self._event_loop_thread.post(lambda: self._idleness_watch.add(target, where))
+
+    def _begin_counting_calls(self, request: CountRunningCalls) -> None:
+        self._event_loop_thread.spawn(self._count_running_calls(request))
 
     async def _count_running_calls(self, request: CountRunningCalls) -> None:
         counts = await asyncio.gather(*(count_running_requests(_build_idleness_target(m)) for m in request.members))
