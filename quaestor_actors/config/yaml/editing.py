@@ -175,7 +175,8 @@ class EditableYaml:
 
 
 def _build_node(value: NewValue) -> yaml.Node:
-    node: yaml.Node = yaml.compose(json.dumps(value, ensure_ascii=False), yaml.BaseLoader)
+    node = yaml.compose(json.dumps(value, ensure_ascii=False), yaml.BaseLoader)
+    assert node is not None  # noqa: S101 - JSON is never empty
     return node
 
 

@@ -11,7 +11,6 @@ from typing import Final
 
 from quaestor_actors.actors.messages.joining import JoinTokenRequest
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.adapters.joining.files import read_cluster_setting
 from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
 from quaestor_actors.core.location import split_address
 from quaestor_actors.core.spec import ADMIN_PORT
@@ -25,6 +24,7 @@ from quaestor_actors.operations.actions.host_list import (
     fetch_settled_hosts,
     is_reachable,
 )
+from quaestor_actors.operations.actions.join_files import read_cluster_setting
 from quaestor_actors.operations.queries.cookies import require_no_cookie_change
 from quaestor_actors.operations.queries.hosts import read_own_host_name
 from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
@@ -86,7 +86,7 @@ def _add_second_host(directory: Path, options: AdmissionOptions, run: CommandRun
     if record.configuration is None:
         raise ConflictError("this cluster was started from Python, and has no configuration files")
     new = ListedHost(name=options.name, address=options.address, admin_port=options.admin_port or ADMIN_PORT)
-    own = () if record.configured_host_name else (_describe_this_machine(new, options),)
+    own = [] if record.configured_host_name else [_describe_this_machine(new, options)]
     own_name = record.configured_host_name or own[0].name
     if own_name.lower() == new.name.lower():
         raise ConflictError(f"{own_name} is the name of this machine; give the new host another one")

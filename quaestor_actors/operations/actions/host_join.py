@@ -15,12 +15,6 @@ from typing import Final
 from quaestor_actors.adapters.connections.port_probes import PortProber
 from quaestor_actors.adapters.joining.channel import KNOWN_TOKEN, JoinAnswerJson, JoinChannel, receive_exactly
 from quaestor_actors.adapters.joining.etcd_flag import set_removal_flag
-from quaestor_actors.adapters.joining.files import (
-    JoinRecord,
-    choose_unused_path,
-    load_or_create_join_record,
-    write_fetched_files,
-)
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.drain_file import write_drain_file
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME
@@ -34,6 +28,12 @@ from quaestor_actors.core.states import HostConnectionState, MemberState
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.host_list import CommandRun, explain_unready_etcd
 from quaestor_actors.operations.actions.host_maintenance import MaintenanceTimeoutError
+from quaestor_actors.operations.actions.join_files import (
+    JoinRecord,
+    choose_unused_path,
+    load_or_create_join_record,
+    write_fetched_files,
+)
 from quaestor_actors.operations.queries.hosts import fetch_host_views, read_own_host_name
 from quaestor_actors.transport.routing import open_routed_connection
 from quaestor_actors.transport.running_clusters import find_live_cluster

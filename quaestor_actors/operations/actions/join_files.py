@@ -68,9 +68,9 @@ def write_fetched_files(
         OperationError: the answer names a file in another directory.
         OSError: a file cannot be read or written.
     """
-    for name in answer["files"]:
-        if {"", ".", ".."} & {*name.split("/")}:
-            raise OperationError(f"{answer['admitting_host']} has sent {name!r}, which is not in {directory}")
+    for path in answer["files"]:
+        if {"", ".", ".."} & {*path.split("/")}:
+            raise OperationError(f"{answer['admitting_host']} has sent {path!r}, which is not in {directory}")
     (main, content), *others = ((directory / name, bytes.fromhex(text)) for name, text in answer["files"].items())
     if (existing := select_main_config_file(directory, CLUSTER_FILE)).exists():
         main = existing
