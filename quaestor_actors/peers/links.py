@@ -55,8 +55,8 @@ GRPC_SERVICE_NAME = "quaestor.Peers"
 GRPC_METHOD_NAME = "Talk"
 RESPONSE_GRACE_PERIOD_S = 0.5
 """The extra seconds to wait after a request's timeout, so that the other host can report why it failed."""
-REOPEN_GRACE_PERIOD_S = 1.0
-"""The seconds in which requests may finish before a link closes its connections for other cookies."""
+REOPEN_GRACE_PERIOD_S = 5.0
+"""The seconds in which one-way messages may arrive before a link closes its connections for other cookies."""
 MAX_STREAM_MESSAGE_BYTES = 8_000_000
 """The maximum size of one message on a stream."""
 _COMMON_GRPC_OPTIONS = (

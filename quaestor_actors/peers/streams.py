@@ -92,6 +92,8 @@ class HostStream:
         """The seconds by which the other host's clock is ahead of this one, or slightly less than that."""
         self._writer: asyncio.Future[StreamMessageWriter] = asyncio.get_running_loop().create_future()
         self._pending_responses: dict[int, asyncio.Future[JsonObject]] = {}
+        self._unrepeatable: set[asyncio.Future[JsonObject]] = set()
+        """The pending responses to requests without a key. Only they delay the end, as others are sent again."""
         self._last_request_number = 0
         self._task = asyncio.create_task(self._run_stream(method))
 
@@ -116,12 +118,15 @@ class HostStream:
         self._last_request_number += 1
         number, answer = self._last_request_number, asyncio.get_running_loop().create_future()
         self._pending_responses[number] = answer
+        if message.get("key") is None:
+            self._unrepeatable.add(answer)
         writer.send({"number": number, "name": name, "message": message, "until": until + self._remote_clock_ahead_s})
         try:
             found: JsonObject = await answer
             return found
         finally:
             del self._pending_responses[number]
+            self._unrepeatable.discard(answer)
 
     async def _run_stream(self, method: str) -> None:
         closing_error: Exception = HostUnreachableError(f"{self._address} has ended")
@@ -164,14 +169,14 @@ class HostStream:
             if answer is not None and not answer.done():
                 answer.set_result(found["answer"])
             self.is_closing |= found["number"] == CLOSING_NUMBER
-            if self.is_closing and all(each.done() for each in self._pending_responses.values()):
+            if self.is_closing and all(each.done() for each in self._unrepeatable):
                 return
 
     async def close(self, grace_s: float = 0.0) -> None:
-        """Close the stream to the other host, after at most `grace_s` seconds for the pending responses."""
+        """Close the stream to the other host, after at most `grace_s` seconds for requests without a key."""
         self.is_closing = True
-        if self._pending_responses:
-            await asyncio.wait(self._pending_responses.values(), timeout=grace_s)
+        if self._unrepeatable:
+            await asyncio.wait(self._unrepeatable, timeout=grace_s)
         self._task.cancel()
         with suppress(asyncio.CancelledError):
             await self._task

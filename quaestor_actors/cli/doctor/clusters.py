@@ -16,7 +16,6 @@ from quaestor_actors.adapters.members.processes import is_stopped
 from quaestor_actors.adapters.output.member_output import build_log_path
 from quaestor_actors.adapters.output.output_file import writes_to_removed_file
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.cookie_file import ACCEPTED_COOKIES_FILE_NAME
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
@@ -269,11 +268,9 @@ def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
 def _check_cookie_change(directory: Path, file: Path) -> Iterator[Finding]:
     """Yield a finding for an unfinished change of the cookie, or else for a cookie file that was replaced."""
     unfinished = ""
-    # A launcher of version 0.2 has no such file, and would not answer.
-    if (directory / ACCEPTED_COOKIES_FILE_NAME).exists():
-        # Other checks report a cluster that does not answer.
-        with suppress(NotRunningError):
-            unfinished = describe_unfinished_cookie_change(directory)
+    # Other checks report a cluster that does not answer.
+    with suppress(NotRunningError):
+        unfinished = describe_unfinished_cookie_change(directory)
     if not unfinished:
         yield from _check_replaced_cookie(directory, file)
         return

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.cookies import CookieReply, CookieRequest
+from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES
 from quaestor_actors.adapters.records.rotation_lock import hold_rotation_lock
 from quaestor_actors.core.access.cookie_rotation import (
@@ -25,12 +26,12 @@ from quaestor_actors.core.access.keyring import CookiePhase, hash_secret
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.etcd.voters import EtcdVoter
-from quaestor_actors.core.states import MemberState
+from quaestor_actors.core.states import HostConnectionState, MemberState
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.members import send_member_command_to_hosts
+from quaestor_actors.operations.queries.cookies import can_change_cookie
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
 from quaestor_actors.operations.queries.hosts import (
-    explain_unreachable_host,
     fetch_host_views,
     read_own_host_name,
     send_requests_to_hosts,
@@ -70,6 +71,8 @@ def rotate_cookie(directory: Path, supplied: bytes | None, *, timeout_s: float, 
     """
     if COOKIE_VARIABLE in os.environ:
         raise ConflictError(f"{COOKIE_VARIABLE} is set, and would keep the old cookie: unset it; nothing was changed")
+    if not can_change_cookie(directory):
+        raise ConflictError("this host runs quaestor 0.2 or older; upgrade it first; nothing was changed")
     deadline = time.monotonic() + timeout_s
     with hold_rotation_lock(directory):
         rotation = _Rotation(directory, supplied, report)
@@ -193,7 +196,7 @@ class _Rotation:
         hosts, drained = fetch_host_views(self._directory), []
         for name, host in hosts.items():
             if host.tree is None or not host.is_current:
-                raise OperationError(f"there is no answer from {explain_unreachable_host(host)}")
+                raise OperationError(_explain_silence(name, host))
             if host.tree.drain is not None:
                 drained.append(name)
             for member in host.tree.members:
@@ -218,12 +221,17 @@ class _Rotation:
         )
         for name in hosts if host is None else (host,):
             if (reply := answers.get(name)) is None:
-                which = explain_unreachable_host(hosts[name]) if name in hosts else name
-                raise OperationError(
-                    f"the change needs all hosts, and there is no answer from {which}; start, upgrade or remove it"
-                )
+                raise OperationError(f"the change needs all hosts: {_explain_silence(name, hosts.get(name))}")
             if reply.refusal:
                 # The root refuses in place of a launcher that is away.
                 kind = ConflictError if isinstance(reply, CookieReply) else OperationError
                 raise kind(f"{name or 'this host'}: {reply.refusal}")
         return answers
+
+
+def _explain_silence(name: str, host: HostView | None) -> str:
+    if host is None:
+        return f"{name} is no longer listed"
+    if host.state in {HostConnectionState.HERE, HostConnectionState.JOINED}:
+        return f"{name}: {host.reason}"
+    return f"{name} is {host.state} ({host.reason}); start it, or remove it"

@@ -5,10 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 
 from quaestor_actors.actors.messages.cookies import CookieReply, CookieRequest
+from quaestor_actors.adapters.records.cookie_file import ACCEPTED_COOKIES_FILE_NAME
 from quaestor_actors.core.access.keyring import CookiePhase
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import send_requests_to_hosts
+
+
+def can_change_cookie(directory: Path) -> bool:
+    """Return whether this host knows a `CookieRequest`. One of version 0.2 would not answer it."""
+    return (directory / ACCEPTED_COOKIES_FILE_NAME).exists()
 
 
 def describe_unfinished_cookie_change(directory: Path) -> str:
@@ -17,6 +23,8 @@ def describe_unfinished_cookie_change(directory: Path) -> str:
     Raises:
         NotRunningError: this host does not answer.
     """
+    if not can_change_cookie(directory):
+        return ""
     _, answers = send_requests_to_hosts(directory, CookieRequest(request_id=""))
     phases = [
         f"{host or 'this host'}: {each.status.phase.name.lower()}"

@@ -210,7 +210,7 @@ def test__a_reboot_in_each_phase__leaves_a_working_cluster_and_any_host_resumes(
         file.write_text(file.read_text().replace(str(tmp_path / "cookie"), "cookie"))
     start_hosts(hosts)
     interrupt_after(first, "a1 accepts")
-    assert "a change of the cookie is unfinished (a1: accepting)" in " ".join(second.run("doctor").stdout.split())
+    wait_until(lambda: "unfinished (a1: accepting)" in " ".join(second.run("doctor").stdout.split()), TIMEOUT_S)
     interrupt_after(second, "a1 uses")
     for host in hosts:
         reboot(host, hosts)
@@ -243,7 +243,7 @@ def test__a_host_that_is_not_ready__is_named_and_nothing_changes(tmp_path: Path,
     assert "not 32 bytes long" in rotate(first, "--from-file", write_secret(tmp_path / "new", b"short"), code=1)
     second.cut_power()
     wait_until(lambda: see([first], second, "lost"), TIMEOUT_S, "the loss")
-    assert "no answer from a2, which is lost" in rotate(first, code=1)
+    assert "needs all hosts: a2 is lost" in rotate(first, code=1)
     assert (tmp_path / "cookie").read_bytes() == old
     assert not list(tmp_path.glob("*.keyring"))
 

@@ -91,6 +91,11 @@ def test__only_the_user_of_an_agent__gets_the_present_credentials_and_never_the_
             x509.load_pem_x509_certificate(make_identity(COOKIE, ()).authority.encode())
         )
         assert not any(COOKIE in each.read_bytes() for each in public.glob("*/*"))
+        access.set_cookies((b"n" * 32, COOKIE))
+        changing = json.loads(join()[2])
+        new_ca, old_ca = x509.load_pem_x509_certificates(changing["authority"].encode())
+        x509.load_pem_x509_certificate(changing["certificate"].encode()).verify_directly_issued_by(new_ca)
+        certificate.verify_directly_issued_by(old_ca)
         (tmp_path / "password").write_text("another")
         assert join()[0] == "another"
         access.close()
