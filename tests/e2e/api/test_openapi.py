@@ -13,6 +13,8 @@ from testbed.api_cluster import ApiClient
 VALUES: dict[str, dict[str, Any]] = {
     "/v1/drain": {"select": "Sleeper/1"},
     "/v1/explain": {"select": "Sleeper"},
+    "/v1/hosts/drain": {"host": "a1"},
+    "/v1/hosts/undrain": {"host": "a1"},
     "/v1/restart": {"select": ["Sleeper/1", "Sleeper/2"], "rolling": True},
     "/v1/run-now": {"select": "Sleeper"},
     "/v1/scale": {"agent": "Sleeper", "count": 3, "wait": 30},
@@ -23,8 +25,8 @@ VALUES: dict[str, dict[str, Any]] = {
 }
 """The values that an operation needs, by its path."""
 
-REFUSED = {"/v1/abort", "/v1/promote", "/v1/rollback", "/v1/run-now"}
-"""These need a configuration on trial, a former one, or a job."""
+REFUSED = {"/v1/abort", "/v1/hosts/drain", "/v1/promote", "/v1/rollback", "/v1/run-now"}
+"""These need a configuration on trial, other hosts, a former one, or a job."""
 
 
 def expect_described(api: ApiClient, method: str, path: str, values: dict[str, Any]) -> int:

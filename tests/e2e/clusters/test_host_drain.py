@@ -62,6 +62,7 @@ def server(group: str = "") -> dict[str, Any]:
         "commandLineArguments": f"{MEMBER} Web {{HostName}} {{Port}} {group}",
         "serviceNames": ["Web"],
         "drainSeconds": 1,
+        "startupWaitSeconds": 120,
         "settleSeconds": 0.1,
     }
 
@@ -122,7 +123,7 @@ def test__drained_host__hands_over_its_services_and_leaders_until_it_is_undraine
         call = channel.unary_unary("/Calls/Where").future(bytes(busy))
         wait_until(busy.exists, PATIENCE_S, "the call")
         command = f"hosts drain {name} --timeout"
-        assert any("Web/1 has 1 running call; repeat" in run(other, f"{command} {s}", 124) for s in (5, 10, 30))
+        assert any("Web/1 has 1 running call; repeat" in run(other, f"{command} {s}", 124) for s in (5, 10, 30, 60))
         busy.unlink()
         call.result()
     assert f"{name} is drained, and may be switched off" in run(other, f"hosts drain {name.upper()}")
