@@ -21,15 +21,16 @@ from quaestor_actors.operations.queries.hosts import read_own_host_name, send_re
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.host_drain import HostsSnapshot, plan_rebalance_moves
 
+RECOVERY_TIME_S = 5.0
+"""The time for which a member that has just failed must serve, before it counts as working."""
 _FAILING_STATES = frozenset({MemberState.BACKING_OFF, MemberState.FAILED})
 _SETTLED_STATES = frozenset({MemberState.SERVING, MemberState.DRAINED, MemberState.STOPPED})
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class _Move:
     source: str
     target: str
-    settled_at: float | None = None
 
 
 class FloatingMemberMover:
@@ -40,6 +41,8 @@ class FloatingMemberMover:
         self._run = run
         self._force = force
         self._moves: dict[Slot, _Move] = {}
+        self._serving_since: dict[tuple[str, int], float] = {}
+        """The time at which this command first saw each process serve, by host and pid."""
         self._unhealthy_before: set[Slot] = set()
         """The members that did not work before their move, so that they need not work after it."""
 
@@ -59,9 +62,9 @@ class FloatingMemberMover:
     def _begin_move(self, hosts: HostsSnapshot, slot: Slot, target: str) -> str:
         source, member = hosts.places[slot].host, hosts.find_member(slot)
         # An earlier run of the command may have moved one of these.
-        for other, place in hosts.places.items():
-            if other.agent == slot.agent and place.host != source and (blocker := self._check_arrival(hosts, other)):
-                return blocker
+        others = (each for each, place in hosts.places.items() if each.agent == slot.agent and place.host != source)
+        if blockers := [blocker for each in others if (blocker := self._check_arrival(hosts, each))]:
+            return blockers[0]
         if member is not None and not self._force and (blocker := self._check_offers(hosts, source, member)):
             return blocker
         if member is not None and member.state in {*_FAILING_STATES, MemberState.PENDING}:
@@ -101,11 +104,7 @@ class FloatingMemberMover:
             has_run = member is not None and member.job is not None and member.pid is not None
             return next(iter(silence), f"{name} {'finishes its run' if has_run else f'moves to {move.target}'}")
         if (blocker := self._check_arrival(hosts, slot)) or member is None:
-            move.settled_at = None
             return blocker
-        move.settled_at = move.settled_at or time.monotonic()
-        if member.job is None and member.pid and time.monotonic() < move.settled_at + CLIENT_UPDATE_DELAY_S:
-            return f"{name} moves to {place.host}"
         self._run.report(f"moved {name} from {move.source} to {place.host}: {format_state(member.display_state)}")
         return ""
 
@@ -115,6 +114,11 @@ class FloatingMemberMover:
             return f"{place.member} moves to {place.host}"
         if member.job is not None or slot in self._unhealthy_before:
             return ""
+        if member.state == MemberState.SERVING and member.pid is not None:
+            # Without a health check, a member that crashes at each start also serves for a moment.
+            served_s = time.monotonic() - self._serving_since.setdefault((place.host, member.pid), time.monotonic())
+            is_stable = served_s >= (RECOVERY_TIME_S if member.failures else CLIENT_UPDATE_DELAY_S)
+            return "" if is_stable else f"{place.member} settles on {place.host}"
         has_crashed = slot in self._moves and member.state == MemberState.STOPPED and member.failed_at is not None
         if not has_crashed and member.state not in _FAILING_STATES:
             is_over = member.state in _SETTLED_STATES or (self._force and member.state == MemberState.PENDING)
