@@ -31,8 +31,6 @@ FLOATERS = 4
 TIMEOUT_S = 120
 POWER_OFF_S = 5.0
 """The time without power in a reboot."""
-LATEST_KILL_S = 3.0
-"""A kill comes with the command's first output, or after this time."""
 
 CONFIGURATION = f"""\
 clusterConfig:
@@ -219,14 +217,15 @@ class Scenario:
             if arguments[0] == "join" and self._kill == "tree":
                 wait_until(lambda: machine.find_processes(PROCESS_KINDS["trees"]), what="a tree to kill")
             else:
-                select.select([command.stdout], [], [], LATEST_KILL_S)
+                # Its first output shows that it has begun to work.
+                select.select([command.stdout], [], [])
             if command.poll() is None:
                 counts["kills"] += 1
                 self._interrupt(command, victim or machine)
             output = command.communicate()[0]
+            say(f"exit code {command.returncode}: {output.partition('quaestor join')[0].strip()}")
             if command.returncode == 0:
                 return output
-            say(f"typed again after exit code {command.returncode}: {output.strip().rpartition(chr(10))[2][:200]}")
         counts["commands"] += 1
         return machine.run(*arguments)
 

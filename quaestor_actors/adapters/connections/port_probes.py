@@ -57,7 +57,7 @@ class PortProber:
         return self._epoll.fileno()
 
     def poll(self) -> tuple[PortProbe, ...] | None:
-        """Return the results, or None while attempts go on and the deadline has not passed."""
+        """Return the results, or None while attempts continue and the deadline has not passed."""
         for descriptor, _ in self._epoll.poll(0):
             self._finish(descriptor, self._pending[descriptor][0].getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
         if self._pending and time.monotonic() < self.deadline:
