@@ -181,8 +181,9 @@ class MessageRouter:
             return {"kind": "input", "reason": str(error)}
         except HostUnreachableError as error:
             # A message without a key is repeated only if it has certainly not arrived.
-            is_unsent = isinstance(error, NotConnectedError) and envelope["key"] is None
-            return {"kind": RECEIVER_ABSENT if is_unsent else CONNECTION_CUT, "reason": str(error)}
+            if isinstance(error, NotConnectedError) and envelope["key"] is None:
+                return {"kind": RECEIVER_ABSENT, "reason": str(error)}
+            return {"kind": CONNECTION_CUT, "reason": str(error)}
 
     # To members here
 

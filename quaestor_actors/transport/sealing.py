@@ -236,10 +236,10 @@ class FrameCipher:
         return self._encrypt(_decrypt(frame, destination, (cookie,)), destination)
 
     def _encrypt(self, plain: bytes, destination: bytes) -> bytes:
-        nonce, self.last_cookie = os.urandom(NONCE_BYTES), self._get_cookies()[0]
-        return b"".join(
-            (FRAME_FORMAT_VERSION, nonce, _derive_cipher(self.last_cookie).encrypt(nonce, plain, destination))
-        )
+        self.last_cookie = self._get_cookies()[0]
+        cipher = _derive_cipher(self.last_cookie)
+        nonce = os.urandom(NONCE_BYTES)
+        return b"".join((FRAME_FORMAT_VERSION, nonce, cipher.encrypt(nonce, plain, destination)))
 
     def seal_answer(self, kind: FrameKind, opened: DecryptedFrame, destination: bytes) -> bytes:
         """Return a sealed ACK or NAK frame for the sender of a received frame."""

@@ -205,8 +205,8 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="frames: for another actor are accepted",
         file="transport/sealing.py",
-        old="head + payload, destination)))",
-        new='head + payload, b"")))',
+        old="head + payload, destination)",
+        new='head + payload, b"")',
         tests=_FRAMES,
     ),
     Fault(
