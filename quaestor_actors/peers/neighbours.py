@@ -72,7 +72,7 @@ class HostLinkManager:
         if cluster is not None and store.multi_host_addresses is not None:
             cluster.hosts = store.multi_host_addresses.address_strings
         try:
-            if store.cluster_host is not None and not link.address:
+            if store.cluster_host is not None and not (link.address or link.is_opening):
                 link.settings = settings._replace(port=_choose_link_port(store.cluster_host))
             await link.open()
         except OperationError as error:
