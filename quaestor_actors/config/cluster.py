@@ -55,7 +55,7 @@ from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.env_files import EnvFileReader
 from quaestor_actors.config.etcd_data import EtcdDataLocator
 from quaestor_actors.config.files import ArchivedConfigFiles, ConfigFiles
-from quaestor_actors.config.hosts import ConfiguredHosts, read_hosts
+from quaestor_actors.config.hosts import ConfiguredHosts, is_ready_for_other_hosts, read_hosts
 from quaestor_actors.config.includes import IncludedFile, read_includes
 from quaestor_actors.config.keys.agents import AgentSection, check_unique_agent_types, read_agents
 from quaestor_actors.config.keys.defaults import read_agent_defaults
@@ -587,6 +587,7 @@ def _add_multi_host_settings(
         host="" if hosts.own_host is None else hosts.own_host.name,
         allowed_networks=tuple(dict.fromkeys(section.keys.allowed_networks)),
         cookie_file=cookie_file,
+        expects_other_hosts=is_ready_for_other_hosts(section),
     )
 
 

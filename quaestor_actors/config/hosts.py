@@ -103,7 +103,7 @@ def read_hosts(
     )
     is_complete = 0 < len(found) == len(valid_hosts)
     is_reachable = _check_host_addresses(valid_hosts, report)
-    if is_complete and len(specs) == 1:
+    if is_complete and len(specs) == 1 and not is_ready_for_other_hosts(section):
         report.warn(entry.value_place, "has no effect with one host alone; add others, or remove this")
     own = None
     if is_complete and is_reachable:
@@ -129,6 +129,14 @@ def read_hosts(
     return ConfiguredHosts(
         valid_host_specs=specs, own_host=own, has_hosts_key=True, are_all_valid=is_complete, admin_port_claims=claims
     )
+
+
+def is_ready_for_other_hosts(section: ConfigSection[ClusterKeys]) -> bool:
+    """Return whether a listed host works as one of several even if it is alone, so that its etcd keeps its CA.
+
+    Without `etcd`, it stays on loopback, as in the versions that lack this key.
+    """
+    return section.keys.cookie_file is not None and section.keys.etcd is not None
 
 
 def _report_multi_host_only_settings(

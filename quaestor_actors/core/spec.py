@@ -767,6 +767,8 @@ class ClusterSpec:
     """The receivers that are notified of incidents."""
     member_ports: str | None = None
     """The range from which members get free ports, such as `20000-20999`, or None for any free port."""
+    expects_other_hosts: bool = field(default=False, compare=False)
+    """Whether this host uses its address and `cookie_file` even while it is the only one in `hosts`."""
 
     @property
     def one_off_steps(self) -> frozenset[str]:
@@ -780,5 +782,5 @@ class ClusterSpec:
 
     @property
     def has_other_hosts(self) -> bool:
-        """Whether the cluster has other hosts besides this machine."""
-        return len(self.hosts) > 1
+        """Whether the cluster has other hosts besides this machine, or is ready for them."""
+        return len(self.hosts) > 1 or self.expects_other_hosts

@@ -94,7 +94,7 @@ def start_system(admin_port: int, *, peers: tuple[str, ...] = (), host: str = ""
         OperationError: it did not start.
     """
     capabilities = _build_capabilities(admin_port)
-    if peers:
+    if peers or host:
         settings.update_access(peer_admin_addresses=peers)
         convention.install()
         capabilities |= convention.build_capabilities(start_id=uuid.uuid4().hex, host=host)

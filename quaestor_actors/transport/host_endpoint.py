@@ -57,7 +57,7 @@ class HostEndpoint:
         Raises:
             OperationError: the cookie is missing, or cannot be used.
         """
-        if not self.peer_admin_addresses:
+        if not self.name:
             return load_or_create_cookie(directory / COOKIE_FILE_NAME)
         if self.cookie_file is None and COOKIE_VARIABLE not in os.environ:
             raise OperationError(

@@ -84,7 +84,7 @@ class LauncherCookies(EventSource):
 
     def _publish(self) -> None:
         write = self._runtime_files.write_and_maintain
-        if self._endpoint.peer_admin_addresses:
+        if self._endpoint.name:
             write(COOKIE_COPY_FILE_NAME, self.current)
             if (self._directory / COOKIE_FILE_NAME).exists():
                 # A host that is alone again must not return to a cookie that was retired meanwhile.

@@ -120,14 +120,16 @@ def test__host_that_was_away__takes_the_list_and_nothing_else(make_four):
     assert len({each["configuration"] for each in first.hosts().values()}) == 1
 
 
-def test__lone_host__gets_a_second_one_and_keeps_its_members(make_four):
-    first, second, *_ = make_four(1, extra=own_etcd())
+@pytest.mark.parametrize("has_etcd", [False, True])
+def test__lone_host__gets_a_second_one_and_keeps_its_members(make_four, has_etcd):
+    first, second, *_ = make_four(1, extra=own_etcd() if has_etcd else "")
     first.launch()
-    wait_for_members(first, 3)
-    pid = first.members()["Sleeper/1@a1"]["pid"]
+    wait_for_members(first, 2 + has_etcd)
+    before = {name: each["pid"] for name, each in first.members().items()}
     for host in (first, second):
         list_only(host, [first, second])
-    assert "the actors restart, to listen on 127.0.0.1" in apply(first)
+    assert ("the actors restart, to listen on 127.0.0.1" in apply(first)) is not has_etcd
     second.launch()
-    wait_for_members(first, 6)
-    assert first.members()["Sleeper/1@a1"]["pid"] == pid
+    wait_for_members(first, 2 * len(before))
+    assert before.items() <= read_pids(first).items()
+    assert ("starting the tree again" in first.output) is not has_etcd
