@@ -28,7 +28,7 @@ from maintaining.machine import PROCESS_KINDS, XDS_PORT, Machine
 LOAD = Path(__file__).with_name("load.py")
 JOB_PERIOD_S = 3
 FLOATERS = 4
-TIMEOUT_S = 120
+TIMEOUT_S = 300
 POWER_OFF_S = 5.0
 """The time without power in a reboot."""
 
@@ -209,8 +209,8 @@ class Scenario:
 
     def _type(self, machine: Machine, *arguments: str, victim: Machine | None = None) -> str:
         """Type a command, kill something while it runs, and type it once more if it has failed."""
-        counts, arguments = self.operations[-1].counts, (*arguments, f"--timeout={TIMEOUT_S}")
-        say(f"{machine.name}$ quaestor {' '.join(arguments[: 1 if arguments[0] == 'join' else -1])}")
+        counts = self.operations[-1].counts
+        say(f"{machine.name}$ quaestor {' '.join(arguments[: 1 if arguments[0] == 'join' else None])}")
         if self._kill != "nothing":
             counts["commands"] += 1
             command = machine.spawn(QUAESTOR, *arguments)
