@@ -146,8 +146,8 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="carried files: a host of the first release is asked",
         file="actors/hosts/hosts_actor.py",
-        old="reached = [name for name in asks if name in roots and self._can_host_handle_request(name, asks[name])]",
-        new="reached = [name for name in asks if name in roots]",
+        old="if name in roots and not self._explain_unsupported_request(name, asks[name])]",
+        new="if name in roots]",
         tests=_INQUIRY,
     ),
     Fault(

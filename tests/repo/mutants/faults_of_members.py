@@ -126,8 +126,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="never killed after the deadline",
         file="core/member/lifecycle.py",
-        old="late = replace(member, state_deadline=None)\n            return _kill_process(late, now)",
-        new="return replace(member, state_deadline=None), ()",
+        old="return _kill_process(late, now)",
+        new="return late, ()",
         tests=_MEMBERS,
     ),
     Fault(
