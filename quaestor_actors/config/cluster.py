@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -81,6 +82,7 @@ from quaestor_actors.core.agent.known_programs import describe_second_process_ri
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.keys.balancer import LoadBalancerKeys
 from quaestor_actors.core.keys.cluster import ClusterKeys
+from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.spec import (
     BALANCER_SERVICE,
@@ -248,6 +250,7 @@ def load_cluster(
         reports.append(balancer.report)
     spec = replace(
         _add_multi_host_settings(spec, section, context),
+        tls_of_remote_services=tuple(_iter_tls_of_remote_services(agents, context)),
         metrics=metrics,
         api=api,
         notify=notify,
@@ -487,6 +490,18 @@ def _build_agent_specs(
                 spec = replace(spec, step_digest=digest, numbers=(1,))
             specs.append(spec)
     return tuple(specs)
+
+
+def _iter_tls_of_remote_services(
+    agents: tuple[AgentSection, ...], context: _ClusterLoadContext
+) -> Iterator[tuple[str, ClientTls]]:
+    """Yield the certificates of agents on other hosts, by service. It is no error if this machine lacks the files."""
+    for agent in agents:
+        keys = agent.parsed_section.keys
+        if keys.use_tls and not agent.runs_on_this_host:
+            report = ConfigReport(file="")
+            tls = check_client_tls(agent, default_ca_file=context.ca_file, directory=context.directory, report=report)
+            yield from ((name, tls) for name in keys.service_names if not report.list_sorted_errors())
 
 
 def _check_and_build_agent_spec(

@@ -769,6 +769,8 @@ class ClusterSpec:
     """The range from which members get free ports, such as `20000-20999`, or None for any free port."""
     expects_other_hosts: bool = field(default=False, compare=False)
     """Whether this host uses its address and `cookie_file` even while it is the only one in `hosts`."""
+    tls_of_remote_services: tuple[tuple[str, ClientTls], ...] = field(default=(), compare=False)
+    """The certificates with which this host's balancer reaches the services of agents that run only on other hosts."""
 
     @property
     def one_off_steps(self) -> frozenset[str]:

@@ -11,6 +11,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors import port_listener
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.api import StartApi
+from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.port_listener import PortListener
 from quaestor_actors.adapters.connections.event_loop import LoopThread
@@ -48,6 +49,8 @@ class ApiActor(ProcessActor):
         match message:
             case StartApi():
                 self._handle_start_message(message, sender)
+            case ConfigureHosts():
+                self._server.set_hosts(tuple(host.name for host in message.hosts) or ("",))
             case StopActor():
                 self._server_loop_thread.call(self._server.stop()).result(HTTP_SERVER_STOP_TIMEOUT_S)
                 self._server_loop_thread.stop()

@@ -18,6 +18,8 @@ class DrainRequest(MaintenanceRequest):
     """The name of the API client, or empty for a command."""
     moves: tuple[tuple[str, str], ...] = ()
     """Floating members of this host, each with the host to which it is to move."""
+    is_announced: bool | None = None
+    """Whether a command is checking if the host may be drained, or None to leave that as it is. It expires."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +39,8 @@ class DrainReply(MaintenanceReply):
     """The reply to a `DrainRequest`."""
 
     agents: tuple[AgentDrainSettings, ...] = ()
+    is_announced: bool = False
+    """Whether a command is checking if this host may be drained."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -40,7 +40,7 @@ class StartHosts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConfigureHosts:
-    """The root's message that gives the hosts actor a new list of hosts."""
+    """The root's message that gives the hosts actor and the API a new list of hosts."""
 
     hosts: tuple[HostSpec, ...]
 

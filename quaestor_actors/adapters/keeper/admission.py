@@ -117,4 +117,9 @@ def build_new_membership(members: Sequence[ListedEtcdMember], newcomer: EtcdMemb
 
 def explain_refused_admission(server: EtcdMemberHost, error: StoreError | CannotJoinError) -> str:
     """Return the message that says why an etcd server has not added this host as a member."""
-    return f"{server.address} cannot take this host in: {error}"
+    remedy = (
+        "; etcd adds a member only when all others have been connected for 5 s, so start or remove a lost host first"
+        if "unhealthy cluster" in str(error)
+        else ""
+    )
+    return f"{server.address} cannot take this host in: {error}{remedy}"

@@ -17,7 +17,7 @@ from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
 from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_option, hosts_option
 from quaestor_actors.core.changes.verdict import Canary, parse_canary
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.host_rollout import ConfigurationRefusedError, HostRollout, begin_host_rollout
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
@@ -169,9 +169,17 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
         read: Callable[[Path | None], ConfigurationReadResult] = partial(read_load_balancer_config, previous=previous)
     else:
         read = partial(read_cluster_config, host=record.configured_host_name or None, previous=previous)
-    return ConfigurationReader(partial(read_with_launcher_environment, read), file.parent).wait_for_result(
-        allow_missing=True
-    )
+    try:
+        return ConfigurationReader(partial(read_with_launcher_environment, read), file.parent).wait_for_result(
+            allow_missing=True
+        )
+    except ConfigError as error:
+        if previous is None or "has no hosts, so --host" not in str(error):
+            raise
+        raise ConflictError(
+            f"that configuration has no hosts, and this machine is now the host {record.configured_host_name}; copy "
+            "what you need from `quaestor history NUMBER --files` into the files, and apply them"
+        ) from error
 
 
 def build_rollout(directory: Path, hosts: str | None, *, carry: bool) -> HostRollout:

@@ -36,7 +36,7 @@ def collect_registry_tls(spec: ClusterSpec) -> dict[str, ClientTls]:
     agents = (*spec.agents, *balanced)
     known = {name: agent.tls for agent in reversed(agents) if agent.use_tls for name in agent.service_names}
     others = {agent.agent_type: agent.tls for agent in balanced if agent.use_tls and not agent.service_names}
-    return others | known
+    return dict(spec.tls_of_remote_services) | others | known
 
 
 def is_balancer_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
@@ -65,9 +65,7 @@ def is_metrics_actor_outdated(before: ClusterSpec, after: ClusterSpec, *, has_ne
 
 def is_api_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
     """Return whether the actor that serves the API must be replaced."""
-    # Its streams and its overview follow the hosts of its start.
-    has_other_names = {host.name for host in before.hosts} != {host.name for host in after.hosts}
-    return None not in {before.api, after.api} and (before.api != after.api or has_other_names)
+    return before.api is not None and after.api not in {None, before.api}
 
 
 def is_notifier_outdated(before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool) -> bool:

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final, NotRequired, TypedDict
 
 from quaestor_actors.core.location import ClientTls, join_address, split_address
-from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, XdsSpec
+from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, BalancerSpec, ClusterSpec, XdsSpec
 from quaestor_actors.core.xds.names import CERTIFICATE_PROVIDER_NAME
 
 if TYPE_CHECKING:
@@ -115,7 +115,8 @@ def build_control_plane_target(
 def list_tls_agents(spec: ClusterSpec) -> Iterable[AgentSpec]:
     """Return the agents whose services clients reach by TLS."""
     balanced = () if spec.balancer is None else spec.balancer.agents
-    return [agent for agent in (*spec.agents, *spec.static_agents, *balanced) if agent.use_tls]
+    agents = (*spec.agents, *spec.static_agents, *balanced)
+    return [agent for agent in agents if agent.use_tls and agent.agent_type != KEY_VALUE_STORE]
 
 
 def list_service_ca_files(spec: ClusterSpec) -> list[str | None]:

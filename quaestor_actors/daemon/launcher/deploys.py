@@ -397,7 +397,13 @@ class DeployManager(EventSource):
             and spec == scaling.undo_scaling(self.spec)
         )
         if is_saved_again:
-            spec = replace(self.spec, origin=spec.origin, digest=spec.digest, lacks=spec.lacks)
+            spec = replace(
+                self.spec,
+                origin=spec.origin,
+                digest=spec.digest,
+                lacks=spec.lacks,
+                tls_of_remote_services=spec.tls_of_remote_services,
+            )
         planned = planned or self._plan_change(spec, change_request)
         self._launcher_callbacks.record_refusal(planned.plan.refusal or "")
         if planned.plan.refusal is not None:

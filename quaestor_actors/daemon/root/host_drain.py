@@ -29,6 +29,8 @@ from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 
 DRAIN_FILES_WAKE_KEY = "drain files"
 FILE_CHECK_INTERVAL_S = 1.0
+ANNOUNCEMENT_LIFETIME_S = 20.0
+"""The seconds for which other drains wait for a command that was killed during its checks."""
 
 
 class HostDrainKeeper:
@@ -54,6 +56,7 @@ class HostDrainKeeper:
         self._events = events
         self._is_loaded = False
         self._last_error = ""
+        self._announced_until = 0.0
         self.sync_files()
 
     def sync_files(self) -> None:
@@ -81,6 +84,9 @@ class HostDrainKeeper:
 
     def handle_request(self, request: DrainRequest) -> DrainReply:
         """Drain or undrain this host, and begin the requested moves."""
+        now = self._root_actor.env.clock()
+        if request.is_announced is not None:
+            self._announced_until = now + ANNOUNCEMENT_LIFETIME_S if request.is_announced else 0.0
         if request.is_drained is not None:
             by = f"by {request.by or 'hand'}"
             reason = (self._plans.drain or f"drained {by}") if request.is_drained else None
@@ -97,7 +103,9 @@ class HostDrainKeeper:
         for member, host in request.moves:
             self._floating_agents.begin_move(member, host)
         return DrainReply(
-            request_id=request.request_id, agents=tuple(map(_describe_agent, self._plans.agents.values()))
+            request_id=request.request_id,
+            agents=tuple(map(_describe_agent, self._plans.agents.values())),
+            is_announced=now < self._announced_until,
         )
 
     def _apply(self, reason: str | None) -> None:

@@ -16,6 +16,7 @@ from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import (
+    API_ACTOR_NAME,
     COORDINATOR,
     HOSTS_ACTOR_NAME,
     PROBER_ACTOR_NAME,
@@ -64,7 +65,7 @@ class ChildActorConnector:
         if name == COORDINATOR:
             self._floating_agents.on_coordinator_ready(address, self._member_views_by_name)
             return
-        if name == HOSTS_ACTOR_NAME:
+        if name in {HOSTS_ACTOR_NAME, API_ACTOR_NAME}:
             # The list may have changed while the actor was being created.
             self._root_actor.send(address, ConfigureHosts(hosts=self._child_actor_planner.spec.hosts))
         self._connect_prober(name)

@@ -90,7 +90,8 @@ class ClusterSpecApplier:
         self._replace_outdated_actors(before, spec, balancers_before)
         self._floating_agent_manager.on_spec_changed(before)
         if before.hosts != spec.hosts:
-            self._child_actors.send(HOSTS_ACTOR_NAME, ConfigureHosts(hosts=spec.hosts))
+            for name in (HOSTS_ACTOR_NAME, API_ACTOR_NAME):
+                self._child_actors.send(name, ConfigureHosts(hosts=spec.hosts))
         self._restart_etcd_that_waits_for_other_hosts(before, spec)
         if before.log_level != spec.log_level:
             self._root_actor.send(self._root_actor.myAddress, SetLogLevel(level=spec.log_level))

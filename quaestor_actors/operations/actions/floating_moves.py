@@ -19,7 +19,7 @@ from quaestor_actors.operations.actions.host_maintenance import CLIENT_UPDATE_DE
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import read_own_host_name, send_requests_to_hosts
 from quaestor_actors.operations.views.text import format_state
-from quaestor_actors.operations.waiting.host_drain import HostsSnapshot, plan_rebalance_moves
+from quaestor_actors.operations.waiting.host_drain import HostsSnapshot, explain_floating_trial, plan_rebalance_moves
 
 RECOVERY_TIME_S = 5.0
 """The time for which a member that has just failed must serve, before it counts as working."""
@@ -147,6 +147,9 @@ def rebalance_hosts(run: HostMaintenance) -> None:
             f"members would have to leave {format_name_list(old)}, where quaestor 0.2 or older cannot do that; "
             "upgrade it first; nothing was moved"
         )
+    for slot in moves:
+        if trial := explain_floating_trial(hosts, hosts.places[slot].host):
+            raise ConflictError(f"{trial}; nothing was moved")
     mover = FloatingMemberMover(run)
 
     def move_member(slot: Slot, target: str) -> None:

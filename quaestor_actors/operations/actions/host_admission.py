@@ -11,6 +11,7 @@ from typing import Final
 
 from quaestor_actors.actors.messages.joining import JoinTokenRequest
 from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
 from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
 from quaestor_actors.core.location import split_address
 from quaestor_actors.core.spec import ADMIN_PORT
@@ -25,6 +26,7 @@ from quaestor_actors.operations.actions.host_list import (
     is_reachable,
 )
 from quaestor_actors.operations.actions.join_files import read_cluster_setting
+from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.cookies import require_no_cookie_change
 from quaestor_actors.operations.queries.hosts import read_own_host_name
 from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
@@ -63,11 +65,21 @@ def admit_host(directory: Path, options: AdmissionOptions, run: CommandRun) -> s
         for name in change.check():
             ask_launcher(directory, name, JoinTokenRequest(request_id="", host=new.name))
         change.apply()
+        for lost in (each for each in hosts.values() if each.name != new.name and _is_lost_with_etcd(each)):
+            run.report(
+                f"etcd takes no new member while one is lost: start {lost.name}, or run "
+                f"`{format_advised_command('hosts', 'remove', lost.name)}`, before {new.name} joins"
+            )
     else:
         _add_second_host(directory, options, run)
         run.wait(directory, lambda: explain_unready_etcd(directory, ()))
     request = JoinTokenRequest(request_id="", host=options.name, valid_s=options.valid_s)
     return str(ask_launcher(directory, read_own_host_name(directory), request).token)
+
+
+def _is_lost_with_etcd(host: HostView) -> bool:
+    members = () if is_reachable(host) or host.tree is None else host.tree.members
+    return any(each.member == ETCD_MEMBER_NAME for each in members)
 
 
 def _describe_new_host(hosts: Mapping[str, HostView], own: str, options: AdmissionOptions) -> ListedHost:

@@ -23,6 +23,7 @@ from quaestor_actors.operations.actions.host_maintenance import (
     SLOW_REPLY_TIMEOUT_S,
     HostMaintenance,
 )
+from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.etcd_groups import fetch_cluster_groups
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_host_views, send_requests_to_hosts
@@ -100,12 +101,16 @@ class _HostDrain:
         self._is_etcd_down = False
         """Whether etcd has failed at the last check for objections, so that a forced drain does without it."""
         self._idle_members: set[str] = set()
+        self._has_announced = False
 
     def perform(self, by: str) -> None:
         run, host = self._run, self._host
         if (objections := self._collect_objections()) and not self._force:
+            run.send(host, DrainRequest(request_id="", is_announced=False))
             raise ConflictError(f"{objections}; nothing was changed, and --force drains {host} all the same")
-        run.wait(host, lambda _: run.send(host, DrainRequest(request_id="", is_drained=True, by=by)))
+        run.wait(
+            host, lambda _: run.send(host, DrainRequest(request_id="", is_drained=True, is_announced=False, by=by))
+        )
         if not self._is_etcd_down:
             self._hand_over_groups()
         self._wait(self._iter_discovery_blockers)
@@ -119,7 +124,8 @@ class _HostDrain:
         # Another host may have been lost or drained meanwhile.
         objections = self._collect_objections()
         if objections and not self._force:
-            raise OperationError(f"{host} is drained, but must not be switched off: {objections}")
+            undo = format_advised_command("hosts", "undrain", host)
+            raise OperationError(f"{host} is drained, but must not be switched off: {objections}; `{undo}` undoes it")
         result = f", but {objections}" if objections else "" if self._is_removal else ", and may be switched off"
         run.report(f"{host} is drained{result}")
 
@@ -137,8 +143,8 @@ class _HostDrain:
 
         def check(hosts: HostsSnapshot) -> list[str]:
             nonlocal first_at
-            if starting := list(_iter_start_blockers(hosts)):
-                return starting
+            if blockers := list(_iter_start_blockers(hosts)) or self._announce_drain(hosts):
+                return blockers
             found[:] = filter(None, (self._check_etcd(hosts), *iter_drain_objections(hosts, self._groups)))
             first_at = first_at or time.monotonic()
             timeout_s = 0.0 if self._force and not self._is_etcd_down else OBJECTION_TIMEOUT_S
@@ -147,6 +153,24 @@ class _HostDrain:
 
         self._run.wait(self._host, check)
         return "; ".join(found)
+
+    def _announce_drain(self, hosts: HostsSnapshot) -> list[str]:
+        """Return blockers until this drain is the only one in its checks. Two might each count on the other's host.
+
+        Each announces itself before it polls, so one of two sees the other. The later name then gives way.
+        """
+        if hosts.tree.drain is not None:
+            return []
+        others = sorted(hosts.announced - {self._host})
+        was_announced, is_first = (
+            self._has_announced and self._host in hosts.announced,
+            all(self._host < each for each in others),
+        )
+        silence = self._run.send(self._host, DrainRequest(request_id="", is_announced=is_first))
+        self._has_announced = is_first and not silence
+        if others:
+            return [f"another command is about to drain {others[0]}"]
+        return silence or ([] if was_announced else [f"checking whether the cluster needs {self._host}"])
 
     def _check_etcd(self, hosts: HostsSnapshot) -> str:
         self._is_etcd_down = True

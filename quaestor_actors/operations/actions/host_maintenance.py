@@ -86,4 +86,5 @@ class HostMaintenance:
             raise NotRunningError(f"{host} is {view.state}: {view.reason or asked[host].reason}")
         replies = {name: each for name, each in answers.items() if isinstance(each, DrainReply)}
         agents = {name: {agent.agent: agent for agent in each.agents} for name, each in replies.items()}
-        return HostsSnapshot(host=host, views=views, agents=agents)
+        announced = frozenset(name for name, each in replies.items() if each.is_announced)
+        return HostsSnapshot(host=host, views=views, agents=agents, announced=announced)

@@ -6,6 +6,7 @@ import time
 from pathlib import Path
 from typing import Final
 
+from quaestor_actors.actors.messages.host_list import HostVersionsReply, HostVersionsRequest
 from quaestor_actors.actors.messages.joining import LeaveRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
@@ -27,7 +28,7 @@ from quaestor_actors.operations.actions.host_list import (
 )
 from quaestor_actors.operations.actions.host_maintenance import HostMaintenance
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away, remove_etcd_member
-from quaestor_actors.operations.queries.hosts import fetch_host_views
+from quaestor_actors.operations.queries.hosts import fetch_host_views, read_own_host_name, send_requests_to_hosts
 from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
 
 ELECTION_TIMEOUT_S: Final = 6.0
@@ -46,8 +47,7 @@ def remove_host(directory: Path, name: str, run: CommandRun, *, force: bool) -> 
     hosts = fetch_settled_hosts(directory, run)
     host = next((each for each in hosts.values() if each.name.lower() == name.lower()), None)
     if host is None:
-        listed = f"the hosts are {format_name_list(list(hosts))}" if len(hosts) > 1 else "this is the only host"
-        run.report(f"nothing to remove for {name}: {listed}")
+        _report_unlisted_name(directory, name, list(hosts), run)
         return
     name, by = host.name, describe_operator(directory)
     if host.state == HostConnectionState.HERE:
@@ -73,6 +73,19 @@ def remove_host(directory: Path, name: str, run: CommandRun, *, force: bool) -> 
     change.apply()
     run.wait(directory, lambda: explain_unready_etcd(directory, ()))
     run.report(f"{name} is removed. If it has ever joined, it has the cookie until `quaestor hosts rotate-cookie`")
+
+
+def _report_unlisted_name(directory: Path, name: str, hosts: list[str], run: CommandRun) -> None:
+    """Report that no host lists a name, or refuse if only this host lacks it: it cannot reach that machine."""
+    _, answers = send_requests_to_hosts(directory, HostVersionsRequest(request_id=""))
+    for other, reply in answers.items():
+        versions = reply.versions if isinstance(reply, HostVersionsReply) else ()
+        if other != read_own_host_name(directory) and any(
+            each.host and each.name.lower() == name.lower() for each in versions
+        ):
+            raise ConflictError(f"this host does not list {name}, but {other} does; run the command there")
+    listed = f"the hosts are {format_name_list(hosts)}" if len(hosts) > 1 else "this is the only host"
+    run.report(f"nothing to remove for {name}: {listed}")
 
 
 def _is_running(directory: Path, name: str) -> bool:

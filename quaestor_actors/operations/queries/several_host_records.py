@@ -103,7 +103,10 @@ class RemoteEventAndOutputReader(RemoteLogFetcher):
         others = {host: request for host, request in requests.items() if host != self.own_host}
         if not others:
             return {}
-        self._hosts, answers = send_requests_to_hosts(self._runtime_directory, others)
+        hosts, answers = send_requests_to_hosts(self._runtime_directory, others)
+        for name in sorted(hosts.keys() - self._hosts.keys()):
+            emit_remark(f"left out: {name}, which is new; start this command again to follow it, too")
+        self._hosts |= hosts
         return {host: answers[host] for host in self.host_names if host in answers}
 
     def warn_about_unresponsive_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:

@@ -14,7 +14,7 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.peers.group import GroupState
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.spec import Floating, Slot
-from quaestor_actors.core.states import MemberState
+from quaestor_actors.core.states import ConfigurationOutcome, MemberState
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,6 +26,8 @@ class HostsSnapshot:
     views: Mapping[str, HostView]
     agents: Mapping[str, Mapping[str, AgentDrainSettings]]
     """The agents of each host that has answered, and whose version can be drained."""
+    announced: frozenset[str] = frozenset()
+    """The hosts for which a command is checking if they may be drained."""
 
     @cached_property
     def trees(self) -> dict[str, TreeView]:
@@ -123,6 +125,19 @@ def plan_rebalance_moves(hosts: HostsSnapshot) -> dict[Slot, str]:
     return plan_rebalance(hosts.list_floating_agents(), placement, eligible)
 
 
+def explain_floating_trial(hosts: HostsSnapshot, host: str) -> str:
+    """Return why no floating member should leave a host during its change, or "". Another would replace its canary."""
+    tree = hosts.trees[host]
+    changed = [each.member for each in tree.members if each.is_changed and each.member in tree.floating]
+    unfinished = {ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY, ConfigurationOutcome.PAUSED}
+    if not changed or tree.change is None or tree.change.result not in unfinished:
+        return ""
+    return (
+        f"{changed[0]} is on trial with configuration {tree.change.number} of {host} (wait for that change, or run "
+        "`quaestor promote` or `quaestor abort` there)"
+    )
+
+
 def iter_drain_objections(hosts: HostsSnapshot, groups: Mapping[str, GroupState]) -> Iterator[str]:
     """Yield what the cluster would lack without a host, apart from etcd's majority."""
     host, peers = hosts.host, [each.peer for group in groups.values() for each in group.members.values()]
@@ -141,6 +156,8 @@ def iter_drain_objections(hosts: HostsSnapshot, groups: Mapping[str, GroupState]
     } | {each.service_name for peer in peers if peer.machine != host for each in peer.registered_services}
     if last := sorted(own - others):
         yield f"{host} has the last serving member of {format_name_list(last)}"
+    if trial := explain_floating_trial(hosts, host):
+        yield trial
     moves = plan_drain_moves(hosts)
     if stuck := [each.member for slot, each in hosts.places.items() if each.host == host and slot not in moves]:
         is_mixed = not all(tree.protocol for tree in hosts.trees.values())

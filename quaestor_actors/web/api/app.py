@@ -58,7 +58,7 @@ def build_application(start: StartApi, *, tokens: ValidTokensGetter, host_names:
         Route(each.path, partial(_handle_request, each, start, tokens), methods=[each.method], name=each.path)
         for each in OPERATIONS
     ]
-    return Starlette(
+    application = Starlette(
         routes=[*routes, *build_page_routes(), Mount("/", _reject_unknown_route)],
         middleware=[Middleware(RequestGuard, host_names=host_names)],
         exception_handlers={
@@ -67,6 +67,8 @@ def build_application(start: StartApi, *, tokens: ValidTokensGetter, host_names:
             Exception: _handle_unexpected_error,
         },
     )
+    application.state.hosts = start.hosts
+    return application
 
 
 async def _handle_request(
@@ -82,15 +84,17 @@ async def _handle_request(
     raw_values = await _read_raw_parameters(request)
     selectors = _pop_select_parameter(operation, raw_values)
     agents = [str(each) for each in raw_values.get("agent", [])] if operation.has_agent_parameter else []
-    check_token_rights(operation, token, [*selectors, *agents], start.hosts)
+    hosts = request.app.state.hosts
+    check_token_rights(operation, token, [*selectors, *agents], hosts)
+    values = _parse_parameters(operation, raw_values)
     api_request = ApiRequest(
         directory=start.directory,
-        hosts=start.hosts,
+        hosts=hosts,
         token=token,
         selectors=selectors,
-        values=_parse_parameters(operation, raw_values),
+        values=values,
         headers=request.headers,
-        is_token_valid=lambda: token in tokens(),
+        may_continue=lambda: token in tokens() and (not values.get("follow") or hosts == request.app.state.hosts),
         is_disconnected=request.is_disconnected,
     )
     try:

@@ -89,10 +89,11 @@ class ApiRequest:
     """The values of the request's parameters other than `select`, by name."""
     headers: Mapping[str, str]
     """The request's headers, by case-insensitive name."""
-    is_token_valid: Callable[[], bool]
+    may_continue: Callable[[], bool]
     """A function that checks whether the request's token is still valid with the same rights.
 
-    A long response calls it repeatedly.
+    A long response calls it repeatedly. With `follow`, the hosts must also be the same, because a stream follows those
+    of its start.
     """
     is_disconnected: Callable[[], Awaitable[bool]]
     """A function that returns whether the client has closed its connection."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import AsyncGenerator
-from functools import cache
+from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from quaestor_actors.web.documents import OverviewDocument, OverviewHeaderFields, UsageHistoryDocument
 
 
-@cache
+@lru_cache(maxsize=1)
 def _get_overview_feed(directory: Path, hosts: tuple[str, ...]) -> OverviewFeed:
     return OverviewFeed(directory, hosts)
 

@@ -74,6 +74,10 @@ class ApiServer:
         self._app = build_application(start, tokens=self._load_valid_tokens, host_names=names)
         self._server: _UvicornServer | None = None
 
+    def set_hosts(self, names: tuple[str, ...]) -> None:
+        """Give later requests a new list of hosts. Any thread may call this."""
+        self._app.state.hosts = names
+
     async def start(self) -> None:
         """Open the port and start serving HTTP requests.
 

@@ -11,7 +11,7 @@ from base64 import b64decode, b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from contextvars import copy_context
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -97,8 +97,8 @@ def _get_file_change_dispatcher() -> FileChangeDispatcher:
     return FileChangeDispatcher()
 
 
-@cache
-def _get_event_feed(directory: Path) -> EventFeed:
+@lru_cache(maxsize=1)
+def _get_event_feed(directory: Path, _hosts: tuple[str, ...]) -> EventFeed:
     return EventFeed(directory, _get_file_change_dispatcher())
 
 
@@ -128,7 +128,7 @@ async def _stream_events(
     api_request: ApiRequest, period: Period, count: int, received: ReceivedEventTracker | None
 ) -> AsyncGenerator[StreamChunk, None]:
     cluster = api_request.directory.name
-    feed = _get_event_feed(api_request.directory)
+    feed = _get_event_feed(api_request.directory, api_request.hosts)
     async with feed.subscribe():
         source = await run_in_threadpool(_open_event_reader, api_request)
         while True:
@@ -391,7 +391,7 @@ async def _generate_stream_body(
     async with aclosing(chunks):
         try:
             async for chunk in _prepend_chunk_to_stream(first, chunks):
-                if not api_request.is_token_valid():
+                if not api_request.may_continue():
                     return
                 if chunk:
                     text = (

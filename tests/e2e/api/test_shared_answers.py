@@ -30,7 +30,7 @@ def asked(*selectors: str) -> ApiRequest:
         selectors=selectors,
         values={},
         headers={},
-        is_token_valid=lambda: True,
+        may_continue=lambda: True,
         is_disconnected=_nobody_leaves,
     )
 

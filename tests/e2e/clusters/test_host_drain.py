@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -191,6 +192,11 @@ def test__floating_members__move_with_their_state_and_between_runs(make: Make, t
     assert (set(lines[::2]), set(lines[1::2])) == ({"begin"}, {"end"})
     assert lines.count("begin") > count
 
+    file = second.directory / "quaestor.cluster.config.yml"
+    file.write_text(file.read_text().replace("&& exec sleep 9999", "&& exec sleep 9998"))
+    run(second, "apply --yes --canary 1")
+    assert "is on trial with configuration 2 of a2" in run(first, "hosts drain a2", 5)
+
 
 def test__api__drains_a_host_without_etcd(make: Make, tmp_path: Path) -> None:
     first, second = hosts = make(2, server())
@@ -216,3 +222,15 @@ def test__api__drains_a_host_without_etcd(make: Make, tmp_path: Path) -> None:
     assert not discover(second, "Web")
     assert api.post("/v1/hosts/undrain", host="a2").status == api.post("/v1/hosts/rebalance").status == 200
     wait_until(lambda: discover(second, "Web") == {"a2"}, PATIENCE_S, "the member in discovery")
+
+
+def test__two_drains_at_once__one_is_refused(make: Make) -> None:
+    hosts = make(2, server())
+    start_hosts(hosts)
+    with ExitStack() as stack:
+        commands = [
+            stack.enter_context(subprocess.Popen([each.program, "hosts", "drain", each.host], env=each.environment))
+            for each in hosts
+        ]
+    assert sorted(each.returncode for each in commands) == [0, 5]
+    assert sum(each["drained"] for each in hosts[0].hosts().values()) == 1

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 
 import pytest
+from testbed.api_cluster import ApiClient, api_keys
 from testbed.host_cluster import PATIENCE_S, SLEEPERS, all_joined, make_hosts, see, start_hosts
 from testbed.ports import free_port
 from testbed.waiting import wait_until
@@ -133,3 +134,26 @@ def test__lone_host__gets_a_second_one_and_keeps_its_members(make_four, has_etcd
     wait_for_members(first, 2 * len(before))
     assert before.items() <= read_pids(first).items()
     assert ("starting the tree again" in first.output) is not has_etcd
+
+
+def test__api__deploys_a_new_list_and_follows_it(make_four, tmp_path):
+    hosts, port = make_four(2), free_port()
+    first, second, *_ = hosts
+    for file in (first.directory / FILE, first.directory / "all hosts"):
+        file.write_text(file.read_text().replace("applyChanges:", f"{api_keys(tmp_path, port)}\n  applyChanges:"))
+    start_hosts(hosts[:2])
+    first.wait_for_output(f"api on http://127.0.0.1:{port}")
+    api = ApiClient(port)
+    for count in (3, 2):
+        for host in (first, second):
+            list_only(host, hosts[:count])
+        with api.opened("GET", "/v1/overview?follow=true") as stream:
+            answer = api.post("/v1/apply", hosts="a1,a2")
+            assert answer.status == 200, answer.document
+            assert stream.read()
+        assert len(api.get("/v1/overview").document["hosts"]) == len(second.hosts()) == count
+    assert first.output.count("api on http") == 1
+
+    list_only(second, hosts[:3])
+    apply(second)
+    assert "but a2 does; run the command there" in first.run("hosts", "remove", "a3").stderr

@@ -39,7 +39,7 @@ FAULTS_OF_STREAMS = (
     Fault(
         name="streams: they outlive their token",
         file="web/api/streams.py",
-        old="                if not api_request.is_token_valid():\n                    return\n",
+        old="                if not api_request.may_continue():\n                    return\n",
         new="",
         tests=_STREAMS,
     ),
