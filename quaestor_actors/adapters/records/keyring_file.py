@@ -82,6 +82,13 @@ class KeyringFile:
             _write(path, content)
         return tuple(map(str, files))
 
+    def remove(self) -> None:
+        """Forget the keyring, so that only the cookie file counts."""
+        try:
+            self._path.unlink(missing_ok=True)
+        except OSError as error:
+            raise OperationError(f"cannot remove {self._path}: {error.strerror}") from error
+
     def _read_cookie(self) -> bytes:
         return read_cookie(self._cookie_file, remedy="restore it")
 

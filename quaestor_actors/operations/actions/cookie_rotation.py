@@ -52,6 +52,7 @@ _TEXT_BY_PHASE = {
     CookiePhase.RETIRING: "retires the old cookie",
     CookiePhase.FINISHED: "has finished",
 }
+_PAUSE_WARNING = "etcd has fewer than three members, so it pauses while one restarts, and leases may end"
 _RESUME_ADVICE = "the change is unfinished, and the same command resumes it"
 
 
@@ -100,6 +101,7 @@ class _Rotation:
         """The digest of the new cookie. In a resumed change, only the hosts have that cookie."""
         self._reported_files: set[tuple[str, str]] = set()
         self._restarting_host, self._restart_lost_at = "", 0.0
+        self._may_pause_etcd = False
 
     def prepare(self) -> bool:
         """Choose the new cookie, check that all hosts can change to it, and return whether any still has to."""
@@ -114,8 +116,10 @@ class _Rotation:
             self._ask(CookieRequest(request_id="", digest=self._digest), host)
         if resumed:
             self._report("resuming an unfinished change of the cookie")
-        elif any(each.has_etcd for each in statuses.values()) and self._count_ready_voters() < MIN_VOTERS_TO_SPARE_ONE:
-            emit_remark("etcd has fewer than three members, so it pauses while one restarts, and leases may end")
+        if count := sum(each.has_etcd for each in statuses.values()):
+            self._may_pause_etcd = (count if resumed else self._count_ready_voters()) < MIN_VOTERS_TO_SPARE_ONE
+        if self._may_pause_etcd:
+            emit_remark(_PAUSE_WARNING)
         return True
 
     def _count_ready_voters(self) -> int:
@@ -125,9 +129,7 @@ class _Rotation:
                 return len(self._require_safe_restarts()[0])
             except OperationError as error:
                 if time.monotonic() >= give_up_at:
-                    raise OperationError(
-                        f"each member of etcd must restart, but {error}; start or undrain what is missing"
-                    ) from error
+                    raise OperationError(f"each member of etcd must restart, but {error}") from error
             time.sleep(POLL_INTERVAL_S)
 
     def run(self, deadline: float) -> None:
@@ -181,6 +183,8 @@ class _Rotation:
         if self._restarting_host in outdated and time.monotonic() < self._restart_lost_at:
             raise OperationError(f"etcd has not started again on {self._restarting_host}")
         voters, drained = self._require_safe_restarts()
+        if len(voters) < MIN_VOTERS_TO_SPARE_ONE and not self._may_pause_etcd:
+            raise ConflictError(f"a host has left, and {_PAUSE_WARNING}")
         # The leader comes last, so that it changes only once.
         host = min(outdated, key=lambda name: any(each.is_leader and each.host == name for each in voters))
         if leader := move_etcd_leader_away(self._directory, voters, host, drained=drained):
@@ -202,10 +206,10 @@ class _Rotation:
             for member in host.tree.members:
                 # An etcd that is stopping may still answer.
                 if member.member == ETCD_MEMBER_NAME and member.state != MemberState.SERVING:
-                    raise OperationError(f"{ETCD_MEMBER_NAME}@{name} is {member.state}")
+                    raise OperationError(f"{ETCD_MEMBER_NAME}@{name} is {member.state}, and has to serve first")
         voters = fetch_etcd_voters(self._directory, hosts.values())
         if reason := explain_unsafe_restarts(voters, drained):
-            raise OperationError(reason)
+            raise OperationError(f"{reason}; start or undrain what is missing")
         return voters, drained
 
     def _fetch_statuses(self) -> dict[str, CookieStatus]:

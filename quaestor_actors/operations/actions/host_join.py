@@ -19,6 +19,7 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.drain_file import write_drain_file
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME
 from quaestor_actors.adapters.records.host_versions_file import HOST_VERSIONS_FILE_NAME
+from quaestor_actors.adapters.records.keyring_file import KeyringFile
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.diagnosis.blocked_ports import ACTORS, ETCD_CLIENTS, ETCD_MEMBERS, REFUSED, list_port_probes
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME, manages_etcd
@@ -111,6 +112,9 @@ def _forget_previous_membership(spec: ClusterSpec, run: CommandRun) -> None:
     if logs.exists():
         write_drain_file(logs, None)
     set_removal_flag(spec, is_removed=False)
+    if spec.cookie_file is not None:
+        # It may have left in the middle of a change of the cookie, and would accept the retired one.
+        KeyringFile(Path(spec.cookie_file), cluster=spec.name, host=spec.host).remove()
     (logs / HOST_VERSIONS_FILE_NAME).unlink(missing_ok=True)
     # The launcher might start with a configuration of the history, or roll back to one.
     if (history := logs / HISTORY_DIRECTORY_NAME).exists():

@@ -150,7 +150,10 @@ class HostListChange:
             name = pending[0]
             is_own = name == read_own_host_name(self.directory)
             self.run.show_progress(f"{name or 'this host'} changes its list of hosts")
-            reply = self._send(name, only_plans=False)
+            try:
+                reply = self._send(name, only_plans=False)
+            except (ConflictError, OperationError) as error:
+                raise OperationError(f"{error}; the change is unfinished, and the same command continues it") from error
             for file in reply.written:
                 self.run.report(f"{name or self.own_name or 'this host'}: wrote {file}")
             self._done.add(name)

@@ -9,7 +9,9 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.host_drain import DrainReply, DrainRequest
 from quaestor_actors.core.hosts.near_names import format_name_list
+from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import fetch_host_views, send_requests_to_hosts
 from quaestor_actors.operations.waiting.host_drain import HostsSnapshot
 from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
@@ -83,7 +85,9 @@ class HostMaintenance:
         if view.is_current and view.tree is not None and not view.tree.protocol:
             raise ConflictError(f"{host} runs quaestor 0.2 or older, which cannot be drained; upgrade it first")
         if host not in answers or not view.is_current:
-            raise NotRunningError(f"{host} is {view.state}: {view.reason or asked[host].reason}")
+            is_away = view.state in {HostConnectionState.LOST, HostConnectionState.AWAITED}
+            remedy = f"; start it, or run `{format_advised_command('hosts', 'remove', host)}`" if is_away else ""
+            raise NotRunningError(f"{host} is {view.state}: {view.reason or asked[host].reason}{remedy}")
         replies = {name: each for name, each in answers.items() if isinstance(each, DrainReply)}
         agents = {name: {agent.agent: agent for agent in each.agents} for name, each in replies.items()}
         announced = frozenset(name for name, each in replies.items() if each.is_announced)

@@ -72,7 +72,10 @@ def remove_host(directory: Path, name: str, run: CommandRun, *, force: bool) -> 
         run.report(f"{name}: cannot be reached; if anything still runs there, run `quaestor down --members` there")
     change.apply()
     run.wait(directory, lambda: explain_unready_etcd(directory, ()))
-    run.report(f"{name} is removed. If it has ever joined, it has the cookie until `quaestor hosts rotate-cookie`")
+    run.report(
+        f"{name} is removed. If it has ever joined, it has the cookie until a `quaestor hosts rotate-cookie` "
+        "that begins from now on"
+    )
 
 
 def _report_unlisted_name(directory: Path, name: str, hosts: list[str], run: CommandRun) -> None:

@@ -148,7 +148,7 @@ def test__api__deploys_a_new_list_and_follows_it(make_four, tmp_path):
         for host in (first, second):
             list_only(host, hosts[:count])
         with api.opened("GET", "/v1/overview?follow=true") as stream:
-            answer = api.post("/v1/apply", hosts="a1,a2")
+            answer = api.post("/v1/apply", hosts="a1,a2", wait=PATIENCE_S)
             assert answer.status == 200, answer.document
             assert stream.read()
         assert len(api.get("/v1/overview").document["hosts"]) == len(second.hosts()) == count

@@ -110,6 +110,8 @@ def test__one_machine__grows_to_three_with_its_data_and_shrinks(hosts: GrowingCl
     hosts.expect_members("a2", ["a2"])
     hosts.expect_value("a2")
 
+    (keyring := tmp_path / "a1" / "cookie.test.a1.keyring").touch(mode=0o600)
     assert "the previous one is" in hosts.run("a1", "join", hosts.admit("a1", on="a2")).stdout
     hosts.expect_value("a1")
+    assert not keyring.exists()
     assert "drained" not in hosts.running["a1"].run("hosts").stdout

@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 import pytest
+from support.certificates import Authority
 from testbed.command_line import quaestor
 from unit.config.config_hosts import THREE, TWO_HERE, agent, be, complaints, load
 
@@ -13,6 +14,8 @@ from quaestor_actors.cli import launcher
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
+from quaestor_actors.core.tree.actor_settings import collect_registry_tls
+from quaestor_actors.core.xds.bootstrap import list_service_ca_files
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.console import Console
 
@@ -273,3 +276,14 @@ def test__digest__depends_on_the_values_alone__and_is_the_same_on_every_host(
         digest(tmp_path / "1", "a1", text, "loadBalancerConfig: {port: 5151}"),
     }
     assert len({one, *others}) == 4
+
+
+def test__certificates_for_services__come_also_from_other_hosts_and_not_from_etcd(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    agents = (
+        agent(name, f"hosts: [a2], serviceNames: [{name}], useTLS: true, caCertificateFile: {file}")
+        for name, file in (("Known", authority.root_file), ("Missing", "nowhere.pem"))
+    )
+    spec = load(tmp_path, "".join(agents), config=f"hosts: {THREE}, etcd: {{dataDirectory: data}}").spec
+    found = {name: tls.ca_certificate_file for name, tls in collect_registry_tls(spec).items()}
+    assert (found, list_service_ca_files(spec)) == ({"Known": authority.root_file}, [])
