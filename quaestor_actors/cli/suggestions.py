@@ -57,6 +57,9 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
     "`quaestor start MEMBER` starts a member, or puts a drained one back": (
         "undrain uncordon resume unpause continue thaw reset-failed retry unmask activate"
     ),
+    "`quaestor hosts admit a2 10.0.0.8` adds a host, and `quaestor hosts remove a2` removes it": "admit force-leave",
+    "`quaestor hosts rebalance` spreads the floating members": "rebalance",
+    "`quaestor hosts rotate-cookie` changes the cookie": "rotate-cookie keyring",
     "`quaestor drain MEMBER` takes a member out of discovery, and it stays up": "cordon pause suspend freeze maint",
     "`quaestor stop MEMBER` stops a member until you start it": "mask deactivate",
     "`quaestor restart MEMBER` restarts a member, and `quaestor restart AGENT --rolling` one after the other": (
@@ -109,7 +112,7 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
     ),
     "`quaestor registry list` shows the registered services": "services catalog registrations",
     "the cluster registers its members itself; `quaestor registry remove SERVICE HOST:PORT` removes an old entry": (
-        "register deregister unregister force-leave"
+        "register deregister unregister"
     ),
     "`quaestor peers` shows groups of services and their leaders, and `quaestor peers hand-over GROUP` changes one": (
         "leader leaders elect election promote failover switchover lock operator group groups"

@@ -153,7 +153,7 @@ def join(*, text: str, directory: Path, no_start: bool, timeout_s: float) -> Non
     background. If it fails, the same command continues. With `-` as TOKEN it reads the token from standard input,
     where other users cannot see it.
 
-    Example: quaestor join - < token
+    Example: quaestor join qj1-TOKEN -c /srv/shop
     """
     from quaestor_actors.core.hosts.admission import JoinToken
     from quaestor_actors.operations.actions.host_join import join_cluster

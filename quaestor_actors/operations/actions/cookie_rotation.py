@@ -52,7 +52,7 @@ _TEXT_BY_PHASE = {
     CookiePhase.RETIRING: "retires the old cookie",
     CookiePhase.FINISHED: "has finished",
 }
-_PAUSE_WARNING = "etcd has fewer than three members, so it pauses while one restarts, and leases may end"
+_OUTAGE_WARNING = "etcd has fewer than three members, so it pauses while one restarts, and leases may end"
 _RESUME_ADVICE = "the change is unfinished, and the same command resumes it"
 
 
@@ -101,7 +101,7 @@ class _Rotation:
         """The digest of the new cookie. In a resumed change, only the hosts have that cookie."""
         self._reported_files: set[tuple[str, str]] = set()
         self._restarting_host, self._restart_lost_at = "", 0.0
-        self._may_pause_etcd = False
+        self._may_interrupt_etcd = False
 
     def prepare(self) -> bool:
         """Choose the new cookie, check that all hosts can change to it, and return whether any still has to."""
@@ -117,9 +117,9 @@ class _Rotation:
         if resumed:
             self._report("resuming an unfinished change of the cookie")
         if count := sum(each.has_etcd for each in statuses.values()):
-            self._may_pause_etcd = (count if resumed else self._count_ready_voters()) < MIN_VOTERS_TO_SPARE_ONE
-        if self._may_pause_etcd:
-            emit_remark(_PAUSE_WARNING)
+            self._may_interrupt_etcd = (count if resumed else self._count_ready_voters()) < MIN_VOTERS_TO_SPARE_ONE
+        if self._may_interrupt_etcd:
+            emit_remark(_OUTAGE_WARNING)
         return True
 
     def _count_ready_voters(self) -> int:
@@ -183,8 +183,8 @@ class _Rotation:
         if self._restarting_host in outdated and time.monotonic() < self._restart_lost_at:
             raise OperationError(f"etcd has not started again on {self._restarting_host}")
         voters, drained = self._require_safe_restarts()
-        if len(voters) < MIN_VOTERS_TO_SPARE_ONE and not self._may_pause_etcd:
-            raise ConflictError(f"a host has left, and {_PAUSE_WARNING}")
+        if len(voters) < MIN_VOTERS_TO_SPARE_ONE and not self._may_interrupt_etcd:
+            raise ConflictError(f"a host has left, and {_OUTAGE_WARNING}")
         # The leader comes last, so that it changes only once.
         host = min(outdated, key=lambda name: any(each.is_leader and each.host == name for each in voters))
         if leader := move_etcd_leader_away(self._directory, voters, host, drained=drained):

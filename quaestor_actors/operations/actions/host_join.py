@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import shlex
@@ -22,8 +23,9 @@ from quaestor_actors.adapters.records.host_versions_file import HOST_VERSIONS_FI
 from quaestor_actors.adapters.records.keyring_file import KeyringFile
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.diagnosis.blocked_ports import ACTORS, ETCD_CLIENTS, ETCD_MEMBERS, REFUSED, list_port_probes
-from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME, manages_etcd
+from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME, find_etcd_agent, manages_etcd
 from quaestor_actors.core.hosts.admission import JOIN_LISTENER_NAME, JoinToken, derive_token_id
+from quaestor_actors.core.hosts.cluster_keys import build_agreement_key
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import HostConnectionState, MemberState
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError
@@ -36,6 +38,7 @@ from quaestor_actors.operations.actions.join_files import (
     write_fetched_files,
 )
 from quaestor_actors.operations.queries.hosts import fetch_host_views, read_own_host_name
+from quaestor_actors.operations.queries.registry_store import query_first_available_store
 from quaestor_actors.transport.routing import open_routed_connection
 from quaestor_actors.transport.running_clusters import find_live_cluster
 from quaestor_actors.util import ports, running_code
@@ -101,9 +104,27 @@ def _prepare_machine(token: JoinToken, directory: Path, record: JoinRecord, run:
     spec = _check_configuration(directory, answer, run)
     if not record.checked_cluster:
         _check_ports(token, record, spec, run)
+        asyncio.run(_require_shared_etcd(spec))
         _forget_previous_membership(spec, run)
         replace(record, checked_cluster=spec.name).save(directory)
     return spec
+
+
+async def _require_shared_etcd(spec: ClusterSpec) -> None:
+    """Check that an external etcd is that of the other hosts. With one of its own, this host would run their members."""
+    agent = find_etcd_agent(spec)
+    if not spec.stores or manages_etcd(spec) or (agent is not None and agent.process_count):
+        return
+    key = build_agreement_key(spec.name)
+    remedy = f"nothing was started. Give the cluster an address of its etcd that all hosts reach, {_AGAIN}"
+    try:
+        async with query_first_available_store(spec.stores[:1], lambda store: store.get(key)) as (_, found):
+            if not found.entries:
+                raise ConflictError(
+                    f"the etcd that this machine reaches lacks {key}, so it is probably another one; {remedy}"
+                )
+    except OperationError as error:
+        raise OperationError(f"this machine cannot use the cluster's etcd ({error}); {remedy}") from error
 
 
 def _forget_previous_membership(spec: ClusterSpec, run: CommandRun) -> None:

@@ -13,6 +13,7 @@ from testbed.command_line import quaestor
 
 from quaestor_actors.adapters.members.one_off_command import CANNOT_RUN_EXIT_CODE, NOT_FOUND_EXIT_CODE
 from quaestor_actors.cli.dispatch import COMMANDS
+from quaestor_actors.cli.handover import HOSTS_SUBCOMMANDS
 from quaestor_actors.operations.exit_codes import ExitCode
 
 PAGE = (ROOT / "docs" / "cli.md").read_text(encoding="utf-8")
@@ -27,7 +28,7 @@ def documented() -> dict[str, set[int]]:
 def test__documentation__lists_every_verb_and_code() -> None:
     table = documented()
     below = {"registry list", "registry watch", "registry remove", "peers hand-over"}
-    verbs = set(COMMANDS) - {"registry"} | below
+    verbs = set(COMMANDS) - {"registry"} | below | {f"hosts {each}" for each in HOSTS_SUBCOMMANDS}
     assert set(table) == verbs
     codes = {*ExitCode, CANNOT_RUN_EXIT_CODE, NOT_FOUND_EXIT_CODE}
     assert set().union(*table.values()) == codes

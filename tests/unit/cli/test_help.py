@@ -14,6 +14,7 @@ from testbed.command_line import quaestor
 
 from quaestor_actors.cli.dispatch import ALIASES, COMMANDS, EXAMPLE_PREFIX
 from quaestor_actors.cli.dispatch import quaestor as root
+from quaestor_actors.cli.handover import HOSTS_SUBCOMMANDS
 from quaestor_actors.cli.suggestions import OTHER_TOOLS_COMMANDS_BY_HINT, suggest_command
 
 
@@ -36,6 +37,8 @@ def parse(arguments: list[str]) -> None:
     while isinstance(command, click.Group):
         # From click 8.2 on the name has an underscore.
         protected = next(vars(context)[each] for each in ("_protected_args", "protected_args") if each in vars(context))
+        if not protected and command.invoke_without_command:
+            return
         name, below, rest = command.resolve_command(context, [*protected, *context.args])
         assert below is not None
         context = below.make_context(name, rest, parent=context)
@@ -118,7 +121,7 @@ TOOLS = {
     "kubectl": "get delete rollout autoscale cordon uncordon cluster-info port-forward edit set patch",
     "pm2": "list monit flush delete startup save resurrect sendSignal jlist env",
     "circusctl": "incr decr dstats listen listsockets numprocesses options reloadconfig rm",
-    "consul": "members monitor maint leave join force-leave kv lock services validate agent",
+    "consul": "members monitor maint leave force-leave kv lock services validate agent",
 }
 
 
@@ -209,3 +212,7 @@ def test__count_that_may_mean_one_more__is_refused() -> None:
     answer = quaestor("scale", "Worker", "+1")
     assert answer.code == 2
     assert "'+1' is not the number of members that the agent gets" in answer.err
+
+
+def test__subcommands_of_hosts__are_all_kept_out_of_the_launcher() -> None:
+    assert {each[1] for each in ALL if each[0] == "hosts" and each[1:]} == HOSTS_SUBCOMMANDS
