@@ -111,7 +111,7 @@ def _prepare_machine(token: JoinToken, directory: Path, record: JoinRecord, run:
 
 
 async def _require_shared_etcd(spec: ClusterSpec) -> None:
-    """Check that an external etcd is that of the other hosts. With one of its own, this host would run their members."""
+    """Check that an external etcd is that of the other hosts. With another one, floating members would run twice."""
     agent = find_etcd_agent(spec)
     if not spec.stores or manages_etcd(spec) or (agent is not None and agent.process_count):
         return

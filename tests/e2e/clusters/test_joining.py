@@ -12,6 +12,9 @@ from pathlib import Path
 import pytest
 from e2e.clusters.etcd_hosts import PATIENCE_S, EtcdHosts, address_of
 from testbed.cluster import Cluster
+from testbed.etcd import run_etcd
+from testbed.host_cluster import make_hosts
+from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.records.runtime_directory import find_launcher_pid
@@ -115,3 +118,32 @@ def test__one_machine__grows_to_three_with_its_data_and_shrinks(hosts: GrowingCl
     hosts.expect_value("a1")
     assert not keyring.exists()
     assert "drained" not in hosts.running["a1"].run("hosts").stdout
+
+
+@pytest.mark.timeout(400)
+def test__external_etcd__must_be_the_same_on_the_new_host(tmp_path: Path) -> None:
+    agents = '- {agentType: KeyValueStore, processCount: 0, endpoints: ["{env:STORE}"]}\n'
+    (first,) = make_hosts(tmp_path, addresses=["127.0.0.1"], agents=agents)
+    new = Cluster(directory=tmp_path / "new", worker_ports=(), balancer_port=0)
+    for name in ("new", "shared", "other"):
+        (tmp_path / name).mkdir()
+
+    def run(host: Cluster, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [host.program, *arguments], env=host.environment, capture_output=True, text=True, check=False
+        )
+
+    with run_etcd(tmp_path / "shared") as shared, run_etcd(tmp_path / "other") as other:
+        for host, etcd in ((first, shared), (new, other)):
+            host.environment_extra["STORE"] = "{}:{}".format(*etcd.nodes[0].endpoint)
+        try:
+            first.launch()
+            wait_until(lambda: shared.ctl("get", "quaestor/clusters/many/agreement"), PATIENCE_S, "its keys")
+            admitted = run(first, "hosts", "admit", "a2", "127.0.0.2", "--admin-port", str(free_port()))
+            assert admitted.returncode == 0, admitted.stderr
+            command = (*admitted.stdout.split()[1:], "--no-start", "-c", new.directory)
+            assert "probably another one; nothing was started" in run(new, *command).stderr
+            new.environment_extra["STORE"] = first.environment_extra["STORE"]
+            assert run(new, *command).returncode == 0
+        finally:
+            first.clean_up()
