@@ -57,7 +57,7 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
     "`quaestor start MEMBER` starts a member, or puts a drained one back": (
         "undrain uncordon resume unpause continue thaw reset-failed retry unmask activate"
     ),
-    "`quaestor hosts admit a2 10.0.0.8` adds a host, and `quaestor hosts remove a2` removes it": "admit force-leave",
+    "`quaestor hosts remove HOST` removes a host": "force-leave",
     "`quaestor hosts rebalance` spreads the floating members": "rebalance",
     "`quaestor hosts rotate-cookie` changes the cookie": "rotate-cookie keyring",
     "`quaestor drain MEMBER` takes a member out of discovery, and it stays up": "cordon pause suspend freeze maint",
@@ -117,7 +117,7 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
     "`quaestor peers` shows groups of services and their leaders, and `quaestor peers hand-over GROUP` changes one": (
         "leader leaders elect election promote failover switchover lock operator group groups"
     ),
-    "`quaestor hosts admit NAME ADDRESS` adds a host": "admit connect link peering",
+    "`quaestor hosts admit a2 10.0.0.8` adds a host": "admit connect link peering",
     "`quaestor doctor` finds problems on this machine": (
         "diagnose fix repair debug diag report troubleshoot rescue emergency certificate tls"
     ),

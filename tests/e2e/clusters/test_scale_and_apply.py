@@ -9,6 +9,7 @@ import subprocess
 import pytest
 from support.terminal import terminal
 from testbed.cluster import QUAESTOR, Cluster
+from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 JOBS = """
@@ -85,11 +86,12 @@ def test__apply__reads_the_configuration_as_the_launchers_host(cluster: Cluster)
     cookie = cluster.directory / "cookie"
     cookie.write_bytes(os.urandom(32))
     cookie.chmod(0o600)
-    two = "cookieFile: cookie\nhosts: {a1: {address: 127.0.0.1}, a2: {address: 127.0.0.2}}"
+    hosts = f"a1: {{address: 127.0.0.1, adminPort: {free_port()}}}, a2: {{address: 127.0.0.2}}"
+    two = f"applyChanges: manual\ncookieFile: cookie\nhosts: {{{hosts}}}"
     cluster.write(JOBS.format(seconds=100000), cluster_extra=two)
     assert "choose one with --host" in cluster.run("check", "-c", str(cluster.directory)).stderr
-    refused = cluster.run("apply", "--yes")
-    assert (refused.returncode, "hosts and cookieFile cannot change" in refused.stderr) == (5, True), refused.stderr
+    applied = cluster.run("apply", "--yes")
+    assert (applied.returncode, "to listen on 127.0.0.1" in applied.stdout) == (0, True), applied.stderr
 
 
 def test__apply__invalid_file__exits_2_and_changes_nothing(cluster: Cluster) -> None:
