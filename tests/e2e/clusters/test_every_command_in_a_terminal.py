@@ -128,6 +128,7 @@ def test__every_verb__in_a_terminal(cluster: Cluster, window: Tmux, tmp_path: Pa
     assert window.end() == 0
     # Other tests run these: they need a cluster, a file or changes of their own.
     elsewhere = {
+        "join",
         "load-balancer",
         "chaos",
         "install-service",
