@@ -118,7 +118,7 @@ async def _require_shared_etcd(spec: ClusterSpec) -> None:
     key = build_agreement_key(spec.name)
     remedy = f"nothing was started. Give the cluster an address of its etcd that all hosts reach, {_AGAIN}"
     try:
-        async with query_first_available_store(spec.stores[:1], lambda store: store.get(key)) as (_, found):
+        async with query_first_available_store(spec.stores[:1], lambda store: store.range(key)) as (_, found):
             if not found.entries:
                 raise ConflictError(
                     f"the etcd that this machine reaches lacks {key}, so it is probably another one; {remedy}"
