@@ -216,6 +216,13 @@ class Scenario:
             command = machine.spawn(QUAESTOR, *arguments)
             if arguments[0] == "join" and self._kill == "tree":
                 wait_until(lambda: machine.find_processes(PROCESS_KINDS["trees"]), what="a tree to kill")
+            elif victim is not None and arguments[1] == "drain":
+                # Its first output comes before it changes anything.
+                wait_until(
+                    lambda: command.poll() is not None or any(victim.directory.glob("log/*/drained.json")),
+                    TIMEOUT_S,
+                    "the drain to begin",
+                )
             else:
                 # Its first output shows that it has begun to work.
                 select.select([command.stdout], [], [])
