@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 from quaestor_actors.config.checks.certificate import check_server_certificate
 from quaestor_actors.config.checks.ports import PortClaim
@@ -44,6 +45,7 @@ def read_api_section(
         ApiSpec,
         keys,
         port=section.keys.port,
+        host_names=_list_host_names(keys),
         certificate=certificate,
         private_key_file=key,
         tokens_file=_check_tokens_file(section, names, directory, report),
@@ -51,6 +53,12 @@ def read_api_section(
     return spec, (
         PortClaim(program_label="the API", host_name=keys.host, port=spec.port, place=section.locate_key("port")),
     )
+
+
+def _list_host_names(keys: ApiKeys) -> tuple[str, ...]:
+    """Return `hostNames`, and the host of `url`."""
+    name = urlsplit(keys.url or "").hostname
+    return keys.host_names if name is None or name in keys.host_names else (*keys.host_names, name)
 
 
 def _check_tokens_file(

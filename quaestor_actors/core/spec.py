@@ -621,10 +621,17 @@ class ApiSpec:
     private_key_file: str | None = None
     tokens_file: str | None = None
     """The absolute path of the API's tokens file, or None if only the cluster's own token is valid."""
+    public_url: str | None = None
+    """The address at which people open the web page, such as that of a proxy, or None for `own_url`."""
 
     @property
     def url(self) -> str:
-        """The base URL of the API."""
+        """The base URL by which people reach the API and the web page, without a slash at its end."""
+        return (self.public_url or self.own_url).rstrip("/")
+
+    @property
+    def own_url(self) -> str:
+        """The base URL at which the API itself listens."""
         return f"http{'s' if self.certificate else ''}://{join_address(self.host, self.port)}"
 
 

@@ -195,6 +195,12 @@ class AgentView(WireMessage):
     """
     is_one_off: bool = False
     """Whether the agent is a one-off step, which other agents wait for until it has completed."""
+    strategy: str = ""
+    """The restart strategy among the agent's members, such as `one_for_one`, or empty if it is not known."""
+    restart: str = ""
+    """After which exits a member is restarted: `permanent`, `transient` or `temporary`; empty if it is not known."""
+    depends_on: tuple[str, ...] = ()
+    """The agents in the agent's `dependsOn`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -448,6 +454,10 @@ class TreeView(WireMessage):
     """The newest version of the messages that the host understands, or 0 if that is below 3."""
     drain: str | None = None
     """Who has drained the host, as in `drained by hand`, or None if it is not drained."""
+    strategy: str = ""
+    """The restart strategy among the cluster's agents, such as `one_for_one`, or empty if it is not known."""
+    page_url: str | None = None
+    """The address at which people open the web page, or None if `api.url` is not set."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

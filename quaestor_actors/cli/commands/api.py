@@ -29,12 +29,12 @@ def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
     if is_token and is_page:
         raise click.UsageError("the link from --page contains the token: use either --page or --token")
     directory = find_running_cluster(name)
-    url = fetch_local_status(directory).tree.api_url
-    if url is None:
+    tree = fetch_local_status(directory).tree
+    if (url := tree.api_url) is None:
         raise ConflictError(f"the cluster {directory.name!r} has no API: add `api: {{port: 5180}}` to clusterConfig")
     if is_token or is_page:
         token = derive_api_token_from_cookie(load_cluster_cookie(directory, require_system_record(directory)))
-        click.echo(build_page_link(url, token) if is_page else token)
+        click.echo(build_page_link(tree.page_url or url, token) if is_page else token)
     else:
         click.echo(url)
 
@@ -46,4 +46,4 @@ def build_page_link(url: str, token: str) -> str:
     """
     # Browsers refuse the addresses that stand for all of a machine's.
     reachable = re.sub(r"//(0\.0\.0\.0|\[::\]):", f"//{socket.gethostname()}:", url)
-    return f"{reachable}/#token={token}"
+    return f"{reachable.rstrip('/')}/#token={token}"

@@ -21,6 +21,7 @@ from enum import StrEnum
 from functools import cache
 from types import GenericAlias, UnionType
 from typing import Annotated, Final, Union, get_args, get_origin
+from urllib.parse import urlsplit
 
 from cronsim import CronSimError
 from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator
@@ -411,6 +412,21 @@ def _validate_http_url(text: str) -> str:
     return text
 
 
+def _validate_page_address(text: str) -> str:
+    # It may have a password or a token, so no message shows it.
+    found = re.fullmatch(
+        r"https?://(?:[a-z0-9_.-]+|\[[0-9a-f:.]+\])(?::\d+)?(?:/[\w.~%/+-]*)?",
+        text,
+        re.ASCII | re.IGNORECASE,
+    )
+    with suppress(ValueError):
+        if found is not None and urlsplit(text).port != 0:
+            return text
+    raise _build_custom_message_error(
+        "expected an address such as https://ops.example.org/quaestor/, without a user, a password, ? or #"
+    )
+
+
 def _validate_header_name(text: str) -> str:
     if not re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", text, re.ASCII):
         raise _build_custom_message_error(f"'{format_safe_excerpt(text)}' cannot name an HTTP header")
@@ -557,6 +573,7 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.UrlPath: (AfterValidator(_validate_url_path),),
     value_types.UserName: (AfterValidator(_validate_user_name),),
     value_types.VariableName: (AfterValidator(_validate_variable_name),),
+    value_types.PageAddress: (AfterValidator(_validate_page_address),),
     value_types.WebAddress: (AfterValidator(_validate_http_url),),
 }
 

@@ -23,6 +23,7 @@ from quaestor_actors.core.keys.value_types import (
     NestedConfigSection,
     NestedConfigSectionOrBoolean,
     Network,
+    PageAddress,
     Port,
     PortRange,
     PositiveSeconds,
@@ -186,6 +187,13 @@ class ApiKeys(SectionKeys):
         (),
         "further names by which clients reach it. It refuses requests with other names",
         fills={ApiSpec: "host_names"},
+    )
+    url: ConfigKey[PageAddress | None] = ConfigKey(
+        None,
+        "the address at which people open the page, such as `https://ops.example.org/quaestor/` behind a proxy. "
+        "[Alerts](alerts.md#links) and `quaestor api --page` link to it, and its host counts as one of `hostNames`",
+        default_text="the API's own address",
+        fills={ApiSpec: "public_url"},
     )
     certificate: ConfigKey[FileName | None] = ConfigKey(
         None, "PEM files for [TLS](tls.md)", fills={ApiSpec: "certificate"}

@@ -336,6 +336,7 @@ class TreeViewBuilder:
             for number in range(1, agent.process_count + 1)
         }
         expected = (name for name, agent in wanted.items() if agent.floating is None and not agent.is_builtin_balancer)
+        api = self._child_actor_planner.spec.api
         return TreeView(
             cluster=self._root_actor.identity.cluster,
             actors=(root, *self._build_actor_views()),
@@ -358,7 +359,9 @@ class TreeViewBuilder:
             coordination=coordination,
             change=self.configuration,
             xds_address=self._format_xds_address(),
-            api_url=None if self._child_actor_planner.spec.api is None else self._child_actor_planner.spec.api.url,
+            api_url=None if api is None else api.own_url,
+            page_url=None if api is None else api.public_url,
+            strategy=self._child_actor_planner.spec.strategy.value,
             to_add=tuple(name for name in expected if name not in self.members),
             to_remove=tuple(name for name in self.members if name not in wanted),
             floating=tuple(
@@ -394,6 +397,9 @@ class TreeViewBuilder:
             affected=agent.report.members_affected_by_change,
             changed=agent.report.changed,
             is_one_off=agent.report.is_one_off,
+            strategy=spec.restart.strategy.value,
+            restart=spec.restart.type.value,
+            depends_on=tuple(other for other, _ in spec.depends_on),
             settles_at=None
             if agent.report.settles_at is None
             else self._root_actor.to_wall_clock_time(agent.report.settles_at),

@@ -19,9 +19,22 @@ def test__cluster__has_an_api_only_where_it_is_configured(tmp_path: Path) -> Non
     assert found == ApiSpec(port=5180, host_names=("q.example",))
 
 
+def test__url__is_the_address_for_people_and_its_host_is_allowed(tmp_path: Path) -> None:
+    config = "api: {port: 5180, hostNames: q.example, url: 'https://Ops.example.org:8443/quaestor/'}"
+    found = load(tmp_path, agent("A"), config=config, environ={}).spec.api
+    assert found is not None
+    assert (found.url, found.own_url) == ("https://Ops.example.org:8443/quaestor", "http://127.0.0.1:5180")
+    assert found.host_names == ("q.example", "ops.example.org")
+    assert ApiSpec(port=5180).url == "http://127.0.0.1:5180"
+
+
 @pytest.mark.parametrize(
     ("keys", "expected"),
     [
+        *(
+            (f"{{port: 5180, url: '{url}'}}", "clusterConfig.api.url: expected an address such as https://ops.")
+            for url in ("q.example", f"http://u:{TOKEN}@q", f"http://q/#token={TOKEN}", "http://q:99999", "http://[1]")
+        ),
         ("{}", "clusterConfig.api.port: missing; write {port: 5180}, or another free port"),
         ("{port: 5180, certificate: own.pem}", "clusterConfig.api.certificate: privateKeyFile is missing"),
         ("{port: 5180, tokensFile: none}", "there is no file none; make one with: (umask 077; echo"),
