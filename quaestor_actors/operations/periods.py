@@ -64,12 +64,7 @@ def parse_time(text: str, now: datetime) -> ParsedTime:
         ValueError: the text is not a time.
     """
     words = text.strip().lower()
-    if parts := _DURATION_PATTERN.fullmatch(
-        _SPELLED_OUT_UNIT_PATTERN.sub(lambda unit: unit[unit.lastindex or 0], words)
-    ):
-        seconds = sum(
-            float(amount) * _SECONDS_PER_UNIT[unit] for amount, unit in _DURATION_PART_PATTERN.findall(parts[1])
-        )
+    if (seconds := _parse_seconds(words)) is not None:
         return ParsedTime(now.timestamp() - seconds)
     if _EPOCH_SECONDS_PATTERN.fullmatch(words):
         return ParsedTime(float(words))
@@ -85,6 +80,26 @@ def parse_time(text: str, now: datetime) -> ParsedTime:
         # At one in the morning, 23:15 means last night.
         return ParsedTime((named - timedelta(days=1)).timestamp(), same_time_later_today_epoch_s=named.timestamp())
     return ParsedTime(_parse_date(text.strip(), now).timestamp())
+
+
+def _parse_seconds(words: str) -> float | None:
+    parts = _DURATION_PATTERN.fullmatch(_SPELLED_OUT_UNIT_PATTERN.sub(lambda unit: unit[unit.lastindex or 0], words))
+    if parts is None:
+        return None
+    return sum(float(amount) * _SECONDS_PER_UNIT[unit] for amount, unit in _DURATION_PART_PATTERN.findall(parts[1]))
+
+
+def parse_duration_with_unit(text: str) -> float:
+    """Return the seconds of a duration such as `2h` or `1h30m`.
+
+    Raises:
+        ValueError: the text is no duration, or has no unit.
+    """
+    words = text.strip().lower()
+    seconds = _parse_seconds(words)
+    if not seconds or words.startswith("-") or words.endswith("ago") or words[-1].isdigit():
+        raise ValueError(f"{text!r} is no duration; write 90s, 30m, 2h or 1d")
+    return seconds
 
 
 def _parse_date(text: str, now: datetime) -> datetime:

@@ -12,11 +12,12 @@ import pkgutil
 from enum import Enum
 from functools import cache
 from io import BytesIO
+from operator import itemgetter
 from posixpath import basename
 from types import FunctionType
 from typing import Any
 
-from quaestor_actors.core.wire_message import NEWEST_PROTOCOL_VERSION, OLDEST_PROTOCOL_VERSION
+from quaestor_actors.core.wire_message import NEWEST_PROTOCOL_VERSION, OLDEST_PROTOCOL_VERSION, rebuild_message
 
 PACKAGE_PREFIX = "quaestor_actors."
 
@@ -107,6 +108,8 @@ WIRE_CLASSES = {
     "SignalReply": ("actors.messages.signals:SignalReply", ""),
     "SignalRequest": ("actors.messages.signals:SignalRequest", ""),
     "SignalResult": ("core.member.signals:SignalResult", ""),
+    "SilenceRequest": ("actors.messages.silences:SilenceRequest", ""),
+    "SilenceView": ("core.alerts.silences:SilenceView", ""),
     "Standing": ("core.hosts.finding:ActorAvailability", "core.finding"),
     "StatusReply": ("actors.messages.status:StatusReply", "actors.status_messages"),
     "StatusRequest": ("actors.messages.status:StatusRequest", "actors.status_messages"),
@@ -133,6 +136,9 @@ _WIRE_NAMES_BY_V1_PATH = {
 }
 _CLASSES_NOT_IN_V1: frozenset[str | None] = frozenset(name for name, (_, module) in WIRE_CLASSES.items() if not module)
 """The wire names of the classes that protocol version 1 does not have."""
+
+_NEW_CLASSES_IN_OLD_MESSAGES = frozenset({"SilenceView"})
+"""The wire names of the classes that protocol version 2 lacks, and that are parts of messages that it has."""
 
 _V1_ENUMS_UNPICKLED_AS_STR = frozenset({f"{PACKAGE_PREFIX}core.live_entry:Standing"})
 """The import paths of enums that protocol version 1 sends, and whose values are now unpickled as strings."""
@@ -181,7 +187,9 @@ class _Pickler(pickle.Pickler):
 
     ones look the name up in `WIRE_CLASSES`. Likewise, a value of an enum that version 1 lacks is pickled as a call of
 
-    `posixpath.basename`, which gives version 1 a plain string, and newer receivers the enum value.
+    `posixpath.basename`, which gives version 1 a plain string, and newer receivers the enum value. An object of
+    `_NEW_CLASSES_IN_OLD_MESSAGES` is pickled as a call of `operator.itemgetter`, which takes any arguments. So an older
+    receiver gets something useless in a field that it ignores, and does not refuse the message.
     """
 
     def __init__(self, file: BytesIO, version: int) -> None:
@@ -190,7 +198,10 @@ class _Pickler(pickle.Pickler):
 
     def reducer_override(self, part: Any) -> Any:
         kind: type = type(part)
-        name = None if self._receiver_protocol_version > 1 else _find_wire_name(kind)
+        if (name := _find_wire_name(kind)) in _NEW_CLASSES_IN_OLD_MESSAGES:
+            _, (_, fields) = part.__reduce__()
+            return itemgetter, (name, fields)
+        name = None if self._receiver_protocol_version > 1 else name
         if name in _CLASSES_NOT_IN_V1 and isinstance(part, Enum):
             return basename, (f"{name}/{part.value}",)
         if name in _CLASSES_NOT_IN_V1 and self._receiver_protocol_version != UNKNOWN_VERSION:
@@ -208,6 +219,8 @@ class _Unpickler(pickle.Unpickler):
             return _resolve_class
         if (module, name) == ("posixpath", "basename"):
             return _resolve_enum_member
+        if (module, name) == ("operator", "itemgetter"):
+            return _rebuild_new_part
         place = f"{module}:{name}"
         if place in _V1_ENUMS_UNPICKLED_AS_STR:
             return str
@@ -226,6 +239,10 @@ def _resolve_class(name: str) -> Any:
     if known is None:
         raise pickle.UnpicklingError(f"no class travels as {name}")
     return pkgutil.resolve_name(PACKAGE_PREFIX + known[0])
+
+
+def _rebuild_new_part(name: str, fields: dict[str, object]) -> object:
+    return rebuild_message(_resolve_class(name), fields)
 
 
 def _resolve_enum_member(member_path: str) -> Enum:

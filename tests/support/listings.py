@@ -25,6 +25,7 @@ from quaestor_actors.cli.commands.health import HealthAnswer, build_health_listi
 from quaestor_actors.cli.commands.load import ServiceLoadRow, build_load_listing
 from quaestor_actors.cli.commands.notify import NotifyRow, build_notify_listing
 from quaestor_actors.cli.commands.version import build_version_listing
+from quaestor_actors.core.alerts.silences import SilenceView
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
@@ -46,6 +47,7 @@ from quaestor_actors.operations.views.registry import (
     RemainingLease,
     build_registry_listing,
 )
+from quaestor_actors.operations.views.silences import build_silence_listing
 from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, with_member_loads
 from quaestor_actors.operations.views.top import MachineLoadAndMemory, TopMeasurements, build_top_listing
 from quaestor_actors.operations.views.tree import build_tree_listing
@@ -419,6 +421,10 @@ SERVICE = ServiceExplanation(
 )
 
 
+SILENCES = (
+    SilenceView(agent="", host="a3", until=NOW + 7200, by="anna", comment="new disk", changed_at=NOW - 60),
+    SilenceView(agent="Worker", host="", until=NOW + 90, by="deploy-bot", changed_at=NOW - 30),
+)
 RECEIVERS = [
     NotifyRow(
         name="ops",
@@ -473,7 +479,8 @@ def listings() -> dict[str, OutputListing[Any]]:
             [HostEvent(host="", event=event) for event in EVENTS], cluster="demo", zone=UTC
         ),
         "doctor": build_doctor_listing(FINDINGS),
-        "notify": build_notify_listing(RECEIVERS),
+        "notify": build_notify_listing(RECEIVERS, SILENCES, NOW),
+        "silence": build_silence_listing("demo", SILENCES, NOW),
         "version": build_version_listing(),
         "hosts": build_hosts_listing(ON_HOSTS),
         "explain-service": build_service_explain_listing(SERVICE, zone=UTC),

@@ -42,6 +42,7 @@ from quaestor_actors.actors.messages.operator import (
 )
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 from quaestor_actors.actors.messages.signals import SignalReply
+from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply
@@ -305,12 +306,20 @@ class HostsActor(ProcessActor):
     def _handle_answer(self, answer: Any) -> None:
         number, _, name = answer.request_id.partition(" ")
         if isinstance(answer, StatusReply) and name in self._host_membership.hosts:
+            self._pass_on_silences(name, answer.tree)
             self._last_tree_views_by_host[name] = (answer.tree, self.env.wall_clock())
         if (pending := self._pending_requests.get(number)) is not None:
             self._pending_requests[number] = replace(
                 pending, host_answers=inquiry.add_answer(pending.host_answers, name, answer)
             )
             self._reply_to_finished_requests()
+
+    def _pass_on_silences(self, name: str, tree: TreeView) -> None:
+        """Tell the root of another host's silences, which it may have missed while it was away."""
+        before, _ = self._last_tree_views_by_host.get(name, (None, None))
+        if name != self._own_host and tree.silence_versions not in {(), before and before.silence_versions}:
+            request = SilenceRequest(request_id=_build_request_id(0, self._own_host), silences=tree.silence_versions)
+            self.send(self.parent, request)
 
     def _stop_waiting_for_host(self, name: str) -> None:
         for number, pending in self._pending_requests.items():

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
         LocationUpdateView,
         MemberView,
         RegistryView,
+        SilenceView,
     )
     from quaestor_actors.core.changes.plan import ChangePlan
     from quaestor_actors.core.changes.verdict import Canary, ChangeVerdict, ConfigurationChange
@@ -64,6 +65,8 @@ class TreeChanged:
     hosts: tuple[HostView, ...] = ()
     configuration: ConfigurationView | None = None
     """The new view of the configuration, or None if it is unchanged."""
+    silences: tuple[SilenceView, ...] | None = None
+    """All silences in force, or None if they are unchanged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from quaestor_actors.core.alerts.silences import SilenceView as SilenceView  # noqa: PLC0414 - one of the views
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import (
@@ -458,6 +459,15 @@ class TreeView(WireMessage):
     """The restart strategy among the cluster's agents, such as `one_for_one`, or empty if it is not known."""
     page_url: str | None = None
     """The address at which people open the web page, or None if `api.url` is not set."""
+    silences: tuple[SilenceView, ...] = ()
+    """The silences of the whole cluster that are in force, as far as this host knows."""
+    ended_silences: tuple[SilenceView, ...] = ()
+    """The silences that ended before an earlier version would have, which another host may still have."""
+
+    @property
+    def silence_versions(self) -> tuple[SilenceView, ...]:
+        """All that this host knows about silences, for `merge_silences`."""
+        return self.silences + self.ended_silences
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,7 +6,7 @@ import os
 import platform
 import select
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -15,11 +15,13 @@ from typing import TYPE_CHECKING
 import click
 
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
-from quaestor_actors.adapters.records import alert_file, runtime_directory
+from quaestor_actors.adapters.records import alert_file, runtime_directory, silence_file
 from quaestor_actors.cli.options import config_option, host_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
+from quaestor_actors.core.alerts.silences import SilenceView, list_silences_in_force
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import ClusterSpec, ReceiverSpec
+from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
@@ -27,6 +29,7 @@ from quaestor_actors.operations.queries.configuration import (
     read_with_launcher_environment,
 )
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.silences import build_silence_document, format_silence_lines
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 
 if TYPE_CHECKING:
@@ -115,7 +118,18 @@ def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: boo
     )
     known = alert_file.load_alerts(logs)
     trials = dict(_send_test_messages(spec)) if is_test else {}
-    return build_notify_listing([_build_row(receiver, known, trials.get(receiver.name)) for receiver in spec.notify])
+    rows = [_build_row(receiver, known, trials.get(receiver.name)) for receiver in spec.notify]
+    return build_notify_listing(rows, _read_silences(logs), time.time())
+
+
+def _read_silences(logs: Path) -> tuple[SilenceView, ...]:
+    """Return the silences in force. They are stored, so the cluster need not run."""
+    try:
+        return list_silences_in_force(silence_file.load_silences(logs), at=time.time())
+    except OSError as error:
+        raise OperationError(f"cannot read {logs / silence_file.SILENCE_FILE_NAME}: {error.strerror}") from error
+    except ValueError as error:
+        raise OperationError(f"{error}; remove it, and set the silences again") from error
 
 
 def _build_row(
@@ -152,7 +166,9 @@ def _send_test_messages(spec: ClusterSpec) -> Iterator[tuple[str, DeliveryOutcom
         yield name, sending.finish()
 
 
-def build_notify_listing(rows: list[NotifyRow]) -> OutputListing[NotifyRow]:
+def build_notify_listing(
+    rows: list[NotifyRow], silences: Sequence[SilenceView], now: float
+) -> OutputListing[NotifyRow]:
     """Return the listing of the receivers, in the order of the configuration."""
     document: NotifyCommandDocument = {
         "schemaVersion": SCHEMA_VERSION,
@@ -169,10 +185,12 @@ def build_notify_listing(rows: list[NotifyRow]) -> OutputListing[NotifyRow]:
             }
             for one in rows
         ],
+        "silences": list(map(build_silence_document, silences)),
     }
     return OutputListing(
         columns=_COLUMNS,
         rows=rows,
         document=document,
+        header_lines=tuple(format_silence_lines(silences, now)),
         remarks=() if rows else ("nobody hears of incidents; `notify` in clusterConfig names them: docs/alerts.md",),
     )

@@ -16,8 +16,10 @@ from quaestor_actors.actors.messages.view import (
     CoordinationView,
     LocationUpdateView,
     RegistryView,
+    SilenceView,
 )
 from quaestor_actors.core.changes.plan import ChangePlan, summarize_actions
+from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.states import ActorState, ClusterPhase, LocationEventState
 
@@ -108,6 +110,19 @@ class RootEventRecorder:
         """Record that an operator has drained this host, or has undone that."""
         after = "drained" if is_drained else "undrained"
         self._event_recorder.write([self._build_event(EventKind.HOST, host, before=None, after=after, reason=reason)])
+
+    def record_silences(self, silences: Iterable[SilenceView]) -> None:
+        """Record who has set or ended silences, beside the notifier's events about messages."""
+        for each in silences:
+            if each.until:
+                lasts = format_duration(round(each.until - self._event_recorder.now))
+                comment = f": {each.comment}" if each.comment else ""
+                after, reason = "silenced", f"{each.target} for {lasts}, by {each.by}{comment}"
+            else:
+                after, reason = "silence ended", f"{each.target}, by {each.by}"
+            self._event_recorder.write(
+                [self._build_event(EventKind.ACTOR, "notifier", before=None, after=after, reason=reason)]
+            )
 
     def record_location_changes(self, changed: Iterable[LocationUpdateView]) -> None:
         """Record which locations the balancer has begun or ceased to offer, and which it has ejected or restored."""

@@ -38,6 +38,7 @@ from quaestor_actors.actors.messages.operator import (
 from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
 from quaestor_actors.actors.messages.registry import RegistryStatusReported
 from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
+from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.status import StatusRequest, SubscribeToTree
 from quaestor_actors.actors.messages.supervision import ActorReady, ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
@@ -45,7 +46,7 @@ from quaestor_actors.adapters.records.counter_file import remove_counter_files
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobHistoriesReadFromEtcd, OneOffRunAnswersReceived
 from quaestor_actors.core.hosts.membership import ROOT_ADDRESS_CAPABILITY
-from quaestor_actors.daemon.root import host_drain, offer_inquiries, signal_requests
+from quaestor_actors.daemon.root import host_drain, offer_inquiries, signal_requests, silences
 from quaestor_actors.daemon.root import view as root_view
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import ChildActorPlanner
@@ -111,6 +112,8 @@ class RootSupervisor(ProcessActor):
             case DrainRequest():
                 self._set_has_unpublished_changes()
                 self.send(sender, self._host_drain.handle_request(message))
+            case SilenceRequest():
+                self.send(sender, self._silence_keeper.handle_request(message))
             case RunningCallsRequest():
                 self._host_drain.count_running_calls(message, sender)
             case RegistryRequest():
@@ -160,6 +163,8 @@ class RootSupervisor(ProcessActor):
                 self._signal_router.reply_to_finished_requests()
             case host_drain.DRAIN_FILES_WAKE_KEY:
                 self._host_drain.sync_files()
+            case silences.SILENCES_WAKE_KEY:
+                self._silence_keeper.update()
             case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
                 self._event_recorder.retry_pending_writes()
             case _ if not self._tree_subscribers.retry_sending_on_wakeup(key):
@@ -249,5 +254,6 @@ class RootSupervisor(ProcessActor):
         )
         self._tree_change_publisher = TreePublisher(self, children, view, followers, order, floating)
         self._host_drain = host_drain.HostDrainKeeper(self, start, plans, children, view.members, floating, events)
+        self._silence_keeper = silences.SilenceKeeper(self, start.log_directory, view, followers, events)
         self._is_initialized = True
         return plans

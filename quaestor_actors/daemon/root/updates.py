@@ -125,6 +125,7 @@ def _merge_changes(before: TreeChanged, after: TreeChanged) -> TreeChanged | Non
         locations=before.locations + after.locations,
         registry=after.registry or before.registry,
         configuration=after.configuration or before.configuration,
+        silences=before.silences if after.silences is None else after.silences,
         said=before.said + after.said,
         hosts=before.hosts + after.hosts,
     )

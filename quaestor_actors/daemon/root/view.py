@@ -20,6 +20,7 @@ from quaestor_actors.actors.messages.view import (
     CoordinationView,
     MemberView,
     RegistryView,
+    SilenceView,
     TreeView,
 )
 from quaestor_actors.adapters.machine.package_version import get_package_version
@@ -83,6 +84,8 @@ class TreeViewBuilder:
         """Why this host's etcd does not serve, according to its keeper."""
         self._balancer_address: str | None = None
         self._last_registry_report: RegistryView | None = None
+        self._silences: tuple[SilenceView, ...] = ()
+        self._ended_silences: tuple[SilenceView, ...] = ()
         self.configuration = configuration
         self.configuration_reload_count = 0
         """The number of configurations that the root has received since its start."""
@@ -116,6 +119,12 @@ class TreeViewBuilder:
         there = {member.member for member in message.members}
         known = (name for name in self.members if _get_supervisor_name(name) == message.agent)
         return tuple(name for name in known if name not in there)
+
+    def set_silences(self, versions: tuple[SilenceView, ...], *, at: float) -> TreeChanged | None:
+        """Store the latest versions of the silences; return a change if others are in force than before."""
+        before, self._silences = self._silences, tuple(each for each in versions if each.until > at)
+        self._ended_silences = tuple(each for each in versions if each.until <= at)
+        return None if before == self._silences else TreeChanged(silences=self._silences)
 
     def apply_balancer_report(self, message: BalancerChanged) -> TreeChanged:
         """Apply a report of a balancer; return the changes of its locations."""
@@ -355,6 +364,8 @@ class TreeViewBuilder:
             scaled=tuple(agent for agent, _ in self._child_actor_planner.spec.scaled),
             version=self._package_version,
             drain=self._child_actor_planner.drain,
+            silences=self._silences,
+            ended_silences=self._ended_silences,
             protocol=NEWEST_PROTOCOL_VERSION,
             coordination=coordination,
             change=self.configuration,

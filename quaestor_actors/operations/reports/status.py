@@ -19,6 +19,7 @@ from quaestor_actors.operations.queries.restart_due import (
     needs_restart_after_upgrade,
 )
 from quaestor_actors.operations.views.listing import OutputListing
+from quaestor_actors.operations.views.silences import build_silence_document, format_silence_lines
 from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, build_status_listing
 from quaestor_actors.transport.running_clusters import find_all_orphans
 
@@ -52,12 +53,14 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
             "groups": groups,
             "without_cluster": without_cluster,
             "restart_due": is_due,
+            "silences": list(map(build_silence_document, status.silences)),
         }
 
     return replace(
         listing,
         header_lines=(
             *listing.header_lines,
+            *format_silence_lines(status.silences, status.now),
             *describe_disk_errors(directory),
             *restart,
             *lines,

@@ -23,10 +23,12 @@ from quaestor_actors.actors.messages.view import (
     LoadView,
     MemberView,
     RegistryView,
+    SilenceView,
     TreeView,
     add_error_rates,
     describe_error_rate,
 )
+from quaestor_actors.core.alerts.silences import list_silences_in_force
 from quaestor_actors.core.diagnosis.remedies import suggest_etcd_remedy
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import (
@@ -65,6 +67,7 @@ from quaestor_actors.operations.views.listing import (
 )
 from quaestor_actors.operations.views.next_step import RECENT_FAILURE_WINDOW_S, describe_state_reason
 from quaestor_actors.operations.views.problems import MemberProblem, find_member_problems, sort_problems
+from quaestor_actors.operations.views.silences import collect_silence_versions
 from quaestor_actors.operations.views.text import (
     MISSING_VALUE_TEXT,
     format_optional_number,
@@ -137,6 +140,11 @@ class ClusterStatus:
     def output_heading(self) -> str:
         """The heading of the status output, with the cluster's name and any selectors."""
         return f"cluster {self.tree.cluster}" + (f", {', '.join(self.selectors)}" if self.selectors else "")
+
+    @property
+    def silences(self) -> tuple[SilenceView, ...]:
+        """The silences in force, by what all hosts know."""
+        return list_silences_in_force((*self.tree.silence_versions, *collect_silence_versions(self.hosts)), at=self.now)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import dataclasses
+import operator
 import pickle
 import pickletools
 import pkgutil
@@ -241,6 +242,20 @@ def test__message_to_version_1__names_classes_as_version_1_does(line: str) -> No
 def test__message__arrives_unchanged(kind: type[WireMessage], version: int) -> None:
     message = example(kind)
     assert wire.loads(wire.dumps(message, version)) == (message, wire_message.NEWEST_PROTOCOL_VERSION)
+
+
+@pytest.mark.parametrize("version", [wire.UNKNOWN_VERSION, 2])
+def test__status_with_silences__is_read_by_a_host_that_knows_none(
+    version: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    message = example(status_messages.StatusReply)
+    assert message.tree.silences
+    sent = wire.dumps(message, version)
+    # As version 2 does, it makes the call, and refuses a class that it does not know.
+    monkeypatch.setattr(wire, "_rebuild_new_part", operator.itemgetter)
+    monkeypatch.delitem(wire.WIRE_CLASSES, "SilenceView")
+    wire._resolve_class.cache_clear()
+    assert loaded(sent).tree.members == message.tree.members
 
 
 def test__message_to_version_1__lacks_the_parts_that_it_does_not_know() -> None:

@@ -13,6 +13,7 @@ from quaestor_actors.operations.views.documents.status import (
     OptionalHostNameField,
     SchemaVersionAndClusterFields,
     SchemaVersionField,
+    SilenceDocument,
     StateDurationFields,
 )
 from quaestor_actors.util.json_types import Json
@@ -366,6 +367,7 @@ class NotifyCommandDocument(SchemaVersionField):
     """The JSON output of `quaestor notify`."""
 
     receivers: Sequence[AlertReceiverDocument]
+    silences: Sequence[SilenceDocument]
 
 
 class VersionsDocument(SchemaVersionField):

@@ -237,6 +237,24 @@ class StatusAndTopSharedFields(SchemaVersionAndClusterFields):
     coordination: NotRequired[HostCoordinationDocument]
 
 
+class SilenceDocument(TypedDict):
+    """The JSON form of a silence. See `SilenceView`."""
+
+    target: str
+    agent: str
+    host: str
+    since: str
+    until: str
+    by: str
+    comment: str
+
+
+class SilenceCommandDocument(SchemaVersionAndClusterFields):
+    """The JSON output of `quaestor silence`."""
+
+    silences: Sequence[SilenceDocument]
+
+
 class SupervisionTreeDocument(StatusAndTopSharedFields):
     """The JSON output of `quaestor tree`, which holds the status that the cluster itself reports."""
 
@@ -273,6 +291,7 @@ class StatusCommandDocument(SupervisionTreeDocument):
     groups: Sequence[Mapping[str, object]]
     without_cluster: Sequence[OrphanedMemberDocument]
     restart_due: bool
+    silences: Sequence[SilenceDocument]
 
 
 class ResourceUsageFields(TypedDict):

@@ -1,0 +1,72 @@
+"""Pure functions that format the silences of a cluster as lines, a table and JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from quaestor_actors.core.alerts.silences import SilenceView, list_silences_in_force
+from quaestor_actors.core.duration import format_duration
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_clock_time, format_timestamp
+
+if TYPE_CHECKING:
+    from quaestor_actors.actors.messages.view import HostView
+    from quaestor_actors.operations.views.documents.status import SilenceCommandDocument, SilenceDocument
+
+
+def collect_silence_versions(hosts: Iterable[HostView]) -> list[SilenceView]:
+    """Return all versions of silences that the hosts had in their last answers."""
+    return [each for host in hosts if host.tree is not None for each in host.tree.silence_versions]
+
+
+def build_silence_documents(hosts: Iterable[HostView], now: float) -> list[SilenceDocument]:
+    """Return the silences in force as JSON data, given the views of the hosts."""
+    return list(map(build_silence_document, list_silences_in_force(collect_silence_versions(hosts), at=now)))
+
+
+def build_silence_document(silence: SilenceView) -> SilenceDocument:
+    """Return a silence as JSON data."""
+    return {
+        "target": silence.target,
+        "agent": silence.agent,
+        "host": silence.host,
+        "since": format_timestamp(silence.changed_at),
+        "until": format_timestamp(silence.until),
+        "by": silence.by,
+        "comment": silence.comment,
+    }
+
+
+def format_silence_lines(silences: Iterable[SilenceView], now: float) -> list[str]:
+    """Return a line for each silence, for the head of a table."""
+    return [
+        f"silenced: {each.target} for another {format_duration(each.until - now)}, by {each.by}"
+        + (f": {each.comment}" if each.comment else "")
+        for each in silences
+    ]
+
+
+def build_silence_listing(cluster: str, silences: Sequence[SilenceView], now: float) -> OutputListing[SilenceView]:
+    """Return the output of `quaestor silence`."""
+    document: SilenceCommandDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": cluster,
+        "silences": list(map(build_silence_document, silences)),
+    }
+    columns: tuple[Column[SilenceView], ...] = (
+        Column(title="SILENCED", text=lambda one: one.target),
+        Column(
+            title="UNTIL",
+            text=lambda one: format_clock_time(one.until),
+            format_tsv_cell=lambda one: format_timestamp(one.until),
+        ),
+        Column(
+            title="LEFT", text=lambda one: format_duration(one.until - now), min_detail_level=TableDetailLevel.SMALL
+        ),
+        Column(title="BY", text=lambda one: one.by, min_detail_level=TableDetailLevel.SMALL),
+        Column(title="COMMENT", text=lambda one: one.comment or MISSING_VALUE_TEXT, has_flexible_width=True),
+    )
+    return OutputListing(
+        columns=columns, rows=silences, document=document, remarks=() if silences else ("nothing is silenced",)
+    )
