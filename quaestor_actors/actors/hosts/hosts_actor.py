@@ -18,6 +18,7 @@ from quaestor_actors.actors import event_ring
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.hosts import record_replies
+from quaestor_actors.actors.hosts.output_searches import OutputSearches
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (
     ALL_HOSTS_WILDCARD,
@@ -105,6 +106,7 @@ class HostsActor(ProcessActor):
     """
 
     _event_recorder: EventRecorder
+    _output_searches: OutputSearches
     _own_host: str
     _runtime_directory: Path
     _log_directory: Path
@@ -169,6 +171,9 @@ class HostsActor(ProcessActor):
             self._reply_to_finished_requests()
 
     def _reply_with_events_or_output(self, request: EventsRequest | OutputRequest, reply_to: ActorAddress) -> None:
+        if isinstance(request, OutputRequest) and request.is_selection:
+            self._output_searches.start(request, reply_to)
+            return
         try:
             reply = bounded.read_with_timeout(
                 self._log_directory, record_replies.answer_events_or_output_request, self._log_directory, request
@@ -186,6 +191,7 @@ class HostsActor(ProcessActor):
         self._own_host = message.own_host
         self._runtime_directory, self._log_directory = message.directory, message.log_directory
         self._event_recorder = EventRecorder(self, message.log_directory / EVENT_LOG_FILE_NAME)
+        self._output_searches = OutputSearches(self, message.directory, message.log_directory)
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
         self._set_hosts(message.hosts)
         self.wake_at("poll", self.env.clock() + POLL_INTERVAL_S)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,12 +21,19 @@ from quaestor_actors.actors.messages.records import (
 )
 from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_lines_in_order
 from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition, TimedLine, find_log_paths
+from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output
+from quaestor_actors.adapters.output.search_process import SearchProcess
 from quaestor_actors.adapters.records import event_log
 from quaestor_actors.core.hosts import selector
+from quaestor_actors.core.member.log_pattern import LogPattern
+from quaestor_actors.core.member.newest_lines import NewestLines
 from quaestor_actors.core.secrets.log_masking import mask_lines
 from quaestor_actors.core.secrets.masking import prepare_masker
 
 MAX_REPLY_PAGE_BYTES = 262_144
+
+MAX_SELECTION_BYTES = 1 << 20
+"""The most that the reply to a search may hold."""
 
 TYPICAL_EVENT_BYTES = 256
 """The typical size of an event in bytes, which determines how many events fit into one reply."""
@@ -44,6 +52,53 @@ def answer_events_or_output_request(
     if isinstance(request, EventsRequest):
         return _build_events_reply(directory, request, page_bytes)
     return _build_output_reply(directory, request, page_bytes)
+
+
+def answer_selection_request(directory: Path, request: OutputRequest, secrets: frozenset[str]) -> OutputReply:
+    """Search the members' output as a request asks, and return the masked lines. This may take many seconds.
+
+    Raises:
+        QuaestorError: a file cannot be read, or the search has failed.
+    """
+    files = find_log_paths(directory)
+    chosen = selector.select_members(request.selectors, files)
+    clock_offset_s = _compute_clock_offset_s(request.asked_at)
+    wanted = OutputSelection(
+        count=request.match_count,
+        limit=request.limit,
+        max_bytes=min(request.max_bytes or MAX_REPLY_PAGE_BYTES, MAX_SELECTION_BYTES),
+        since=_shift_time(request.since, -clock_offset_s),
+        until=_shift_time(request.until, -clock_offset_s),
+        secrets=secrets | frozenset(request.secrets),
+        is_following=request.is_following,
+    )
+    found = NewestLines(limit=wanted.limit, max_bytes=wanted.max_bytes)
+    pattern = LogPattern(
+        text=request.pattern or "", ignores_case=request.ignores_case, is_fixed_string=request.is_fixed_string
+    )
+    with nullcontext() if request.pattern is None else SearchProcess(pattern) as process:
+        positions = collect_newest_output({member: files[member] for member in chosen.members}, wanted, process, found)
+    timed: dict[str, list[TimedLine]] = {member: [] for member in chosen.members}
+    for lines in found.list_lines():
+        at = _shift_time(lines.written_at, clock_offset_s)
+        timed[lines.member] += [(at, text) for text in lines.texts]
+    gaps: dict[str, list[tuple[str, float | None]]] = {member: [] for member in chosen.members}
+    for gap in found.list_gaps():
+        gaps[gap.member].append((gap.cause.value, _shift_time(gap.until, clock_offset_s)))
+    outputs = tuple(
+        MemberOutput(
+            member=member,
+            path=str(files[member]),
+            lines=tuple(text for _, text in timed[member]),
+            times=tuple(at for at, _ in timed[member]),
+            position=positions[member],
+            gaps=tuple(gaps[member]),
+        )
+        for member in chosen.members
+    )
+    return OutputReply(
+        request_id=request.request_id, outputs=outputs, unknown=chosen.unknown_selectors, is_selected=True
+    )
 
 
 def mask_output_secrets(reply: OutputReply, secrets: Iterable[str]) -> OutputReply:
@@ -108,7 +163,7 @@ def _read_member_output(
         lines=tuple(kept),
         position=follower.position,
         is_cut=kept != lines,
-        times=tuple(None if at is None else at + clock_offset_s for at, _ in timed[len(timed) - len(kept) :]),
+        times=tuple(_shift_time(at, clock_offset_s) for at, _ in timed[len(timed) - len(kept) :]),
     )
 
 
@@ -118,10 +173,14 @@ def _build_line_query(request: OutputRequest, end: int, max_bytes: int, clock_of
         count=max_bytes if request.count is None else min(request.count, max_bytes),
         end=end,
         max_bytes=max_bytes,
-        since=None if request.since is None else request.since - clock_offset_s,
-        until=None if request.until is None else request.until - clock_offset_s,
+        since=_shift_time(request.since, -clock_offset_s),
+        until=_shift_time(request.until, -clock_offset_s),
         includes_times=True,
     )
+
+
+def _shift_time(at: float | None, offset_s: int) -> float | None:
+    return None if at is None else at + offset_s
 
 
 def _compute_clock_offset_s(asked_at: float | None) -> int:

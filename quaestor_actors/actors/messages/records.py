@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.wire_message import WireMessage
@@ -70,6 +70,22 @@ class OutputRequest(WireMessage):
     """The time of the latest line to return, or None for no limit."""
     asked_at: float | None = None
     """The requester's wall clock time, to which the times in the reply are adjusted."""
+    is_selection: bool = False
+    """Whether the fields below apply. A host of 0.2.0 ignores them all, and sends its last lines."""
+    pattern: str | None = None
+    """What the lines must match, or None for all lines."""
+    ignores_case: bool = False
+    is_fixed_string: bool = False
+    match_count: int | None = None
+    """The maximum number of selected lines for each member. It replaces `count`."""
+    limit: int | None = None
+    """The maximum number of lines of all members together."""
+    max_bytes: int | None = None
+    """The size that the reply may have, or None for the usual one."""
+    is_following: bool = False
+    """Whether the requester continues from the positions, and so gets an unfinished line later."""
+    secrets: tuple[str, ...] = field(default=(), repr=False)
+    """The values that the requester masks. A pattern must not see them, although they may be no secrets here."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,6 +103,8 @@ class MemberOutput(WireMessage):
 
     The times are seconds since the epoch, by the requester's clock.
     """
+    gaps: tuple[tuple[str, float | None], ...] = ()
+    """The cause and the time of each `OutputGap` in a selection."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,3 +115,7 @@ class OutputReply(WireMessage):
     outputs: tuple[MemberOutput, ...]
     unknown: tuple[str, ...]
     """Selectors that match no member with output on this host."""
+    is_selected: bool = False
+    """Whether the host has applied the request's selection."""
+    refusal: str = ""
+    """Why the host has not searched, or an empty string."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 from quaestor_actors.adapters.output.line_times import LogLineTimes, load_line_times
-from quaestor_actors.adapters.output.rotation import build_rotated_path
+from quaestor_actors.adapters.output.rotation import build_rotated_path, read_file_size
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import paths
 
@@ -71,6 +71,19 @@ class _FileRange:
     times: LogLineTimes | None
 
 
+class LineBlock(NamedTuple):
+    """Consecutive lines that were written at the same time, the oldest first."""
+
+    written_at: float | None
+    lines: list[bytes]
+    may_be_cut_at_start: bool = False
+    is_cut_at_end: bool = False
+
+
+class RotatedAwayError(Exception):
+    """The remaining lines were deleted by a rotation while the log was being read."""
+
+
 def read_lines_in_order(path: Path, wanted: LogLineQuery) -> Iterator[TimedLines]:
     """Yield the wanted lines of a log, the oldest first.
 
@@ -82,6 +95,26 @@ def read_lines_in_order(path: Path, wanted: LogLineQuery) -> Iterator[TimedLines
             _read_chunks_with_write_times(path, _find_file_ranges(path, wanted, files), wanted.read_block_bytes),
             wanted.max_line_bytes,
         )
+
+
+def read_lines_newest_first(path: Path, wanted: LogLineQuery) -> Iterator[LineBlock]:
+    """Yield the wanted lines of a log in blocks, the newest block first.
+
+    Raises:
+        OperationError: a file cannot be read.
+        RotatedAwayError: the older lines are gone.
+    """
+    with ExitStack() as files:
+        rotated = read_inode(build_rotated_path(path, 1))
+        parts = _find_file_ranges(path, wanted, files)
+        yield from _split_backwards_into_lines(
+            _read_chunks_backwards(path, parts, rotated, wanted.read_block_bytes), wanted.max_line_bytes
+        )
+
+
+def read_total_size(path: Path) -> int:
+    """Return the size of a log with its rotated files, in bytes."""
+    return sum(map(read_file_size, _iter_log_and_rotated_files(path)))
 
 
 def read_inode(path: Path) -> int | None:
@@ -186,6 +219,20 @@ def _read_chunks_with_write_times(
                 yield from part.times.split_by_time(offset, data)
 
 
+def _read_chunks_backwards(
+    path: Path, parts: list[_FileRange], rotated: int | None, block_bytes: int
+) -> Iterator[tuple[float | None, bytes]]:
+    """Yield the pieces of `_read_chunks_with_write_times`, the newest first."""
+    for part in reversed(parts):
+        for end in range(part.end, part.start_offset, -block_bytes):
+            begin = max(part.start_offset, end - block_bytes)
+            blocks = _read_blocks(path, replace(part, start_offset=begin, end=end), rotated, block_bytes)
+            data = b"".join([block for _, block in blocks])
+            if len(data) < end - begin:
+                raise RotatedAwayError
+            yield from [(None, data)] if part.times is None else reversed(list(part.times.split_by_time(begin, data)))
+
+
 def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes: int) -> Iterator[tuple[int, bytes]]:
     """Yield the blocks of a log file range with their offsets, even if the log is rotated meanwhile.
 
@@ -199,8 +246,10 @@ def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes:
     with ExitStack() as opened:
         try:
             file.seek(offset)
-            while data := file.read(min(block_bytes, part.end - offset)):
-                if is_live and read_inode(build_rotated_path(path, 1)) != rotated:
+            while offset < part.end:
+                data = file.read(min(block_bytes, part.end - offset))
+                # During a rotation, the newest rotated file has no name for a moment.
+                if is_live and read_inode(build_rotated_path(path, 1)) not in {None, rotated}:
                     # The log was emptied, so this data may be newer.
                     is_live = False
                     if (moved := _find_rotated_copy(path, rotated)) is None:
@@ -208,6 +257,8 @@ def _read_blocks(path: Path, part: _FileRange, rotated: int | None, block_bytes:
                     file = opened.enter_context(moved.open("rb"))
                     file.seek(offset)
                     continue
+                if not data:
+                    return
                 yield offset, data
                 offset += len(data)
         except OSError as error:
@@ -245,6 +296,33 @@ def _split_into_lines(pieces: Iterable[tuple[float | None, bytes]], longest: int
             begun, length = [], 0
     if length:
         yield at, [b"".join(begun)]
+
+
+def _split_backwards_into_lines(pieces: Iterable[tuple[float | None, bytes]], longest: int) -> Iterator[LineBlock]:
+    """Split pieces of a log that come newest first. A line has the time of the piece that holds its end."""
+    line: bytes | None = None
+    line_at, is_cut = None, False
+    for at, piece in pieces:
+        if not piece:
+            continue
+        older, line_end, start = (piece if line is not None else piece.removesuffix(b"\n")).rpartition(b"\n")
+        if line is None:
+            line, line_at, is_cut = b"", at, not piece.endswith(b"\n")
+        line = start + line
+        while len(line) > longest:
+            yield LineBlock(line_at, [line[-longest:]], may_be_cut_at_start=True, is_cut_at_end=is_cut)
+            line, is_cut = line[:-longest], True
+        if line_end:
+            lines = older.split(b"\n")
+            if line_at == at:
+                yield LineBlock(at, [*lines[1:], line], is_cut_at_end=is_cut)
+            else:
+                yield LineBlock(line_at, [line], is_cut_at_end=is_cut)
+                if len(lines) > 1:
+                    yield LineBlock(at, lines[1:])
+            line, line_at, is_cut = lines[0], at, False
+    if line is not None:
+        yield LineBlock(line_at, [line], may_be_cut_at_start=True, is_cut_at_end=is_cut)
 
 
 def _iter_log_and_rotated_files(path: Path) -> Iterator[Path]:

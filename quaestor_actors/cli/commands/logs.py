@@ -6,22 +6,26 @@ import os
 import sys
 import time
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import click
 
 from quaestor_actors.cli.options import add_period_options, cluster_option
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.screen import ColourChoice, inspect_screen
+from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.output_of_hosts import (
     DEFAULT_LINE_COUNT,
     LINE_COUNT_WITHOUT_SELECTOR,
     AllHostsOutputReader,
-    OutputLines,
+    OutputFilter,
     choose_default_line_count,
     encode_json_lines,
+    select_matching_lines,
 )
 from quaestor_actors.operations.queries.records import (
     create_remote_log_fetcher_by_name,
@@ -35,6 +39,9 @@ from quaestor_actors.operations.views.text import (
     format_timestamp,
     sanitize_for_terminal,
 )
+
+if TYPE_CHECKING:
+    from quaestor_actors.adapters.output.search_process import SearchProcess
 
 _WRITE_BUFFER_BYTES = 65536
 """The number of bytes collected for one write. A write for each line would take most of the time."""
@@ -51,9 +58,21 @@ _WRITE_BUFFER_BYTES = 65536
     type=click.IntRange(min=0),
     metavar="N",
     help=f"Show only the last N lines of each member. Default: {DEFAULT_LINE_COUNT}, "
-    f"or {LINE_COUNT_WITHOUT_SELECTOR} without SELECTOR, or all with --since or --until.",
+    f"or {LINE_COUNT_WITHOUT_SELECTOR} without SELECTOR and --grep, or all with --since or --until.",
 )
 @click.option("--all", "is_all", is_flag=True, help="Show all stored lines.")
+@click.option(
+    "-g",
+    "--grep",
+    "pattern",
+    metavar="PATTERN",
+    help="Show only the lines that match this regular expression. -n then counts matching lines. "
+    "Without a match, the exit code is 1.",
+)
+@click.option("-i", "--ignore-case", "ignores_case", is_flag=True, help="With --grep: ignore the case of letters.")
+@click.option(
+    "-F", "--fixed-strings", "is_fixed_string", is_flag=True, help="With --grep: search for PATTERN as it stands."
+)
 @add_period_options
 @click.option(
     "-t",
@@ -73,7 +92,7 @@ _WRITE_BUFFER_BYTES = 65536
     help="With json, each line is an object with time, member and text.",
 )
 @cluster_option
-def logs(
+def logs(  # noqa: PLR0913 - one for each option
     selectors: tuple[str, ...],
     name: str | None,
     *,
@@ -81,6 +100,9 @@ def logs(
     is_followed: bool,
     count: int | None,
     is_all: bool,
+    pattern: str | None,
+    ignores_case: bool,
+    is_fixed_string: bool,
     has_times: bool | None,
     form: str,
 ) -> None:
@@ -92,29 +114,60 @@ def logs(
     Lines of several members are sorted by time, and start with the member's name. Members write their log files
     directly, and quaestor checks the files every second. So a line gets the time of the last write in the same second.
 
-    Example: quaestor logs Worker/2 --since 03:15
+    Example: quaestor logs Worker --since 03:15 --grep 'timeout|refused'
     """
+    if pattern is None and (ignores_case or is_fixed_string):
+        raise click.UsageError(f"{'--ignore-case' if ignores_case else '--fixed-strings'} needs --grep PATTERN")
+    process, line_filter = None, None
+    if pattern is not None:
+        process = _start_search(pattern, ignores_case=ignores_case, is_fixed_string=is_fixed_string)
+        line_filter = OutputFilter(process=process, is_count_implicit=count is None, is_following=is_followed)
     if is_all:
         count = None
     elif count is None:
-        count = choose_default_line_count(selectors, period)
-    directory = find_log_directory(name)
-    if name is None and (choice := explain_default_cluster_choice(directory)):
-        emit_remark(choice)
-    try:
-        output = AllHostsOutputReader(
-            directory, create_remote_log_fetcher_by_name(directory.name), selectors, count=count, period=period
-        )
-    except NotRunningError as error:
-        emit_remark(f"this is the output of this host alone ({error})")
-        output = AllHostsOutputReader(directory, RemoteLogFetcher(), selectors, count=count, period=period)
+        count = choose_default_line_count(selectors, period, is_search=pattern is not None)
+    output = _open_output(name, selectors, count, period, line_filter)
     writer = LogLineWriter(output.members, is_json=form == "json", has_times=has_times)
-    writer.write(output.read_newest_lines(has_times=writer.needs_line_timestamps, is_following=is_followed))
+    found = output.read_newest_lines(has_times=writer.needs_line_timestamps, is_following=is_followed)
+    writer.write(found)
     while is_followed:
         if not output.members_with_unread_lines:
             time.sleep(output.new_lines_poll_interval_s)
         for lines in output.read_new_lines():
-            writer.write([lines])
+            writer.write(select_matching_lines(process, [lines]))
+    if pattern is not None and not found:
+        raise click.exceptions.Exit(ExitCode.FAILED)
+
+
+def _start_search(text: str, *, ignores_case: bool, is_fixed_string: bool) -> SearchProcess:
+    """Start a search process that ends with the command."""
+    from quaestor_actors.adapters.output.search_process import SearchProcess
+    from quaestor_actors.core.member.log_pattern import InvalidPatternError, LogPattern
+
+    pattern = LogPattern(text=text, ignores_case=ignores_case, is_fixed_string=is_fixed_string)
+    process = click.get_current_context().with_resource(SearchProcess(pattern))
+    try:
+        process.check_pattern()
+    except InvalidPatternError as error:
+        raise click.BadParameter(str(error), param_hint="'--grep'") from error
+    return process
+
+
+def _open_output(
+    name: str | None, selectors: tuple[str, ...], count: int | None, period: Period, line_filter: OutputFilter | None
+) -> AllHostsOutputReader:
+    directory = find_log_directory(name)
+    if name is None and (choice := explain_default_cluster_choice(directory)):
+        emit_remark(choice)
+
+    def open_with(records: RemoteLogFetcher) -> AllHostsOutputReader:
+        return AllHostsOutputReader(directory, records, selectors, count=count, period=period, line_filter=line_filter)
+
+    try:
+        return open_with(create_remote_log_fetcher_by_name(directory.name))
+    except NotRunningError as error:
+        emit_remark(f"this is the output of this host alone ({error})")
+        return open_with(RemoteLogFetcher())
 
 
 class LogLineWriter:

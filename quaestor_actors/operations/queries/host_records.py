@@ -13,6 +13,8 @@ from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import EventsReply, OutputReply
     from quaestor_actors.adapters.output.member_output import OutputPosition
+    from quaestor_actors.adapters.output.newest_output import OutputSelection
+    from quaestor_actors.core.member.log_pattern import LogPattern
 
 
 class RemoteLogFetcher:
@@ -76,6 +78,19 @@ class RemoteLogFetcher:
             count: the greatest number of lines of each member, or None for as many as its host sends.
             period: the time range of the lines. A host of an earlier version sends its last lines, without times.
             positions: by host and member; of these members only the lines after the position.
+
+        Raises:
+            NotRunningError: this host's root has ended, or does not answer.
+        """
+        return {}
+
+    def fetch_selected_output(
+        self,
+        selectors: Mapping[str, tuple[str, ...]],  # noqa: ARG002 - there is no other host
+        wanted: OutputSelection,  # noqa: ARG002 - likewise
+        pattern: LogPattern | None,  # noqa: ARG002 - likewise
+    ) -> dict[str, OutputReply]:
+        """Have the other hosts select lines, and return them by host. A host of 0.2.0 sends its last lines instead.
 
         Raises:
             NotRunningError: this host's root has ended, or does not answer.

@@ -7,7 +7,7 @@ import json
 import resource
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
@@ -15,8 +15,12 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.output.log_parts import MAX_LINE_BYTES, LogLineQuery, read_lines_in_order
 from quaestor_actors.adapters.output.member_output import MAX_READ_BYTES, LogTailReader, OutputPosition, find_log_paths
+from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output
 from quaestor_actors.core.hosts.near_names import format_name_list, suggest_names
 from quaestor_actors.core.hosts.selector import append_host_to_member_name, select_members, split_selector
+from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, OutputLines
+from quaestor_actors.core.secrets.log_masking import mask_lines
+from quaestor_actors.core.secrets.masking import prepare_masker
 from quaestor_actors.errors import ConflictError, NotRunningError
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
@@ -26,10 +30,12 @@ from quaestor_actors.operations.queries.records import (
     is_cluster_running,
 )
 from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.operations.views.output_gaps import describe_gaps
 from quaestor_actors.operations.views.text import format_timestamp
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import MemberOutput, OutputReply
+    from quaestor_actors.adapters.output.search_process import SearchProcess
     from quaestor_actors.operations.views.documents.listings import LogLineMetadataFields
 
 DEFAULT_LINE_COUNT = 100
@@ -40,23 +46,30 @@ _MIN_READ_BUFFER_BYTES_PER_LOG, _MAX_READ_BUFFER_BYTES_PER_LOG, _READ_BUFFER_BYT
 _ALL_MEMBERS = ("*",)
 _START_OF_LOG_POSITION = OutputPosition(offset=0, rotated=None)
 """The position at the start of a log, used for a member for which there is no position to resume from."""
+MAX_SELECTED_BYTES = 16 << 20
+"""The memory that the lines of a search, or those within a limit, may take."""
 
 
-@dataclass(frozen=True, slots=True)
-class OutputLines:
-    """Lines that a member has written at the same time."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OutputFilter:
+    """What narrows the first lines of all members, beside their number and their time range."""
 
-    member: str
-    written_at: float | None
-    """The time at which the lines were written, in seconds since the epoch, or None if unknown."""
-    texts: Sequence[bytes]
+    process: SearchProcess | None = None
+    """The process with the pattern that lines must match, or None for all lines."""
+    limit: int | None = None
+    """The greatest number of lines of all members together, or None for any number."""
+    secrets: frozenset[str] = field(default=frozenset(), repr=False)
+    """The values that are masked before a line is searched."""
+    is_count_implicit: bool = False
+    """Whether the user has not chosen the number of lines, and so must be told if it ends a search."""
+    is_following: bool = False
 
 
-def choose_default_line_count(selectors: Sequence[str], period: Period) -> int | None:
+def choose_default_line_count(selectors: Sequence[str], period: Period, *, is_search: bool = False) -> int | None:
     """Return the default number of log lines to show for each member, or None for all lines."""
     if period:
         return None
-    return DEFAULT_LINE_COUNT if selectors else LINE_COUNT_WITHOUT_SELECTOR
+    return DEFAULT_LINE_COUNT if selectors or is_search else LINE_COUNT_WITHOUT_SELECTOR
 
 
 class AllHostsOutputReader:
@@ -72,6 +85,7 @@ class AllHostsOutputReader:
         period: Period = UNLIMITED_PERIOD,
         positions: Mapping[str, OutputPosition] | None = None,
         optional_selectors: Collection[str] = (),
+        line_filter: OutputFilter | None = None,
     ) -> None:
         """Find the log files of the selected local members, and fetch the output of those on other hosts.
 
@@ -84,6 +98,7 @@ class AllHostsOutputReader:
             period: the time range of the lines.
             positions: what `collect_read_positions_by_member` returned to another reader, which this one replaces.
             optional_selectors: the selectors that need not name a member.
+            line_filter: what narrows the lines of `read_newest_lines`, or None for nothing.
 
         Raises:
             ConflictError: a selector names no member that has ever written anything.
@@ -102,10 +117,19 @@ class AllHostsOutputReader:
             member, host = split_selector(name, records.host_names)
             known.get(host or records.own_host, {})[member] = position
         by_host = records.split_selectors_by_host(selected)
-        replies = records.fetch_output(by_host, count=count, period=period, positions=known)
+        self._filter = line_filter
+        if line_filter is None:
+            replies = records.fetch_output(by_host, count=count, period=period, positions=known)
+        else:
+            pattern = None if line_filter.process is None else line_filter.process.pattern
+            replies = records.fetch_selected_output(by_host, self._build_selection(line_filter), pattern)
+        self._hosts_that_have_selected = {host for host, reply in replies.items() if reply.is_selected}
         self.local_files = _find_local_files(logs, records, selected, replies, optional_selectors)
         """The log files of the selected members on this host, by member name."""
         records.warn_about_unresponsive_hosts(by_host, replies)
+        for host, reply in replies.items():
+            if reply.refusal:
+                emit_remark(f"left out: {host}: {reply.refusal}")
         self._remote_outputs = {host: _index_outputs_by_member(host, reply) for host, reply in replies.items()}
         self.remote_log_read_positions = {
             host: {output.member: output.position for output in outputs.values()}
@@ -136,9 +160,11 @@ class AllHostsOutputReader:
             is_following: whether `read_new_lines` shall continue after these lines.
             max_line_bytes: in bytes; a longer one is returned in parts.
         """
+        at_once = min(max_line_bytes, MAX_READ_BYTES)
+        if self._filter is not None:
+            return self._read_filtered_lines(self._filter, at_once)
         if is_following:
             known = self._resume_positions
-            at_once = min(max_line_bytes, MAX_READ_BYTES)
             self._tail_readers_by_member = {
                 member: LogTailReader(
                     path, None if known is None else known.get(member, _START_OF_LOG_POSITION), max_read_bytes=at_once
@@ -178,6 +204,41 @@ class AllHostsOutputReader:
             ]
         _increase_open_file_limit(len(self.local_files))
         return merge_by_time(found)
+
+    def _build_selection(self, line_filter: OutputFilter) -> OutputSelection:
+        return OutputSelection(
+            count=self._max_lines_per_member,
+            limit=line_filter.limit,
+            max_bytes=MAX_SELECTED_BYTES,
+            since=self._time_range.since,
+            until=self._time_range.until,
+            secrets=line_filter.secrets,
+            is_following=line_filter.is_following,
+            is_watched=is_cluster_running(self._cluster_name),
+        )
+
+    def _read_filtered_lines(self, line_filter: OutputFilter, max_read_bytes: int) -> list[OutputLines]:
+        wanted = self._build_selection(line_filter)
+        found = NewestLines(limit=wanted.limit, max_bytes=wanted.max_bytes)
+        for host, outputs in self._remote_outputs.items():
+            for member, output in outputs.items():
+                lines = extract_remote_lines(member, replace(output, is_cut=False), self._time_range)
+                gaps = [OutputGap(member, GapCause(cause), until) for cause, until in output.gaps]
+                if host not in self._hosts_that_have_selected:
+                    lines, gaps = _select_for_old_host(member, lines, wanted, line_filter.process, is_cut=output.is_cut)
+                for each in reversed(lines):
+                    found.add(each)
+                for gap in gaps:
+                    found.add(gap)
+        positions = collect_newest_output(self.local_files, wanted, line_filter.process, found)
+        self._tail_readers_by_member = {
+            member: LogTailReader(path, positions[member], max_read_bytes=max_read_bytes)
+            for member, path in self.local_files.items()
+        }
+        is_count_told = line_filter.is_count_implicit and wanted.count is not None
+        for remark in describe_gaps(gap for gap in found.list_gaps() if is_count_told or gap.cause != GapCause.COUNT):
+            emit_remark(remark)
+        return found.list_lines()
 
     def read_new_lines(self) -> Iterator[OutputLines]:
         """Yield the lines that were not returned yet."""
@@ -241,6 +302,42 @@ def fetch_output_after(
     """
     selectors = {host: tuple(members) for host, members in positions.items() if members}
     return records.fetch_output(selectors, positions=positions)
+
+
+def select_matching_lines(process: SearchProcess | None, found: Iterable[OutputLines]) -> Iterable[OutputLines]:
+    """Return the new lines that match the pattern of a search, or all of them if there is none.
+
+    Raises:
+        OperationError: the process has failed.
+    """
+    if process is None:
+        return found
+    matching, gaps = process.select_matching_lines(list(found))
+    for remark in describe_gaps(gaps):
+        emit_remark(remark)
+    return matching
+
+
+def _select_for_old_host(
+    member: str, lines: list[OutputLines], wanted: OutputSelection, process: SearchProcess | None, *, is_cut: bool
+) -> tuple[list[OutputLines], list[OutputGap]]:
+    """Return the wanted ones among a member's last lines, which a host of 0.2.0 has sent unsearched and unmasked."""
+    gaps = [OutputGap(member, GapCause.OLD_HOST, lines[0].written_at if lines else None)] if is_cut else []
+    if process is None:
+        return lines, gaps
+    masker = prepare_masker(wanted.secrets)
+    masked = [
+        replace(each, texts=mask_lines(masker, each.texts, may_be_cut_at_start=True, may_be_cut_at_end=True))
+        for each in lines
+    ]
+    matching, unsearched = process.select_matching_lines(masked)
+    newest = NewestLines(limit=wanted.count, max_bytes=wanted.max_bytes)
+    for each in reversed(matching):
+        newest.add(each)
+    kept = newest.list_lines()
+    if sum(len(each.texts) for each in kept) == wanted.count:
+        gaps = [OutputGap(member, GapCause.COUNT, each.written_at) for each in kept[:1]]
+    return kept, [*unsearched, *gaps]
 
 
 def _increase_open_file_limit(members: int) -> None:

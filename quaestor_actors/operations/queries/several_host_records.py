@@ -8,13 +8,19 @@ from pathlib import Path
 from typing import Any
 
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
+from quaestor_actors.adapters.output.log_search import KILL_DELAY_S
 from quaestor_actors.adapters.output.member_output import OutputPosition
+from quaestor_actors.adapters.output.newest_output import OutputSelection
 from quaestor_actors.core.hosts.selector import split_selector
+from quaestor_actors.core.member.log_pattern import LogPattern
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.hosts import explain_unreachable_host, send_requests_to_hosts
 from quaestor_actors.operations.remarks import emit_remark
+
+_MAX_BYTES_OF_ALL_REPLIES = 3 << 20
+"""The size of the lines that all other hosts may send together. Their replies reach a command in one frame."""
 
 
 class RemoteEventAndOutputReader(RemoteLogFetcher):
@@ -99,11 +105,44 @@ class RemoteEventAndOutputReader(RemoteLogFetcher):
             if isinstance(reply, OutputReply)
         }
 
-    def _send_requests_to_other_hosts(self, requests: Mapping[str, Any]) -> dict[str, Any]:
+    def fetch_selected_output(
+        self, selectors: Mapping[str, tuple[str, ...]], wanted: OutputSelection, pattern: LogPattern | None
+    ) -> dict[str, OutputReply]:
+        """Ask the other hosts to select lines of their members, and return the replies by host."""
+        requests = {
+            host: OutputRequest(
+                request_id="",
+                selectors=names,
+                count=wanted.lines_per_member if pattern is None else None,
+                since=wanted.since,
+                until=wanted.until,
+                asked_at=time.time(),
+                is_selection=True,
+                pattern=None if pattern is None else pattern.text,
+                ignores_case=pattern is not None and pattern.ignores_case,
+                is_fixed_string=pattern is not None and pattern.is_fixed_string,
+                match_count=wanted.count,
+                limit=wanted.limit,
+                max_bytes=_MAX_BYTES_OF_ALL_REPLIES // len(selectors),
+                is_following=wanted.is_following,
+                secrets=() if pattern is None else tuple(wanted.secrets),
+            )
+            for host, names in selectors.items()
+        }
+        timeout_s = KILL_DELAY_S if pattern is None else wanted.time_limit_s + 2 * KILL_DELAY_S
+        return {
+            host: reply
+            for host, reply in self._send_requests_to_other_hosts(requests, timeout_s).items()
+            if isinstance(reply, OutputReply)
+        }
+
+    def _send_requests_to_other_hosts(
+        self, requests: Mapping[str, Any], timeout_s: float | None = None
+    ) -> dict[str, Any]:
         others = {host: request for host, request in requests.items() if host != self.own_host}
         if not others:
             return {}
-        hosts, answers = send_requests_to_hosts(self._runtime_directory, others)
+        hosts, answers = send_requests_to_hosts(self._runtime_directory, others, others_timeout_s=timeout_s)
         for name in sorted(hosts.keys() - self._hosts.keys()):
             emit_remark(f"left out: {name}, which is new; start this command again to follow it, too")
         self._hosts |= hosts

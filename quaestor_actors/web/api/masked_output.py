@@ -10,9 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.adapters.records import kept_secrets
+from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.core.secrets.log_masking import mask_lines
 from quaestor_actors.core.secrets.masking import prepare_masker
-from quaestor_actors.operations.queries.output_of_hosts import OutputLines
 
 
 class OutputMasker:
@@ -34,9 +34,13 @@ class OutputMasker:
         self._is_streaming = is_following
         self._members_with_complete_last_line: set[str] = set()
 
+    def read_secrets(self) -> frozenset[str]:
+        """Return the values that are masked at the moment."""
+        return kept_secrets.read_secret_values(self._runtime_directory)
+
     def mask_secrets_in_lines(self, found: Iterable[OutputLines]) -> Iterator[OutputLines]:
         """Yield the lines with the currently stored secrets masked."""
-        secrets = kept_secrets.read_secret_values(self._runtime_directory)
+        secrets = self.read_secrets()
         if not secrets:
             yield from found
             return

@@ -52,12 +52,16 @@ class ParameterValues(TypedDict, total=False):
     canary: str
     count: int
     digest: str
+    fixed_strings: bool
     follow: bool
     force: bool
+    grep: str | None
     group: str | None
     health: bool
     host: str
     hosts: tuple[str, ...]
+    ignore_case: bool
+    limit: int | None
     lines: int | None
     number: int | None
     rollback: bool

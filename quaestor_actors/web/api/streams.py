@@ -11,16 +11,20 @@ from base64 import b64decode, b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from contextvars import copy_context
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from starlette.concurrency import iterate_in_threadpool, run_in_threadpool
 from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect
 from starlette.responses import Response, StreamingResponse
 
 from quaestor_actors.adapters.output.changed_files import FileChangeDispatcher, FileChangeSubscription
 from quaestor_actors.adapters.output.member_output import OutputPosition
+from quaestor_actors.adapters.output.search_process import SearchProcess, TooManySearchesError
+from quaestor_actors.core.member.log_pattern import MAX_PATTERN_CHARS, InvalidPatternError, LogPattern
+from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.periods import Period, build_period, parse_time_argument
 from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_DISPLAY_LIMIT, AllHostsEventReader
@@ -28,9 +32,10 @@ from quaestor_actors.operations.queries.output_of_hosts import (
     DEFAULT_LINE_COUNT,
     LINE_COUNT_WITHOUT_SELECTOR,
     AllHostsOutputReader,
-    OutputLines,
+    OutputFilter,
     choose_default_line_count,
     encode_json_lines,
+    select_matching_lines,
 )
 from quaestor_actors.operations.queries.records import POLL_INTERVAL_S, create_remote_log_fetcher, require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
@@ -53,6 +58,7 @@ from quaestor_actors.web.api.operations import (
     StreamResult,
     StreamResumePoint,
     parse_boolean,
+    parse_text,
 )
 from quaestor_actors.web.api.received_events import ReceivedEventTracker, parse_received_events
 from quaestor_actors.web.api.rights import limit_log_selectors_to_token
@@ -202,10 +208,46 @@ def handle_logs(api_request: ApiRequest) -> StreamResult:
     """Stream the output of members: the last lines, and with `follow` also the new ones."""
     period, count = _parse_period(api_request), api_request.values["lines"]
     selectors = limit_log_selectors_to_token(api_request)
-    if count is None:
-        count = choose_default_line_count(selectors, period)
+    pattern = _parse_pattern(api_request)
+    if count is None and api_request.values["limit"] is None:
+        count = choose_default_line_count(selectors, period, is_search=pattern is not None)
     known = _parse_resume_point(api_request, _decode_output_positions) if api_request.values["follow"] else None
-    return StreamResult(_stream_output(api_request, selectors, period, count, known))
+    stream = partial(_stream_output, api_request, selectors, period, count, known)
+    return StreamResult(stream(None) if pattern is None else _stream_search(pattern, stream))
+
+
+def _parse_pattern(api_request: ApiRequest) -> LogPattern | None:
+    values = api_request.values
+    if values["grep"] is None:
+        return None
+    return LogPattern(text=values["grep"], ignores_case=values["ignore_case"], is_fixed_string=values["fixed_strings"])
+
+
+async def _stream_search(
+    pattern: LogPattern, stream: Callable[[SearchProcess], AsyncGenerator[StreamChunk, None]]
+) -> AsyncGenerator[StreamChunk, None]:
+    """Yield the chunks of a stream that has a search process for as long as it lasts."""
+    try:
+        with SearchProcess(pattern) as process:
+            await run_in_threadpool(process.check_pattern)
+            async with aclosing(stream(process)) as chunks:
+                async for chunk in chunks:
+                    yield chunk
+    except InvalidPatternError as error:
+        raise HTTPException(400, f"grep: {error}") from error
+    except TooManySearchesError as error:
+        raise HTTPException(503, str(error)) from error
+
+
+async def _run_while_connected(api_request: ApiRequest, function: Callable[[], T]) -> T:
+    """Run a function on a thread, but stop waiting for it if the client leaves, so that its search is ended."""
+    call = asyncio.create_task(run_in_threadpool(function))
+    while not (await asyncio.wait([call], timeout=POLL_INTERVAL_S))[0]:
+        if await api_request.is_disconnected():
+            # Nobody is left to be told that the call has failed.
+            call.add_done_callback(asyncio.Task.exception)
+            raise ClientDisconnect
+    return call.result()
 
 
 async def _stream_output(
@@ -214,8 +256,25 @@ async def _stream_output(
     period: Period,
     count: int | None,
     known: Mapping[str, OutputPosition] | None,
+    process: SearchProcess | None,
 ) -> AsyncGenerator[StreamChunk, None]:
-    is_following = api_request.values["follow"]
+    is_following, limit = api_request.values["follow"], api_request.values["limit"]
+    mask = OutputMasker(api_request.directory, max_line_bytes=MAX_LINE_BYTES, is_following=is_following)
+    line_filter = None
+    # A client that has reconnected gets all that it has missed.
+    if known is None and (process is not None or limit is not None):
+        line_filter = OutputFilter(
+            process=process,
+            limit=limit,
+            secrets=mask.read_secrets(),
+            is_count_implicit=api_request.values["lines"] is None,
+            is_following=is_following,
+        )
+
+    def encode_new_lines(found: list[OutputLines]) -> str:
+        with collect_remarks() as remarks:
+            lines = "".join(_encode_output_chunks(select_matching_lines(process, mask.mask_secrets_in_lines(found))))
+        return _encode_remarks_as_json_lines(remarks) + lines
 
     def read_newest_output() -> tuple[AllHostsOutputReader, Iterable[OutputLines], list[str]]:
         records = create_remote_log_fetcher(api_request.directory)
@@ -228,26 +287,27 @@ async def _stream_output(
                 period=period,
                 positions=known,
                 optional_selectors={*selectors} - {*api_request.selectors},
+                line_filter=line_filter,
             )
             found = output.read_newest_lines(has_times=True, is_following=is_following, max_line_bytes=MAX_LINE_BYTES)
-            return output, found, remarks
+            found = mask.mask_secrets_in_lines(found)
+            return output, found if known is None else select_matching_lines(process, found), remarks
 
     log_directory = await run_in_threadpool(require_log_directory, api_request.directory)
-    output, found, remarks = await run_in_threadpool(read_newest_output)
-    mask = OutputMasker(api_request.directory, max_line_bytes=MAX_LINE_BYTES, is_following=is_following)
+    output, found, remarks = await _run_while_connected(api_request, read_newest_output)
     yield _encode_remarks_as_json_lines(remarks)
-    async for text in iterate_in_threadpool(_encode_output_chunks(mask.mask_secrets_in_lines(found))):
+    async for text in iterate_in_threadpool(_encode_output_chunks(found)):
         yield text
     if not is_following:
         return
     yield StreamResumePoint(_encode_output_positions(output.collect_read_positions_by_member()))
     files = FileChangeSubscription(_get_file_change_dispatcher(), output.local_files.values())
     try:
-        async for text in _stream_new_output(
-            output, files, _get_shared_remote_log_poller(api_request.directory), mask, log_directory
+        async for added in _stream_new_output(
+            output, files, _get_shared_remote_log_poller(api_request.directory), encode_new_lines, log_directory
         ):
-            yield text
-            if text:
+            yield added or ""
+            if added is not None:
                 yield StreamResumePoint(_encode_output_positions(output.collect_read_positions_by_member()))
     finally:
         files.close()
@@ -257,9 +317,10 @@ async def _stream_new_output(
     output: AllHostsOutputReader,
     files: FileChangeSubscription,
     others: RemoteOutputPoller,
-    mask: OutputMasker,
+    encode: Callable[[list[OutputLines]], str],
     log_directory: Path,
-) -> AsyncIterator[str]:
+) -> AsyncIterator[str | None]:
+    """Yield the JSON of new lines, which is empty if none of them matches; or None if there are no new lines."""
     members = {path: member for member, path in output.local_files.items()}
     answer: asyncio.Task[Any] | None = None
     try:
@@ -279,12 +340,8 @@ async def _stream_new_output(
                     found += output.extract_lines_from_replies(answer.result())
                     answer = None
             # Masking many lines would hold up all other clients.
-            lines = (
-                await run_in_threadpool("".join, _encode_output_chunks(mask.mask_secrets_in_lines(found)))
-                if found
-                else ""
-            )
-            yield _encode_remarks_as_json_lines(remarks) + lines
+            lines = await run_in_threadpool(encode, found) if found else ""
+            yield _encode_remarks_as_json_lines(remarks) + lines if found or remarks else None
             await asyncio.sleep(0.0 if output.members_with_unread_lines else MIN_FILE_READ_INTERVAL_S)
     finally:
         if answer is not None:
@@ -489,9 +546,37 @@ OPERATIONS = (
             ApiParameter(
                 name="lines",
                 description=f"Send only this many of each member's last lines. Default: {DEFAULT_LINE_COUNT}, or "
-                f"{LINE_COUNT_WITHOUT_SELECTOR} without `select`, or all with `since` or `until`.",
+                f"{LINE_COUNT_WITHOUT_SELECTOR} without `select` and `grep`, or all with `since`, `until` or `limit`.",
                 schema={"type": "integer", "minimum": 0},
                 parse=_parse_line_count,
+            ),
+            ApiParameter(
+                name="limit",
+                description="Send only this many of the newest lines of all members together. "
+                "With `follow`, it limits only the first lines.",
+                schema={"type": "integer", "minimum": 0},
+                parse=_parse_line_count,
+            ),
+            ApiParameter(
+                name="grep",
+                description="Send only the lines that match this regular expression, in Python's syntax. "
+                "`lines` and `limit` then count matching lines.",
+                schema={"type": "string", "maxLength": MAX_PATTERN_CHARS},
+                parse=parse_text,
+            ),
+            ApiParameter(
+                name="ignore_case",
+                description="With `grep`: ignore the case of letters.",
+                schema={"type": "boolean"},
+                parse=parse_boolean,
+                default=False,
+            ),
+            ApiParameter(
+                name="fixed_strings",
+                description="With `grep`: search for its text as it stands.",
+                schema={"type": "boolean"},
+                parse=parse_boolean,
+                default=False,
             ),
             *_TIME_PARAMETERS,
         ),

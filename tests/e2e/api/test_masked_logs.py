@@ -92,6 +92,35 @@ def test__stream_that_resumes_within_a_secret__masks_its_rest(api: ApiClient, lo
         assert next(documents)["text"] == "***."
 
 
+@pytest.mark.parametrize(("pattern", "expected"), [(r"key=(c|\*{4})", []), (r"key=(x|\*{3})", ["key=***"])])
+def test__search__sees_only_the_masked_text(api: ApiClient, log: Path, pattern: str, expected: list[str]) -> None:
+    append(log, f"key={FIRST}\n")
+    # A remark has no text.
+    assert list(filter(None, texts(ApiClient(api.port, "web-team"), f"grep={quote(pattern)}&lines=1"))) == expected
+
+
+def test__search_of_a_stream__sees_only_the_masked_text_also_after_a_reconnect(api: ApiClient, log: Path) -> None:
+    append(log, "HIT 0\nHIT 1\nother\n")
+    stream = EventStream(api, "/v1/logs", grep="horse|^hit", ignore_case="true", limit=1)
+    with stream.connected() as documents:
+        assert next(documents)["text"] == "HIT 1"
+        append(log, f"{FIRST}\nhit 2\n")
+        assert next(documents)["text"] == "hit 2"
+    append(log, f"hit 3\n{FIRST}\nhit 4\n")
+    with stream.connected() as documents:
+        assert [next(documents)["text"] for _ in range(2)] == ["hit 3", "hit 4"]
+
+
+def test__search__with_an_invalid_pattern__is_refused(api: ApiClient) -> None:
+    answer = api.get("/v1/logs", grep="a(")
+    assert (answer.status, answer.document["error"][:35]) == (400, "grep: 'a(' is no regular expression")
+
+
+def test__limit__gives_the_newest_lines_masked(api: ApiClient, log: Path) -> None:
+    append(log, f"1\n2 {FIRST}\n3\n")
+    assert texts(api, "limit=2") == ["2 ***", "3"]
+
+
 def test__changed_secret__both_values_are_masked(cluster: Cluster, api: ApiClient, log: Path) -> None:
     with EventStream(api, "/v1/logs", lines=0).connected() as documents:
         keep(cluster.directory, SECOND)
@@ -117,6 +146,10 @@ def test__other_host__masks_its_own_secrets(tmp_path: Path) -> None:
         with EventStream(api, "/v1/logs", lines=0).connected() as documents:
             append(hosts[1].directory / "log" / hosts[1].name / "Sleeper-1.log", f"again {SECOND}\n")
             assert next(documents)["text"] == "again ***"
+        append(hosts[1].directory / "log" / hosts[1].name / "Sleeper-1.log", f"not its own: {FIRST}\n")
+        assert texts(api, "grep=monkey|horse") == []
+        assert texts(api, "grep=again") == ["again ***"]
+        assert texts(api, "limit=1") == ["not its own: ***"]
     finally:
         for host in hosts:
             host.clean_up()

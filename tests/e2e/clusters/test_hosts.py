@@ -246,6 +246,13 @@ def test__logs__of_one_host_or_of_all(three: list[HostCluster]) -> None:
     assert three[1].run("logs", "Sleeper@b7").returncode == 5
 
 
+def test__logs__are_searched_on_all_hosts(three: list[HostCluster]) -> None:
+    wanted = {name: pid for name, pid in pids(three[0]).items() if name.startswith("Sleeper/2")}
+    answer = three[0].run("logs", "-i", "--grep", f"PID ({'|'.join(map(str, wanted.values()))})$")
+    assert set(answer.stdout.splitlines()) == {f"{name} | here is pid {pid}" for name, pid in wanted.items()}
+    assert (answer.returncode, answer.stderr) == (0, "")
+
+
 def test__logs__follow_a_member_of_another_host(three: list[HostCluster]) -> None:
     first = three[0]
     with subprocess.Popen(

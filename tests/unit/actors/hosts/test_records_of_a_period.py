@@ -14,8 +14,9 @@ from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.adapters.output.output_file import MemberLogFile
 from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
-from quaestor_actors.operations.queries.output_of_hosts import OutputLines, extract_remote_lines, merge_by_time
+from quaestor_actors.operations.queries.output_of_hosts import extract_remote_lines, merge_by_time
 
 AHEAD_S = 3600.0
 

@@ -1,0 +1,108 @@
+"""Collects the newest lines of several members of this host, or the newest matching ones, within limits."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_total_size
+from quaestor_actors.adapters.output.log_search import (
+    MAX_SEARCHED_LINE_BYTES,
+    SEARCH_TIME_LIMIT_S,
+    MemberSearch,
+    search_log,
+)
+from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition
+from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap
+
+if TYPE_CHECKING:
+    from quaestor_actors.adapters.output.search_process import SearchProcess
+
+_ROUNDING_ERROR_S = 0.001
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OutputSelection:
+    """The lines that are wanted of several members."""
+
+    count: int | None = None
+    """The greatest number of lines of each member, or None for any number."""
+    limit: int | None = None
+    """The greatest number of lines of all members together, or None for any number."""
+    max_bytes: int
+    since: float | None = None
+    until: float | None = None
+    secrets: frozenset[str] = field(default=frozenset(), repr=False)
+    """The values that are masked before a line is searched."""
+    is_following: bool = False
+    """Whether an unfinished last line is left to the reader that continues."""
+    is_watched: bool = True
+    """Whether a supervisor watches the logs now."""
+    time_limit_s: float = SEARCH_TIME_LIMIT_S
+
+    @property
+    def lines_per_member(self) -> int | None:
+        """The greatest number of lines that one member can contribute, or None for any number."""
+        return min((each for each in (self.count, self.limit) if each is not None), default=None)
+
+
+def collect_newest_output(
+    files: Mapping[str, Path], wanted: OutputSelection, process: SearchProcess | None, found: NewestLines
+) -> dict[str, OutputPosition]:
+    """Add the wanted lines of members to a collection, and return the positions from which their logs can be followed.
+
+    Each member gets an equal share of the time that is left. Small logs come first, and leave their time to large ones.
+
+    Args:
+        files: the logs by member.
+        wanted: the lines.
+        process: has the pattern that the lines must match, or None for all lines.
+        found: the collection.
+
+    Raises:
+        OperationError: a file cannot be read, or the process has failed.
+    """
+    deadline = time.monotonic() + wanted.time_limit_s
+    count = wanted.lines_per_member
+    positions: dict[str, OutputPosition] = {}
+    # Without a pattern, the logs that were written last spare the reading of the others.
+    for member in sorted(files, key=lambda name: (_read_age if process is None else read_total_size)(files[name])):
+        now = time.monotonic()
+        share_s = (deadline - now) / (1 if process is None else len(files) - len(positions))
+        positions[member] = LogTailReader(files[member]).position
+        if share_s <= 0:
+            found.add(OutputGap(member, GapCause.TIME))
+            continue
+        earliest = found.earliest_wanted_time
+        query = LogLineQuery(
+            count=count if process is None else None,
+            end=positions[member].offset if wanted.is_following else None,
+            since=wanted.since if earliest is None else max(wanted.since or 0.0, earliest - _ROUNDING_ERROR_S),
+            until=wanted.until,
+            includes_times=True,
+            is_log_watched_by_supervisor=wanted.is_watched,
+            max_line_bytes=MAX_SEARCHED_LINE_BYTES,
+        )
+        search = MemberSearch(
+            member=member,
+            path=files[member],
+            query=query,
+            count=count,
+            max_bytes=wanted.max_bytes,
+            deadline=now + share_s,
+            secrets=wanted.secrets,
+        )
+        for each in search_log(search) if process is None else process.search_log(search):
+            found.add(each)
+    return positions
+
+
+def _read_age(path: Path) -> float:
+    try:
+        return time.time() - path.stat().st_mtime
+    except OSError:
+        # Reading the log reports the error.
+        return 0.0

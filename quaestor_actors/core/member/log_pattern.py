@@ -1,0 +1,84 @@
+"""Decides which lines of a log match a pattern.
+
+A pattern can take any time and memory. So only the process of `adapters.output.search_process` compiles one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import compress
+from typing import Final
+
+from quaestor_actors.errors import QuaestorError
+
+MAX_PATTERN_CHARS: Final = 1000
+
+_INVISIBLE_TEXT: Final = re.compile(r"\x1b(?:\[[0-?]*+[ -/]*+[@-~]|\][^\x07\x1b\n]*+(?:\x07|\x1b\\)?|[ -/]*+[0-~])")
+"""The pattern of terminal escape sequences (ECMA-48) within one line, such as colours."""
+_POSIX_CLASS: Final = re.compile(
+    r"(?<!\\)\[:(?:al(?:num|pha)|blank|cntrl|x?digit|graph|lower|print|punct|space|upper):\]"
+)
+_LEADING_WILDCARD: Final = re.compile(r"\A\.\*(?![+?])")
+"""The pattern of a `.*` that changes no result, and makes the time grow with the square of a line's length."""
+
+
+class InvalidPatternError(QuaestorError):
+    """A pattern is no valid regular expression."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogPattern:
+    """What a user searches for."""
+
+    text: str
+    ignores_case: bool = False
+    is_fixed_string: bool = False
+    """Whether the text stands for itself, and is no regular expression."""
+
+
+class LineMatcher:
+    """Finds the lines whose visible text has a match of a pattern."""
+
+    def __init__(self, pattern: LogPattern) -> None:
+        """Compile a pattern.
+
+        Raises:
+            InvalidPatternError: with the place of the error.
+        """
+        text, flags = pattern.text, re.IGNORECASE if pattern.ignores_case else re.NOFLAG
+        if len(text) > MAX_PATTERN_CHARS:
+            raise InvalidPatternError(f"the pattern has {len(text)} characters, and may have {MAX_PATTERN_CHARS}")
+        if "\n" in text:
+            raise InvalidPatternError("the pattern has a line break, but lines are searched one by one; A|B finds both")
+        self._is_literal = pattern.is_fixed_string or re.escape(text).replace("\\ ", " ") == text
+        if self._is_literal:
+            self._expression = re.compile(re.escape(text), flags)
+            return
+        if found := _POSIX_CLASS.search(text):
+            raise InvalidPatternError(f"{found[0]} is not supported; write a range such as [0-9], or \\d, \\s or \\w")
+        try:
+            re.compile(text, flags)
+            self._expression = re.compile(_LEADING_WILDCARD.sub("", text), flags)
+        except (re.error, OverflowError, RecursionError, ValueError) as error:
+            raise InvalidPatternError(
+                f"{text!r} is no regular expression: {_describe_error(error)}. "
+                "Put a backslash before a special character, or search for a fixed string"
+            ) from error
+
+    def select_matching_lines(self, lines: Sequence[bytes]) -> list[bytes]:
+        """Return the matching lines, unchanged."""
+        text = b"\n".join(lines).decode(errors="replace")
+        if "\x1b" in text:
+            text = _INVISIBLE_TEXT.sub("", text)
+        if self._is_literal and not self._expression.search(text):
+            return []
+        visible_lines = text.replace("\r\n", "\n").removesuffix("\r").split("\n")
+        return list(compress(lines, map(self._expression.search, visible_lines)))
+
+
+def _describe_error(error: Exception) -> str:
+    if isinstance(error, re.error):
+        return error.msg if error.pos is None else f"{error.msg} at character {error.pos + 1}"
+    return "it is nested too deeply" if isinstance(error, RecursionError) else str(error)

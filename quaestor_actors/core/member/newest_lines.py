@@ -1,0 +1,118 @@
+"""Keeps the newest lines of several members within limits, and records what the limits have left out."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from math import inf
+from typing import Final
+
+_BYTES_AROUND_LINE: Final = 64
+"""The memory that a line takes beside its text, in bytes."""
+
+_Place = tuple[float, str, int]
+"""The place of some lines among those of all members: their time, their member, and their place in its log."""
+
+
+@dataclass(frozen=True, slots=True)
+class OutputLines:
+    """Lines that a member has written at the same time."""
+
+    member: str
+    written_at: float | None
+    """The time at which the lines were written, in seconds since the epoch, or None if unknown."""
+    texts: Sequence[bytes]
+
+
+class GapCause(StrEnum):
+    """The reason why lines may be missing. The values travel between hosts as plain text."""
+
+    COUNT = "count"
+    """The member has given as many lines as were asked for."""
+    SIZE = "size"
+    TIME = "time"
+    PATTERN = "pattern"
+    """The pattern has taken too much time or memory for a few lines."""
+    LONG_LINE = "long_line"
+    ROTATION = "rotation"
+    OLD_HOST = "old_host"
+    """The host cannot search, and has sent only its last lines."""
+
+
+@dataclass(frozen=True, slots=True)
+class OutputGap:
+    """A part of a member's log from which wanted lines may be missing."""
+
+    member: str
+    cause: GapCause
+    until: float | None = None
+    """The time of the newest line that may be missing, in seconds since the epoch, or None if unknown."""
+
+
+def measure_lines(texts: Sequence[bytes]) -> int:
+    """Return the memory that lines take, in bytes."""
+    return sum(map(len, texts)) + _BYTES_AROUND_LINE * len(texts)
+
+
+class NewestLines:
+    """The newest of the lines that were added. Each member's lines must be added from the newest to the oldest."""
+
+    def __init__(self, *, limit: int | None, max_bytes: int) -> None:
+        """Create an empty collection.
+
+        Args:
+            limit: the greatest number of lines of all members together, or None for any number.
+            max_bytes: the most that `measure_lines` may give for them.
+        """
+        self._free_lines, self._free_bytes = inf if limit is None else limit, max_bytes
+        self._heap: list[tuple[_Place, OutputLines]] = []
+        self._last_places: dict[str, _Place] = {}
+        self._newest_dropped_place: _Place | None = None
+        self._size_gap: OutputGap | None = None
+        self._gaps: dict[tuple[str, GapCause], OutputGap] = {}
+
+    @property
+    def earliest_wanted_time(self) -> float | None:
+        """The time before which no line would be kept any more, or None."""
+        return None if self._newest_dropped_place is None else self._newest_dropped_place[0] or None
+
+    def add(self, found: OutputLines | OutputGap) -> None:
+        """Add a gap, or lines that are older than all lines of their member that were added before."""
+        if isinstance(found, OutputGap):
+            self._gaps.setdefault((found.member, found.cause), found)
+            return
+        at, _, number = self._last_places.get(found.member, (inf, "", 0))
+        # Lines whose time is unknown, or out of order, stay beside the next ones of their member.
+        at = min(at, found.written_at or (0.0 if at == inf else at))
+        place = self._last_places[found.member] = (at, found.member, number - 1)
+        if found.texts and (self._newest_dropped_place is None or place > self._newest_dropped_place):
+            heapq.heappush(self._heap, (place, found))
+            self._free_lines -= len(found.texts)
+            self._free_bytes -= measure_lines(found.texts)
+            while self._free_lines < 0 or self._free_bytes < 0:
+                self._drop_oldest_lines()
+
+    def list_lines(self) -> list[OutputLines]:
+        """Return the kept lines, the oldest first."""
+        return [lines for _, lines in sorted(self._heap)]
+
+    def list_gaps(self) -> list[OutputGap]:
+        """Return the gaps that may hold lines which would have been kept."""
+        earliest = self.earliest_wanted_time or 0.0
+        gaps = [gap for gap in self._gaps.values() if gap.until is None or gap.until >= earliest]
+        return gaps if self._size_gap is None else [*gaps, self._size_gap]
+
+    def _drop_oldest_lines(self) -> None:
+        place, lines = heapq.heappop(self._heap)
+        dropped = 0
+        while dropped < len(lines.texts) and (self._free_lines < 0 or self._free_bytes < 0):
+            is_too_large = self._free_lines >= 0
+            self._free_lines += 1
+            self._free_bytes += len(lines.texts[dropped]) + _BYTES_AROUND_LINE
+            dropped += 1
+        self._newest_dropped_place = place
+        self._size_gap = OutputGap(lines.member, GapCause.SIZE, lines.written_at) if is_too_large else None
+        if dropped < len(lines.texts):
+            heapq.heappush(self._heap, (place, replace(lines, texts=lines.texts[dropped:])))
