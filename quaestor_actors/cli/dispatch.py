@@ -169,6 +169,13 @@ def _import_notify_command() -> click.Command:
     return notify
 
 
+@_declare_command("silence", "Hold back the alerts about agents or hosts for a time.")
+def _import_silence_command() -> click.Command:
+    from quaestor_actors.cli.commands.silence import silence
+
+    return silence
+
+
 @_declare_command("restart", "Stop members gracefully, and start them again.", HelpSection.CHANGE)
 def _import_restart_command() -> click.Command:
     from quaestor_actors.cli.commands.control import restart

@@ -19,7 +19,7 @@ from quaestor_actors.util import system_calls
 HANDOVER_COMMANDS = frozenset(
     {
         *("api", "drain", "events", "explain", "history", "hosts", "logs", "restart", "scale", "start", "status"),
-        *("signal", "stop", "tree", "xds"),
+        *("signal", "silence", "stop", "tree", "xds"),
     }
 )
 """The commands that can be delegated to a launcher, because they finish soon and never prompt."""

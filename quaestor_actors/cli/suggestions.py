@@ -118,6 +118,10 @@ OTHER_TOOLS_COMMANDS_BY_HINT = {
         "leader leaders elect election promote failover switchover lock operator group groups"
     ),
     "`quaestor hosts admit a2 10.0.0.8` adds a host": "admit connect link peering",
+    "`quaestor silence AGENT --for 2h` holds back alerts, and `quaestor silence AGENT --end` ends that": (
+        "mute unmute snooze hush ack acknowledge downtime silences unsilence"
+    ),
+    "`quaestor logs --grep PATTERN` searches the output of members": "grep egrep",
     "`quaestor doctor` finds problems on this machine": (
         "diagnose fix repair debug diag report troubleshoot rescue emergency certificate tls"
     ),
@@ -147,6 +151,8 @@ _OTHER_TOOLS_OPTIONS_BY_OWN_OPTION = {
     "--follow": "--watch -w",
     "--detach": "--daemon --daemonize --background --detached",
     "--cluster": "--name --project --project-name --namespace --context",
+    "--grep": "--search --filter --match --regex --regexp --pattern -e",
+    "--for": "--duration --time",
     "--rolling": "--graceful --one-by-one",
     "--yes": "--force --assume-yes --no-confirm",
     "--times": "--timestamps --timestamp --time -t",

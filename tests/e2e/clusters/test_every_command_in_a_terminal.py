@@ -67,6 +67,7 @@ def reading_verbs(cluster: Cluster) -> list[tuple[tuple[str, ...], str]]:
         (("events", "--since", "1h"), "cluster start"),
         (("history",), "RESULT"),
         (("registry", "list"), "Worker of test"),
+        (("silence",), ""),
         (("xds",), "serves no xDS"),
         (("peers",), "no service of this user here has joined a group"),
         (("discover", "Worker"), address),
