@@ -82,8 +82,14 @@ def read_notify_section(
             agents=_read_agent_filter(section, subjects, report),
         )
         _check_receiver_secrets_file(receiver, section, report)
+        if "api" not in cluster.entries and any("{Link}" in text for text in _list_webhook_texts(receiver.webhook)):
+            report.warn(section.locate_key("webhook"), "{Link} is empty without `api`; add `api: {port: 5180}`")
         receivers.append(receiver)
     return tuple(receivers)
+
+
+def _list_webhook_texts(webhook: WebhookSpec | None) -> list[str]:
+    return [] if webhook is None else list(iter_template_strings((webhook.url, dict(webhook.headers), webhook.body)))
 
 
 def _read_receiver_command(
@@ -160,6 +166,8 @@ def _read_mail(section: ConfigSection[NotifyKeys], report: ConfigReport) -> Mail
         report.add_error(
             inner.locate_key("user" if keys.user else "password"), "authentication needs both user and password"
         )
+    if keys.user and not keys.use_tls:
+        report.warn(inner.locate_key("useTLS"), "the password is sent in plain text; use TLS, or a relay without login")
     return build_spec(MailSpec, keys, host=keys.host or "", sender=keys.sender or "", to=keys.to)
 
 
@@ -167,9 +175,8 @@ def _check_receiver_secrets_file(
     receiver: ReceiverSpec, section: ConfigSection[NotifyKeys], report: ConfigReport
 ) -> None:
     """Report if other users can read a receiver's secrets file, or if a needed secret is not in it."""
-    webhook, mail = receiver.webhook, receiver.mail
-    parts = () if webhook is None else (webhook.url, dict(webhook.headers), webhook.body)
-    needed = list_secret_names((*parts, "" if mail is None else mail.password))
+    password = "" if receiver.mail is None else receiver.mail.password
+    needed = list_secret_names((*_list_webhook_texts(receiver.webhook), password))
     if (path := receiver.secrets_file) is None:
         if needed:
             place = section.place.with_key_path(section.format_key_path("secretsFile"))

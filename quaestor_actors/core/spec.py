@@ -661,6 +661,8 @@ class MailSpec:
     """The user name for the SMTP server, or None if the server needs no login."""
     password: str = field(default="", repr=False)
     """A `{secret:NAME}` placeholder that refers to the SMTP password in the secrets file."""
+    use_tls: bool = True
+    """Whether the connection is encrypted. A server on this machine may go without TLS even so."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -99,11 +99,16 @@ def _authenticate(_server: SMTP, _session: Session, _envelope: Envelope, _mechan
 
 @contextmanager
 def mailbox(
-    port: int, *, has_login: bool = False, context: ssl.SSLContext | None = None, is_tls_port: bool = False
+    port: int,
+    *,
+    has_login: bool = False,
+    context: ssl.SSLContext | None = None,
+    is_tls_port: bool = False,
+    **options: Any,
 ) -> Iterator[Mailbox]:
     """Run an SMTP server on loopback, with STARTTLS if there is a context, or with TLS from the start."""
     found = Mailbox(port=port)
-    options: dict[str, Any] = {"ssl_context" if is_tls_port else "tls_context": context}
+    options |= {"ssl_context" if is_tls_port else "tls_context": context}
     if has_login:
         options |= {"authenticator": _authenticate, "auth_require_tls": False}
     controller = Controller(found, hostname="127.0.0.1", port=port, **options)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.loads import LoadsReply
@@ -15,11 +15,13 @@ from quaestor_actors.actors.messages.view import (
     HostView,
     MemberView,
     RegistryView,
+    SilenceView,
     TreeView,
     add_error_rates,
     describe_error_rate,
 )
-from quaestor_actors.core.alerts.incidents import AlertCondition
+from quaestor_actors.core.alerts.crashes import CrashSeries, describe_crash_loop, update_crash_series
+from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, AlertCondition
 from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.spec import IncidentKind
@@ -40,6 +42,18 @@ SAME_INCIDENT_WINDOW_S = 600.0
 CONFIGURATION_ALERT_SUBJECT = "the changed configuration"
 ETCD_ALERT_SUBJECT = "etcd"
 ETCD_DATABASE_ALERT_SUBJECT = "etcd's database"
+
+_RESTING_STATES = frozenset(
+    {
+        MemberState.FAILED,
+        MemberState.STOPPED,
+        MemberState.DRAINED,
+        ActorState.FAILED,
+        ActorState.STOPPED,
+        ActorState.DONE,
+    }
+)
+"""The states of members and actors that end a series of crashes: it was given up, or taken out of service."""
 
 ConditionsOrUncertainSubjects = Iterator[AlertCondition | str]
 """An iterator that yields an `AlertCondition` for each problem, and a string for each uncertain case.
@@ -63,6 +77,9 @@ class LatestClusterViews:
     """The members that the balancers last reported as ejected, with their error rates."""
     last_ejected_at: dict[str, float] = field(default_factory=dict)
     """When each member that has not yet recovered was last seen ejected, in seconds since the epoch."""
+    crashes: dict[str, CrashSeries] = field(default_factory=dict)
+    """The recent crashes, by the name of the member or actor."""
+    silences: tuple[SilenceView, ...] = ()
 
     def replace_from_snapshot(self, tree: TreeView) -> None:
         """Replace the stored views with a full snapshot of the supervision tree."""
@@ -70,6 +87,7 @@ class LatestClusterViews:
         self.agents = {each.agent: each for each in tree.agents}
         self.actors = {each.name: each for each in tree.actors}
         self.registry, self.configuration = tree.registry, tree.change
+        self.silences = tree.silences
 
     def apply_change(self, change: TreeChanged) -> None:
         """Update the stored views with an incremental change of the supervision tree."""
@@ -80,8 +98,18 @@ class LatestClusterViews:
         self.actors.update({each.name: each for each in change.actors})
         self.registry = change.registry or self.registry
         self.configuration = change.configuration or self.configuration
+        self.silences = self.silences if change.silences is None else change.silences
         # The first update about the hosts may come before the list of all hosts.
         self.hosts.update({each.name: each for each in change.hosts if each.name in self.hosts})
+
+    def update_crashes(self, *, at: float) -> None:
+        """Add the latest crash of each member and actor to its series, and drop the series that are over."""
+        # One that is missing may have a supervisor that has not reported yet.
+        latest: dict[str, float | None] = {name: series.times[-1] for name, series in self.crashes.items()}
+        latest |= {name: None if one.state in _RESTING_STATES else one.crashed_at for name, one in self.members.items()}
+        latest |= {name: None if one.state in _RESTING_STATES else one.crashed_at for name, one in self.actors.items()}
+        updated = ((name, update_crash_series(self.crashes.get(name), last, at=at)) for name, last in latest.items())
+        self.crashes = {name: series for name, series in updated if series is not None}
 
     def update_ejections(self, reply: LoadsReply, *, at: float) -> None:
         """Update the list of ejected members from the balancers' load report.
@@ -104,6 +132,11 @@ def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: floa
         host: the host's name, if the cluster has several.
         at: the current time, in seconds since the epoch.
     """
+    for each in _find_conditions_of_tree(views, host=host, at=at):
+        yield each if isinstance(each, str) else replace(each, host=host)
+
+
+def _find_conditions_of_tree(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
     given_up = {name for name, agent in views.agents.items() if agent.phase == AgentPhase.GAVE_UP}
     for name in given_up:
         last = find_last_failed_member(one for one in views.members.values() if one.agent == name)
@@ -116,22 +149,55 @@ def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: floa
             member="" if last is None else last.member,
         )
     for one in views.members.values():
-        name = one.agent
+        subject = append_host_to_member_name(one.member, host)
         # One message covers all members of an agent.
-        if name in given_up or (one.job is not None and one.job.awaits_record):
-            yield append_host_to_member_name(one.member, host)
+        if one.agent in given_up or (one.job is not None and one.job.awaits_record):
+            yield subject
         elif one.job is not None and one.state != UNKNOWN_MEMBER_STATE:
-            yield from _find_job_conditions(one, subject=append_host_to_member_name(one.member, host))
-        elif one.state == MemberState.SERVING and one.member in views.last_ejected_at:
-            yield _build_ejection_condition(
-                views.ejected_members.get(one.member), subject=append_host_to_member_name(one.member, host)
-            )
+            yield from _find_job_conditions(one, subject=subject)
         else:
-            yield from _find_member_conditions(
-                one, views.agents.get(name), subject=append_host_to_member_name(one.member, host), at=at
-            )
+            yield from _find_service_conditions(one, views, subject=subject, at=at)
     for actor in views.actors.values():
-        yield from _find_actor_conditions(actor, host=host, at=at)
+        # The members of a supervisor keep running, and the next one reports them.
+        if not actor.name.startswith("agent/"):
+            yield from _find_actor_conditions(actor, views.crashes.get(actor.name), host=host, at=at)
+
+
+def _find_service_conditions(
+    one: MemberView, views: LatestClusterViews, *, subject: str, at: float
+) -> ConditionsOrUncertainSubjects:
+    if (series := views.crashes.get(one.member)) is not None and series.is_loop:
+        yield replace(_build_loop_condition(series, one.last_failure, subject, one.agent), member=one.member)
+        # The loop covers the earlier failures. Only an outage since the last crash is another condition.
+        one = replace(one, failing_since=one.failing_since and max(one.failing_since, one.crashed_at or 0.0))
+    if one.state == MemberState.SERVING and one.member in views.last_ejected_at:
+        yield _build_ejection_condition(views.ejected_members.get(one.member), subject=subject)
+    else:
+        yield from _find_member_conditions(one, views.agents.get(one.agent), subject=subject, at=at)
+
+
+def _build_loop_condition(series: CrashSeries, last_failure: str, subject: str, agent: str) -> AlertCondition:
+    return AlertCondition(
+        subject=subject,
+        kind=IncidentKind.UNHEALTHY,
+        since=series.since,
+        reason=describe_crash_loop(series, last_failure),
+        agent=agent,
+        has_grace_period=True,
+        stage=CRASH_LOOP_STAGE,
+    )
+
+
+def list_observed_subjects(views: LatestClusterViews, *, host: str) -> frozenset[str]:
+    """Return the subjects of which one report tells whether they have recovered: jobs that ran, and stopped members.
+
+    A member that serves may yet be ejected again by a balancer that has only just started.
+    """
+    return frozenset(
+        append_host_to_member_name(name, host)
+        for name, one in views.members.items()
+        if (one.state == MemberState.STOPPED if one.job is None else one.job.verdict is not None)
+    )
 
 
 def find_last_failed_member(members: Iterable[MemberView]) -> MemberView | None:
@@ -213,12 +279,13 @@ def _find_member_conditions(
             yield subject
 
 
-def _find_actor_conditions(actor: ActorView, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
-    if actor.name.startswith("agent/"):
-        # Its members keep running, and their next supervisor reports them.
-        return
+def _find_actor_conditions(
+    actor: ActorView, series: CrashSeries | None, *, host: str, at: float
+) -> ConditionsOrUncertainSubjects:
     name = actor.name.removeprefix("actor/")
     subject = append_host_to_member_name(name, host)
+    if series is not None and series.is_loop:
+        yield _build_loop_condition(series, actor.last_failure, subject, name)
     match actor.state:
         case ActorState.FAILED | ActorState.CRASHED | ActorState.BACKING_OFF:
             is_delayed = actor.state != ActorState.FAILED
@@ -278,7 +345,8 @@ def find_cluster_conditions(
         yield _build_config_condition(reason, since, stage=reason, is_delayed=True)
     elif configuration is not None and failed:
         reason = configuration.differs or configuration.reason
-        yield _build_config_condition(reason, configuration.at, stage=str(configuration.number), is_delayed=False)
+        condition = _build_config_condition(reason, configuration.at, stage=str(configuration.number), is_delayed=False)
+        yield replace(condition, configuration_number=configuration.number)
     elif configuration is not None and configuration.result in {
         ConfigurationOutcome.TRIAL,
         ConfigurationOutcome.CANARY,
@@ -368,6 +436,7 @@ def find_lost_host_conditions(
                 kind=IncidentKind.HOST_LOST,
                 since=host.since,
                 reason=f"{own} does not hear it any more",
+                host=name,
                 has_grace_period=True,
             )
         elif is_lost or (host.state == HostConnectionState.JOINED and at < host.since + RECOVERY_PERIOD_S):

@@ -45,6 +45,7 @@ from quaestor_actors.core.diagnosis.problems import check_certificate_expiry
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.secrets.masking import prepare_masker
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
+from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util.certificate_times import read_validity_period
 
@@ -141,6 +142,7 @@ class NotifierActor(ProcessActor):
             self.log.error("%s", error)  # noqa: TRY400 - it says everything
         now = self.env.clock()
         self._expected_hosts = self._saved_state.hosts
+        self._views.crashes = dict(self._saved_state.crashes)
         for spec in start.receivers:
             known = self._saved_state.incidents.get(spec.name, ())
             notifications = self._saved_state.pending_notifications.get(spec.name, ())
@@ -203,6 +205,7 @@ class NotifierActor(ProcessActor):
             return
         at, host = self.env.wall_clock(), self._start_message.host
         self._expected_hosts = alert_conditions.compute_expected_hosts(self._views.hosts, self._expected_hosts)
+        self._views.update_crashes(at=at)
         found = [
             *alert_conditions.find_host_alert_conditions(self._views, host=host, at=at),
             *alert_conditions.suppress_duplicate_conditions(
@@ -215,10 +218,17 @@ class NotifierActor(ProcessActor):
             ConditionsObserved(
                 conditions=tuple(each for each in found if isinstance(each, AlertCondition)),
                 subjects_with_unknown_health=frozenset(each for each in found if isinstance(each, str)),
+                observed_subjects=alert_conditions.list_observed_subjects(self._views, host=host),
+                silences=self._views.silences,
+                own_host=host,
                 observed_at=at,
             )
         )
-        is_soon = any(receiver.incident_state.pending_alerts for receiver in self._receivers.values())
+        is_soon = any(
+            not pending.is_silenced
+            for receiver in self._receivers.values()
+            for pending in receiver.incident_state.pending_alerts.values()
+        )
         self.wake_at(
             "check", self.env.clock() + (PENDING_ALERT_POLL_INTERVAL_S if is_soon else CONDITION_POLL_INTERVAL_S)
         )
@@ -254,6 +264,7 @@ class NotifierActor(ProcessActor):
             if finding is not None:
                 yield AlertCondition(
                     subject=chain,
+                    host=self._start_message.host,
                     kind=IncidentKind.CERTIFICATE,
                     since=at,
                     reason=f"{finding.what}; {finding.remedy}",
@@ -274,12 +285,16 @@ class NotifierActor(ProcessActor):
                 member="" if last is None else last.member,
             )
             known = {
-                each for one in self._receivers.values() for it in one.incident_state.incidents for each in it.subjects
+                each
+                for one in self._receivers.values()
+                for it in one.incident_state.incidents
+                for each in it.reported_stages
             }
             self._notify_receivers(
                 ConditionsObserved(
                     conditions=(condition,),
                     subjects_with_unknown_health=frozenset(known),
+                    silences=self._views.silences,
                     observed_at=at,
                     is_cluster_stopping=True,
                 )
@@ -299,11 +314,17 @@ class NotifierActor(ProcessActor):
                     cluster=self.identity.cluster,
                     host=self._start_message.host or platform.node(),
                     output=self._read_member_output(announcement),
+                    link=self._format_link(announcement.incident.view),
                     at=observation.observed_at,
                 )
                 receiver.outbox = delivery.enqueue_message(receiver.outbox, message, at=observation.observed_at)
         self._save_state()
         self._send_due_notifications()
+
+    def _format_link(self, view: str) -> str:
+        away = {HostConnectionState.LOST, HostConnectionState.AWAITED}
+        absent = [name for name, host in self._views.hosts.items() if host.state in away]
+        return self._start_message.page.format_link(view, absent_hosts=absent)
 
     def _read_member_output(self, announcement: SendAlert) -> tuple[str, ...]:
         """Return the last log lines of the member that an alert is about."""
@@ -322,6 +343,7 @@ class NotifierActor(ProcessActor):
             incidents={name: each.incident_state.incidents for name, each in self._receivers.items()},
             pending_notifications={name: each.outbox.notifications for name, each in self._receivers.items()},
             hosts=self._expected_hosts,
+            crashes=self._views.crashes,
         )
         if remembered == self._saved_state:
             return

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.supervision import ActorIdentity
+from quaestor_actors.core.alerts.links import PageAddresses
 from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.spec import ReceiverSpec
 
@@ -22,3 +23,4 @@ class StartNotifier:
     directory: Path
     """The cluster's runtime directory."""
     log_directory: Path
+    page: PageAddresses

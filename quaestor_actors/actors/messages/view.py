@@ -122,6 +122,8 @@ class MemberView(WireMessage):
     """
     ejected_at: float | None = None
     ejection: str = ""
+    crashed_at: float | None = None
+    """The time at which a process that had served last ended abnormally, or None if none is known."""
 
     @property
     def display_state(self) -> str:
@@ -159,6 +161,9 @@ class ActorView(WireMessage):
     since: float
     pid: int | None
     restarts: int
+    crashed_at: float | None = None
+    """The time at which the actor last ended unexpectedly and was restarted, or None if none is known."""
+    last_failure: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -533,6 +538,7 @@ def build_member_view(
         failed_at=None if member.failed_at is None else epoch_of_zero + member.failed_at,
         last_failure=member.cause,
         failing_since=None if member.failing_since is None else epoch_of_zero + member.failing_since,
+        crashed_at=None if member.crashed_at is None else epoch_of_zero + member.crashed_at,
         beside="" if successor is None else _describe_successor_or_old_process(member, successor),
         is_changed=is_changed,
     )
@@ -618,4 +624,6 @@ def build_actor_view(child: ChildActor, *, parent: str, since: float) -> ActorVi
         since=since,
         pid=child.pid,
         restarts=max(0, child.incarnation - 1),
+        crashed_at=None if child.crashed_at is None else since + child.crashed_at - child.since,
+        last_failure=child.last_failure,
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 import smtplib
 import ssl
+from base64 import b64encode
 from collections.abc import Mapping
 from email.message import EmailMessage
 from email.policy import SMTP
@@ -19,6 +20,7 @@ from quaestor_actors.core.spec import MailSpec
 SMTP_TIMEOUT_S = 15.0
 SMTP_IMPLICIT_TLS_PORT = 465
 """The SMTP port on which TLS begins with the connection, without STARTTLS (RFC 8314)."""
+_SMTP_SEND_MORE, _SMTP_LOGGED_IN = 334, 235
 
 
 def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:
@@ -30,13 +32,11 @@ def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str])
     try:
         with _connect(mail) as server:
             if mail.user is not None:
-                server.login(mail.user, fill_placeholders(mail.password, {}, secrets))
+                _log_in(server, mail.user, fill_placeholders(mail.password, {}, secrets))
             return _describe_refused_recipients(server.send_message(compose_mail(mail, message)))
     except UnicodeEncodeError:
-        # Its text would quote a character of the password, and that character's position.
-        raise AlertNotSentError(
-            "the user, the password or the host has a letter beyond ASCII, which cannot be sent"
-        ) from None
+        # Its text would quote a character, perhaps of a secret.
+        raise AlertNotSentError("an address or the host has a letter that cannot be sent") from None
     except smtplib.SMTPRecipientsRefused as error:
         raise AlertNotSentError(_describe_refused_recipients(error.recipients)) from error
     except smtplib.SMTPResponseException as error:
@@ -62,18 +62,53 @@ def compose_mail(mail: MailSpec, message: AlertMessage) -> EmailMessage:
 
 
 def _connect(mail: MailSpec) -> smtplib.SMTP:
-    """Connect to the SMTP server with TLS, which only a server on this machine may go without."""
-    host, port, context = mail.host, mail.port, ssl.create_default_context()
-    if port == SMTP_IMPLICIT_TLS_PORT:
-        return smtplib.SMTP_SSL(host, port, timeout=SMTP_TIMEOUT_S, context=context)
-    server = smtplib.SMTP(host, port, timeout=SMTP_TIMEOUT_S)
+    """Connect to the SMTP server, with TLS unless the configuration or a server on this machine goes without."""
+    if mail.use_tls and mail.port == SMTP_IMPLICIT_TLS_PORT:
+        return smtplib.SMTP_SSL(mail.host, mail.port, timeout=SMTP_TIMEOUT_S, context=ssl.create_default_context())
+    server = smtplib.SMTP(mail.host, mail.port, timeout=SMTP_TIMEOUT_S)
     try:
-        if not _is_local_server(server):
-            server.starttls(context=context)
+        if mail.use_tls:
+            _start_tls(server, mail.host)
     except BaseException:
         server.close()
         raise
     return server
+
+
+def _start_tls(server: smtplib.SMTP, host: str) -> None:
+    """Start TLS, unless the server has none and is on this machine."""
+    server.ehlo_or_helo_if_needed()
+    context, is_local = ssl.create_default_context(), _is_local_server(server)
+    if is_local:
+        # Such a server may demand TLS, and seldom has a certificate for `localhost`. Nobody else is on the way.
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        server.starttls(context=context)
+    except (smtplib.SMTPNotSupportedError, smtplib.SMTPResponseException) as error:
+        if not is_local:
+            remedy = "to send in plain text, write `useTLS: false` in `mail`"
+            raise AlertNotSentError(f"{host} does not start TLS ({error}); {remedy}") from error
+
+
+def _log_in(server: smtplib.SMTP, user: str, password: str) -> None:
+    """Log in. smtplib takes only ASCII, and servers expect other letters as UTF-8 (RFC 4616)."""
+    if user.isascii() and password.isascii():
+        server.login(user, password)
+        return
+    server.ehlo_or_helo_if_needed()
+    offered = server.esmtp_features.get("auth", "").upper().split()
+    if "PLAIN" in offered:
+        mechanism, answers = "PLAIN", [f"\0{user}\0{password}"]
+    elif "LOGIN" in offered:
+        mechanism, answers = "LOGIN", [user, password]
+    else:
+        raise AlertNotSentError("the server offers neither AUTH PLAIN nor LOGIN, which letters beyond ASCII need")
+    code, reply = server.docmd("AUTH", mechanism)
+    for answer in answers:
+        if code == _SMTP_SEND_MORE:
+            code, reply = server.docmd(b64encode(answer.encode()).decode())
+    if code != _SMTP_LOGGED_IN:
+        raise smtplib.SMTPAuthenticationError(code, reply)
 
 
 def _is_local_server(server: smtplib.SMTP) -> bool:

@@ -17,7 +17,7 @@ from quaestor_actors.adapters.members.launching import (
 from quaestor_actors.core.alerts.message import AlertMessage, to_receiver_json
 from quaestor_actors.util import system_calls
 
-_ALERT_FIELDS_IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary")
+_ALERT_FIELDS_IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary", "link")
 
 
 def _choose_working_directory() -> str | None:

@@ -9,8 +9,9 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING, NotRequired, TypedDict
 
+from quaestor_actors.core.alerts.crashes import CrashSeries
 from quaestor_actors.core.alerts.delivery import PendingNotification
 from quaestor_actors.core.alerts.incidents import Incident
 from quaestor_actors.core.alerts.message import AlertMessage, serialize_message
@@ -31,6 +32,11 @@ if TYPE_CHECKING:
         version: int
         receivers: dict[str, _ReceiverJson]
         hosts: list[str]
+        crashes: NotRequired[dict[str, _CrashSeriesJson]]
+
+    class _CrashSeriesJson(TypedDict):
+        since: float
+        times: Sequence[float]
 
     class _ReceiverJson(TypedDict):
         incidents: list[_IncidentJson]
@@ -42,6 +48,10 @@ if TYPE_CHECKING:
         kind: str
         since: float
         stages: list[str]
+        """The reported stages of all subjects. In a file of 0.2.0, they hold for each."""
+        name: NotRequired[str]
+        open: NotRequired[dict[str, list[str]]]
+        view: NotRequired[str]
 
     class _NotificationJson(TypedDict):
         number: int
@@ -61,6 +71,8 @@ class SavedAlerts:
     """The unsent notifications, by receiver."""
     hosts: frozenset[str] = frozenset()
     """The hosts that are expected to be in the cluster."""
+    crashes: Mapping[str, CrashSeries] = field(default_factory=dict)
+    """The recent crashes, by subject."""
 
 
 def load_alerts(directory: Path) -> SavedAlerts:
@@ -83,12 +95,13 @@ def load_alerts(directory: Path) -> SavedAlerts:
                 name: tuple(map(_parse_notification, each["letters"])) for name, each in receivers.items()
             },
             hosts=frozenset(map(str, document["hosts"])),
+            crashes={name: _parse_crash_series(each) for name, each in document.get("crashes", {}).items()},
         )
     except FileNotFoundError:
         return SavedAlerts()
     except OSError as error:
         raise OperationError(f"cannot read {path}: {error.strerror}") from error
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
         raise OperationError(f"{path} is damaged ({error!r}); remove it, and open incidents are told again") from error
 
 
@@ -108,6 +121,7 @@ def save_alerts(directory: Path, saved_alerts: SavedAlerts) -> None:
             for name, incidents in saved_alerts.incidents.items()
         },
         "hosts": sorted(saved_alerts.hosts),
+        "crashes": {name: {"since": each.since, "times": each.times} for name, each in saved_alerts.crashes.items()},
     }
     bounded.write_with_timeout(
         directory / ALERT_FILE_NAME, write_atomically, directory / ALERT_FILE_NAME, json.dumps(document)
@@ -119,7 +133,10 @@ def _serialize_incident(incident: Incident) -> _IncidentJson:
         "subjects": incident.subjects,
         "kind": incident.kind,
         "since": incident.since,
-        "stages": sorted(incident.reported_escalation_stages),
+        "stages": sorted(set[str]().union(*incident.reported_stages.values())),
+        "name": incident.name,
+        "open": {subject: sorted(stages) for subject, stages in incident.reported_stages.items()},
+        "view": incident.view,
     }
 
 
@@ -134,12 +151,21 @@ def _serialize_notification(notification: PendingNotification) -> _NotificationJ
     }
 
 
+def _parse_crash_series(document: _CrashSeriesJson) -> CrashSeries:
+    first, *others = map(float, document["times"])
+    return CrashSeries(since=float(document["since"]), times=(first, *others))
+
+
 def _parse_incident(document: _IncidentJson) -> Incident:
+    subjects = tuple(document["subjects"])
+    stages = document.get("open", dict.fromkeys(subjects, document["stages"]))
     return Incident(
-        subjects=tuple(document["subjects"]),
+        name=document.get("name", subjects[0]),
+        subjects=subjects,
         kind=IncidentKind(document["kind"]),
         since=float(document["since"]),
-        reported_escalation_stages=frozenset(document["stages"]),
+        reported_stages={subject: frozenset(each) for subject, each in stages.items()},
+        view=document.get("view", ""),
     )
 
 

@@ -100,6 +100,7 @@ if TYPE_CHECKING:
         busy_since: float
         failed_at: float
         failing_since: float
+        crashed_at: float
         has_failed_run: bool
         load_unknown: bool
         health: str | None
@@ -110,6 +111,7 @@ if TYPE_CHECKING:
         busy_since: float
         failed_at: float
         failing_since: float
+        crashed_at: float
         has_failed_run: bool
         load_unknown: bool
 
@@ -360,6 +362,8 @@ def _serialize_member_keys_added_later(member: SupervisedMember) -> _MemberJsonK
         newer["failed_at"] = member.failed_at
     if member.failing_since is not None:
         newer["failing_since"] = member.failing_since
+    if member.crashed_at is not None:
+        newer["crashed_at"] = member.crashed_at
     if member.has_failed_without_restart:
         newer["has_failed_run"] = True
     if member.is_load_unknown:
@@ -469,6 +473,7 @@ def _parse_member(document: _MemberJsonWithAllKeys) -> SupervisedMember:
         busy_since=document.get("busy_since", _MEMBER_FIELD_DEFAULTS.busy_since),
         failed_at=document.get("failed_at", _MEMBER_FIELD_DEFAULTS.failed_at),
         failing_since=document.get("failing_since", _MEMBER_FIELD_DEFAULTS.failing_since),
+        crashed_at=document.get("crashed_at", _MEMBER_FIELD_DEFAULTS.crashed_at),
         has_failed_without_restart=document.get("has_failed_run", _MEMBER_FIELD_DEFAULTS.has_failed_without_restart),
         is_load_unknown=document.get("load_unknown", _MEMBER_FIELD_DEFAULTS.is_load_unknown),
     )

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import re
 import socket
 
 import click
 
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.core.access.api_access import derive_api_token_from_cookie
+from quaestor_actors.core.alerts.links import replace_wildcard_address
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.queries.hosts import fetch_local_status, find_running_cluster
 from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
@@ -44,6 +44,4 @@ def build_page_link(url: str, token: str) -> str:
 
     The token follows the `#`, and a browser sends that part to no server.
     """
-    # Browsers refuse the addresses that stand for all of a machine's.
-    reachable = re.sub(r"//(0\.0\.0\.0|\[::\]):", f"//{socket.gethostname()}:", url)
-    return f"{reachable.rstrip('/')}/#token={token}"
+    return f"{replace_wildcard_address(url, socket.gethostname()).rstrip('/')}/#token={token}"

@@ -33,6 +33,7 @@ from quaestor_actors.operations.views.silences import build_silence_document, fo
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 
 if TYPE_CHECKING:
+    from quaestor_actors.core.alerts.message import AlertMessage
     from quaestor_actors.operations.views.documents.listings import NotifyCommandDocument
 
 
@@ -96,8 +97,8 @@ _COLUMNS: tuple[Column[NotifyRow], ...] = (
 def notify(config_directory: Path | None, host: str | None, output: OutputOptions, *, is_test: bool) -> int:
     """Show the receivers of incidents: which open incidents each knows of, and how many messages are waiting.
 
-    With --test, the command sends each receiver a test message. The TRIAL column shows whether it arrived. The command
-    exits with 1 if a message did not arrive.
+    With --test, the command sends each receiver a test message, and then one that ends the test's incident. The TRIAL
+    column shows whether they arrived. The command exits with 1 if a message did not arrive.
 
     Example: quaestor notify --test
     """
@@ -117,7 +118,7 @@ def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: boo
         os.environ, runtime_directory.find_runtime_base_directory(os.environ) / spec.name
     )
     known = alert_file.load_alerts(logs)
-    trials = dict(_send_test_messages(spec)) if is_test else {}
+    trials = _send_test_messages(spec) if is_test else {}
     rows = [_build_row(receiver, known, trials.get(receiver.name)) for receiver in spec.notify]
     return build_notify_listing(rows, _read_silences(logs), time.time())
 
@@ -139,7 +140,7 @@ def _build_row(
     return NotifyRow(
         name=receiver.name,
         channel=_get_channel(receiver),
-        incidents=tuple(each for one in known.incidents.get(receiver.name, ()) for each in one.subjects),
+        incidents=tuple(each for one in known.incidents.get(receiver.name, ()) for each in one.reported_stages),
         unsent_count=len(pending),
         delivery_error=next((each.last_error for each in reversed(pending) if each.last_error), ""),
         test_outcome=test_outcome,
@@ -152,14 +153,29 @@ def _get_channel(receiver: ReceiverSpec) -> str:
     return "program" if receiver.mail is None else "mail"
 
 
-def _send_test_messages(spec: ClusterSpec) -> Iterator[tuple[str, DeliveryOutcome]]:
-    """Send a test message to all receivers at once, and yield each receiver's name and outcome."""
+def _send_test_messages(spec: ClusterSpec) -> dict[str, DeliveryOutcome]:
+    """Open an incident at each receiver, end it again, and return the outcomes by receiver."""
     # Only a test needs these modules.
-    from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
-    from quaestor_actors.core.alerts.message import build_test_message
+    from quaestor_actors.core.alerts.links import list_page_addresses
+    from quaestor_actors.core.alerts.message import build_test_message, build_test_resolution
 
-    message = build_test_message(cluster=spec.name, host=spec.host or platform.node(), at=time.time())
-    begun = {receiver.name: DeliveryAttempt(receiver, message) for receiver in spec.notify}
+    link = list_page_addresses(spec, platform.node()).format_link()
+    message = build_test_message(cluster=spec.name, host=spec.host or platform.node(), link=link, at=time.time())
+    outcomes = dict(_send_to_receivers(spec.notify, message))
+    reached = [receiver for receiver in spec.notify if not outcomes[receiver.name].problem]
+    for name, end in _send_to_receivers(reached, build_test_resolution(message)):
+        if end.problem:
+            outcomes[name] = DeliveryOutcome(problem=f"the test arrived, but not its end: {end.problem}")
+    return outcomes
+
+
+def _send_to_receivers(
+    receivers: Sequence[ReceiverSpec], message: AlertMessage
+) -> Iterator[tuple[str, DeliveryOutcome]]:
+    """Send a message to all receivers at once, and yield each receiver's name and outcome."""
+    from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
+
+    begun = {receiver.name: DeliveryAttempt(receiver, message) for receiver in receivers}
     deadline = time.monotonic() + DELIVERY_ATTEMPT_TIMEOUT_S
     for name, sending in begun.items():
         select.select([sending.pidfd], [], [], max(0.0, deadline - time.monotonic()))

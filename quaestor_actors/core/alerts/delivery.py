@@ -7,13 +7,17 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from quaestor_actors.core.alerts.incidents import AlertAction
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.util.backoff import grow_delay
 
 FIRST_RETRY_DELAY_S = 5.0
 MAX_RETRY_DELAY_S = 300.0
 MAX_MESSAGE_AGE_S = 24 * 3600.0
-"""The age in seconds at which an undelivered message is dropped."""
+"""The age in seconds from which an undelivered message is dropped, if a later one tells the end of its incident.
+
+So a receiver always learns of an open incident, and of an end, however long it was away.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,7 +113,12 @@ def record_delivery_failure(
     notification = next(
         each for each in outbox.notifications if each.sequence_number == outbox.in_flight_sequence_number
     )
-    if at - notification.created_at >= MAX_MESSAGE_AGE_S:
+    is_outdated = any(
+        each.sequence_number > notification.sequence_number
+        and (each.message.id, each.message.action) == (notification.message.id, AlertAction.RESOLVE)
+        for each in outbox.notifications
+    )
+    if is_outdated and at - notification.created_at >= MAX_MESSAGE_AGE_S:
         return record_delivery(outbox), False
     delay_s = max(wait_s, grow_delay(FIRST_RETRY_DELAY_S, max_s=MAX_RETRY_DELAY_S, steps=notification.tries))
     again = replace(notification, tries=notification.tries + 1, last_error=problem, due_at=now + delay_s)

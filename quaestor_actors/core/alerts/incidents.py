@@ -3,18 +3,23 @@
 It compares what is wrong now with what the receiver knows. So a lost observation changes nothing, and neither does a
 restart: the next observation leads to the same messages.
 
-- Things that go wrong together are one incident, with one message. It is over when all of them have recovered.
-- Something that fails again and again, and recovers briefly in between, stays one incident.
-- A second message about an open incident only tells that it has become worse.
+- Subjects that go wrong together are one incident, with one message. Each leaves it when it has recovered, so its next
+  failure is a new incident. The incident is over when the last one has left.
+- Something that fails again and again, and recovers briefly in between, stays in its incident.
+- A second message about an open incident only tells that a subject has become worse.
+- A silence only delays: a failure that is still there afterwards is reported then.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from itertools import count
 
+from quaestor_actors.core.alerts.links import format_view_address
+from quaestor_actors.core.alerts.silences import SilenceView
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 
 GROUPING_WINDOW_S = 5.0
@@ -25,10 +30,12 @@ MIN_ALERT_INTERVAL_S = 60.0
 Incidents that begin in between share the next alert.
 """
 RESTART_GRACE_S = 30.0
-"""The seconds after a restart during which no incident is resolved.
+"""The seconds after a restart during which only `observed_subjects` leave their incidents.
 
-The supervisor of the affected agent may not have reported yet.
+The supervisors and balancers may not have reported the others yet.
 """
+CRASH_LOOP_STAGE = "crash loop"
+"""The stage of a member or an actor that keeps crashing. It lasts while that serves between its crashes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,6 +54,8 @@ class AlertCondition:
     """A readable explanation of the condition."""
     agent: str = ""
     """The name of the affected agent or actor, or "" if the condition concerns the cluster."""
+    host: str = ""
+    """The affected host, or "" on a single machine, and if the condition concerns the cluster."""
     has_grace_period: bool = False
     """Whether the condition must last for the receiver's `unhealthySeconds` before it causes an alert.
 
@@ -56,6 +65,13 @@ class AlertCondition:
     """The member whose output may explain the condition."""
     stage: str = ""
     """The stage that the problem has reached; each new stage causes another alert."""
+    configuration_number: int | None = None
+    """The number in the history of the configuration that has failed."""
+
+    @property
+    def escalation_stage(self) -> str:
+        """The kind and the stage, of which a receiver hears once for each subject."""
+        return f"{self.kind} {self.stage}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,6 +84,11 @@ class ConditionsObserved:
 
     Their incidents do not change. All other subjects without a condition are healthy.
     """
+    observed_subjects: frozenset[str] = frozenset()
+    """The subjects whose state is known, also just after a restart."""
+    silences: tuple[SilenceView, ...] = ()
+    own_host: str = ""
+    """The name of the observing host, or "" on a single machine."""
     observed_at: float
     """The time of the observation, in seconds since the epoch."""
     is_cluster_stopping: bool = False
@@ -78,16 +99,17 @@ class ConditionsObserved:
 class Incident:
     """A failure that was reported to the receiver, and is not resolved."""
 
+    name: str
+    """What identifies the incident among the open ones: its first subject, with a number if that name was taken."""
     subjects: tuple[str, ...]
-    """The names of the members, hosts or other things that the incident affects.
-
-    The first one names the incident.
-    """
+    """The names of the members, hosts or other things that the incident began with."""
     kind: IncidentKind
     since: float
     """When the incident began, in seconds since the epoch."""
-    reported_escalation_stages: frozenset[str]
-    """The stages of the incident's conditions that were already reported to the receiver."""
+    reported_stages: Mapping[str, frozenset[str]]
+    """The subjects that have not recovered, each with the escalation stages that the receiver has heard of."""
+    view: str = ""
+    """The address of the page's view that shows the incident, or "" for the overview."""
 
 
 class AlertAction(StrEnum):
@@ -119,6 +141,7 @@ class PendingAlert:
     """The monotonic time from which the condition may be reported."""
     is_active: bool = True
     """Whether the condition was in the last observation; if not, it may have passed."""
+    is_silenced: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,8 +149,8 @@ class IncidentState:
     """The incidents that were reported to a receiver, and the conditions that may be reported soon."""
 
     incidents: tuple[Incident, ...] = ()
-    pending_alerts: Mapping[str, PendingAlert] = field(default_factory=dict)
-    """The conditions that are not reported yet, by subject."""
+    pending_alerts: Mapping[tuple[str, str], PendingAlert] = field(default_factory=dict)
+    """The conditions that are not reported yet, by subject and escalation stage."""
     last_sent_at: Mapping[IncidentKind, float] = field(default_factory=dict)
     """When a condition of each kind was last reported, in monotonic seconds."""
     loaded_from_file_at: float = -math.inf
@@ -147,91 +170,115 @@ def decide_alerts(
         now: monotonic seconds.
         receiver: who gets the messages.
     """
-    active = {
-        condition.subject: condition for condition in observation.conditions if _concerns_receiver(receiver, condition)
-    }
-    lasting = {condition.subject for condition in observation.conditions} | observation.subjects_with_unknown_health
     is_early = now < state.loaded_from_file_at + RESTART_GRACE_S
-    alerts = [
-        SendAlert(action=AlertAction.RESOLVE, incident=incident)
-        for incident in state.incidents
-        if not is_early and lasting.isdisjoint(incident.subjects)
-    ]
-    over = {alert.incident for alert in alerts}
-    incidents = {subject: each for each in state.incidents if each not in over for subject in each.subjects}
-    pending_alerts = {
-        subject: pending
-        for subject in dict.fromkeys((*active, *(state.pending_alerts.keys() & lasting)))
-        if (
-            pending := _update_pending_alert(
-                state.pending_alerts.get(subject),
-                active.get(subject),
-                incidents.get(subject),
-                observation,
-                now,
-                receiver,
-            )
-        )
-    }
+    incidents, resolutions = _release_recovered_subjects(state.incidents, observation, is_early=is_early)
+    pending_alerts = _update_pending_alerts(state.pending_alerts, incidents, observation, now, receiver)
     due_conditions = _select_due_conditions(
-        pending_alerts, state.last_sent_at, now, is_last=observation.is_cluster_stopping
+        pending_alerts.values(), state.last_sent_at, now, is_last=observation.is_cluster_stopping
     )
-    alerts += (triggers := _build_trigger_alerts(due_conditions, incidents))
-    reported_subjects = {condition.subject for condition in due_conditions}
-    after = {alert.incident.subjects: alert.incident for alert in triggers}
-    kept = {each.subjects: each for each in state.incidents if each not in over}
+    triggers = _build_trigger_alerts(due_conditions, incidents, observation.own_host)
+    after = {each.name: each for each in (*incidents, *(alert.incident for alert in triggers))}
+    reported = _index_reported_stages(after.values())
     return replace(
         state,
-        incidents=tuple((kept | after).values()),
+        incidents=tuple(after.values()),
         pending_alerts={
-            subject: pending for subject, pending in pending_alerts.items() if subject not in reported_subjects
+            (subject, stage): pending
+            for (subject, stage), pending in pending_alerts.items()
+            if stage not in reported.get(subject, ())
         },
         last_sent_at={**state.last_sent_at, **dict.fromkeys((condition.kind for condition in due_conditions), now)},
-    ), tuple(alerts)
+    ), (*resolutions, *triggers)
 
 
 def _concerns_receiver(receiver: ReceiverSpec, condition: AlertCondition) -> bool:
     return condition.kind in receiver.incidents and (not receiver.agents or condition.agent in receiver.agents)
 
 
-def _format_escalation_stage(condition: AlertCondition) -> str:
-    return f"{condition.kind} {condition.stage}"
+def _index_reported_stages(incidents: Iterable[Incident]) -> dict[str, frozenset[str]]:
+    return {subject: stages for each in incidents for subject, stages in each.reported_stages.items()}
 
 
-def _list_implied_escalation_stages(conditions: Iterable[AlertCondition]) -> frozenset[str]:
-    """Return the incident stages that count as reported once an alert about these conditions is sent.
+def _list_implied_escalation_stages(condition: AlertCondition) -> frozenset[str]:
+    """Return the stages that count as reported once an alert about this condition is sent.
 
-    "Given up" implies "unhealthy".
+    A receiver that knows that a member is given up, unhealthy or crashing needs no word that it is one of the last two.
     """
-    found = {_format_escalation_stage(condition) for condition in conditions}
-    return frozenset(found | {each.replace(IncidentKind.GIVEN_UP, IncidentKind.UNHEALTHY) for each in found})
+    is_of_member = condition.kind in {IncidentKind.GIVEN_UP, IncidentKind.UNHEALTHY}
+    implied = (f"{IncidentKind.UNHEALTHY} {stage}" for stage in ("", CRASH_LOOP_STAGE) if is_of_member)
+    return frozenset({condition.escalation_stage, *implied})
 
 
-def _update_pending_alert(
-    before: PendingAlert | None,
-    condition: AlertCondition | None,
-    incident: Incident | None,
+def _release_recovered_subjects(
+    incidents: Iterable[Incident], observation: ConditionsObserved, *, is_early: bool
+) -> tuple[list[Incident], list[SendAlert]]:
+    """Return the incidents that stay open, without the subjects that have recovered, and the alerts about the others.
+
+    A subject that serves between its crashes has recovered from everything else, so its next outage is news.
+    """
+    loops = {each.subject: each for each in observation.conditions if each.stage == CRASH_LOOP_STAGE}
+    lasting = {each.subject for each in observation.conditions if each.stage != CRASH_LOOP_STAGE}
+    lasting |= observation.subjects_with_unknown_health
+    kept, resolutions = [], []
+    for incident in incidents:
+        left = {}
+        for subject, stages in incident.reported_stages.items():
+            if subject in lasting or (is_early and subject not in observation.observed_subjects):
+                left[subject] = stages
+            elif subject in loops:
+                left[subject] = frozenset({loops[subject].escalation_stage})
+        if left:
+            kept.append(replace(incident, reported_stages=left))
+        else:
+            # One that has left earlier may be failing again.
+            well = tuple(each for each in incident.subjects if each not in lasting and each not in loops)
+            resolutions.append(SendAlert(action=AlertAction.RESOLVE, incident=replace(incident, subjects=well)))
+    return kept, resolutions
+
+
+def _update_pending_alerts(
+    before: Mapping[tuple[str, str], PendingAlert],
+    incidents: Iterable[Incident],
     observation: ConditionsObserved,
     now: float,
     receiver: ReceiverSpec,
-) -> PendingAlert | None:
-    """Return the updated pending alert about one subject, or None if there is nothing to report."""
-    if condition is None:
-        # It may fail again at once. What was given up is started by somebody, or reported in another way.
-        return replace(before, is_active=False) if before is not None and before.condition.has_grace_period else None
-    if incident is not None and _format_escalation_stage(condition) in incident.reported_escalation_stages:
-        return None
-    due_at = now
-    if condition.has_grace_period:
-        due_at = max(now, now - max(0.0, observation.observed_at - condition.since) + receiver.unhealthy_s)
-    if before is not None and before.condition.stage == condition.stage:
-        # Between two failures it may have recovered for a moment.
-        due_at = min(due_at, before.due_at)
-    return PendingAlert(condition=condition, due_at=due_at)
+) -> dict[tuple[str, str], PendingAlert]:
+    """Return the conditions of which the receiver has not heard yet, each with the time from which it may."""
+    reported = _index_reported_stages(incidents)
+    unsure = observation.subjects_with_unknown_health
+    # It may fail again at once. What was given up is started by somebody, and an incident covers short failures.
+    found = {
+        (subject, stage): replace(pending, is_active=False)
+        for (subject, stage), pending in before.items()
+        if subject in unsure and subject not in reported and pending.condition.has_grace_period
+    }
+    for condition in observation.conditions:
+        key = (condition.subject, condition.escalation_stage)
+        if not _concerns_receiver(receiver, condition) or key[1] in reported.get(condition.subject, ()):
+            continue
+        due_at = now
+        if condition.has_grace_period:
+            due_at = max(now, now - max(0.0, observation.observed_at - condition.since) + receiver.unhealthy_s)
+        if key in before:
+            # Between two failures it may have recovered for a moment.
+            due_at = min(due_at, before[key].due_at)
+        found[key] = PendingAlert(condition=condition, due_at=due_at)
+    return {key: replace(each, is_silenced=_is_silenced(each, observation)) for key, each in found.items()}
+
+
+def _is_silenced(pending: PendingAlert, observation: ConditionsObserved) -> bool:
+    if observation.is_cluster_stopping and pending.is_active:
+        # Nobody is left to report it when the silence ends.
+        return False
+    condition = pending.condition
+    return any(
+        each.until > observation.observed_at and each.covers(condition.agent, condition.host)
+        for each in observation.silences
+    )
 
 
 def _select_due_conditions(
-    pending_alerts: Mapping[str, PendingAlert], last_sent_at: Mapping[IncidentKind, float], now: float, *, is_last: bool
+    pending_alerts: Iterable[PendingAlert], last_sent_at: Mapping[IncidentKind, float], now: float, *, is_last: bool
 ) -> tuple[AlertCondition, ...]:
     """Return the alert conditions to report now.
 
@@ -239,8 +286,8 @@ def _select_due_conditions(
     that crash together may serve for a moment.
     """
     due: dict[IncidentKind, list[PendingAlert]] = {}
-    for pending in pending_alerts.values():
-        if pending.due_at <= now:
+    for pending in pending_alerts:
+        if pending.due_at <= now and not pending.is_silenced:
             due.setdefault(pending.condition.kind, []).append(pending)
     return tuple(
         pending.condition
@@ -266,27 +313,44 @@ def _build_condition_sort_key(condition: AlertCondition) -> tuple[str, int, str]
     return condition.agent, len(condition.subject), condition.subject
 
 
+def _rank_by_severity(condition: AlertCondition) -> tuple[bool, bool]:
+    return condition.kind is not IncidentKind.UNHEALTHY, condition.stage != CRASH_LOOP_STAGE
+
+
 def _build_trigger_alerts(
-    due_conditions: Iterable[AlertCondition], incidents: Mapping[str, Incident]
+    due_conditions: Iterable[AlertCondition], incidents: Collection[Incident], own_host: str
 ) -> list[SendAlert]:
     """Return an alert for each incident that has become worse, and one per kind of new condition."""
-    groups: dict[Incident | IncidentKind, list[AlertCondition]] = {}
-    for condition in sorted(due_conditions, key=_build_condition_sort_key):
-        groups.setdefault(incidents.get(condition.subject, condition.kind), []).append(condition)
+    worst = {each.subject: each for each in sorted(due_conditions, key=_rank_by_severity)}
+    by_name = {each.name: each for each in incidents}
+    name_by_subject = {subject: each.name for each in incidents for subject in each.reported_stages}
+    groups: dict[tuple[str | None, IncidentKind], list[AlertCondition]] = {}
+    for condition in sorted(worst.values(), key=_build_condition_sort_key):
+        groups.setdefault((name_by_subject.get(condition.subject), condition.kind), []).append(condition)
     alerts = []
-    for known, conditions in groups.items():
-        if isinstance(known, Incident):
-            incident = replace(
-                known,
-                reported_escalation_stages=known.reported_escalation_stages
-                | _list_implied_escalation_stages(conditions),
-            )
-        else:
-            incident = Incident(
-                subjects=tuple(condition.subject for condition in conditions),
-                kind=known,
-                since=min(condition.since for condition in conditions),
-                reported_escalation_stages=_list_implied_escalation_stages(conditions),
-            )
+    for (name, _), conditions in groups.items():
+        incident = _open_incident(conditions, by_name) if name is None else by_name[name]
+        stages = {
+            each.subject: _list_implied_escalation_stages(each).union(incident.reported_stages.get(each.subject, ()))
+            for each in conditions
+        }
+        incident = by_name[incident.name] = replace(
+            incident,
+            reported_stages={**incident.reported_stages, **stages},
+            view=format_view_address(conditions[0], own_host=own_host),
+        )
         alerts.append(SendAlert(action=AlertAction.TRIGGER, incident=incident, conditions=tuple(conditions)))
     return alerts
+
+
+def _open_incident(conditions: list[AlertCondition], taken_names: Collection[str]) -> Incident:
+    """Return a new incident. An open one may still be named after its first subject, which has left that."""
+    first = conditions[0]
+    names = (first.subject if number == 1 else f"{first.subject} ({number})" for number in count(1))
+    return Incident(
+        name=next(name for name in names if name not in taken_names),
+        subjects=tuple(each.subject for each in conditions),
+        kind=first.kind,
+        since=min(each.since for each in conditions),
+        reported_stages={},
+    )

@@ -6,11 +6,11 @@ import re
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final, TypedDict
+from typing import TYPE_CHECKING, Final, NotRequired, TypedDict
 
-from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, Incident, SendAlert
+from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, SendAlert
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import IncidentKind
@@ -75,11 +75,15 @@ class AlertMessage:
     """The duration of the incident as readable text, or "" if it is not over."""
     command: str
     """The command line that shows more about the incident."""
+    link: str = ""
+    """The address of the web page's view that shows the incident, or "" if the cluster has no API."""
 
     @property
     def text(self) -> str:
         """The whole message as readable text."""
         facts = [self.reason, f"Since {self.since}, reported by {self.host}.", f"More: {self.command}"]
+        if self.link:
+            facts.insert(1, self.link)
         if self.output:
             facts.append(f"Last output:\n{self.output}")
         return "\n\n".join(filter(None, (self.summary, *facts)))
@@ -106,6 +110,7 @@ if TYPE_CHECKING:
         since: str
         duration: str
         command: str
+        link: NotRequired[str]
 
     class SentAlertJson(AlertMessageJson):
         """An `AlertMessage` as a receiver gets it."""
@@ -127,6 +132,7 @@ def serialize_message(message: AlertMessage) -> AlertMessageJson:
         "since": message.since,
         "duration": message.duration,
         "command": message.command,
+        "link": message.link,
     }
 
 
@@ -135,7 +141,9 @@ def to_receiver_json(message: AlertMessage) -> SentAlertJson:
     return {**serialize_message(message), "text": message.text}
 
 
-def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence[str] = (), at: float) -> AlertMessage:
+def build_message(
+    alert: SendAlert, *, cluster: str, host: str, output: Sequence[str] = (), link: str = "", at: float
+) -> AlertMessage:
     """Return the message about an incident.
 
     Args:
@@ -143,6 +151,7 @@ def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence
         cluster: the name of the cluster.
         host: the name of this host.
         output: the last lines of the first member.
+        link: the address of the incident's view.
         at: the current time, in seconds since the epoch.
     """
     incident = alert.incident
@@ -156,7 +165,7 @@ def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence
         f"{_PAST_TENSE_BY_COMMAND.get(auxiliary, auxiliary) if is_over else auxiliary} {rest}"
     )
     return AlertMessage(
-        id=f"{cluster} {incident.subjects[0]}",
+        id=f"{cluster} {incident.name}",
         action=alert.action.value,
         kind=kind.value,
         cluster=cluster,
@@ -166,11 +175,12 @@ def build_message(alert: SendAlert, *, cluster: str, host: str, output: Sequence
         output="\n".join(output)[-MAX_OUTPUT_CHARACTERS:],
         since=_format_time(incident.since),
         duration=duration,
-        command=_suggest_command(incident, kind, cluster),
+        command=_suggest_command(subjects[0], kind, cluster),
+        link=link,
     )
 
 
-def build_test_message(*, cluster: str, host: str, at: float) -> AlertMessage:
+def build_test_message(*, cluster: str, host: str, link: str = "", at: float) -> AlertMessage:
     """Return the message that tests a receiver."""
     return AlertMessage(
         id=f"{cluster} trial",
@@ -184,7 +194,13 @@ def build_test_message(*, cluster: str, host: str, at: float) -> AlertMessage:
         since=_format_time(at),
         duration="",
         command="quaestor notify --test",
+        link=link,
     )
+
+
+def build_test_resolution(test: AlertMessage) -> AlertMessage:
+    """Return the message that ends the incident which a test message has opened at its receiver."""
+    return replace(test, action=AlertAction.RESOLVE.value, summary=f"{test.cluster}: the trial is over", reason="")
 
 
 def _summarize_reasons(conditions: Sequence[AlertCondition]) -> str:
@@ -199,9 +215,9 @@ def _summarize_reasons(conditions: Sequence[AlertCondition]) -> str:
     return "\n".join(f"{count} of {len(conditions)}: {reason}" for reason, count in found)
 
 
-def _suggest_command(incident: Incident, kind: IncidentKind, cluster: str) -> str:
-    words = [_COMMANDS_BY_KIND[kind]] if kind in _COMMANDS_BY_KIND else ["explain", incident.subjects[0]]
-    if incident.subjects[0] == WHOLE_CLUSTER_SUBJECT:
+def _suggest_command(subject: str, kind: IncidentKind, cluster: str) -> str:
+    words = [_COMMANDS_BY_KIND[kind]] if kind in _COMMANDS_BY_KIND else ["explain", subject]
+    if subject == WHOLE_CLUSTER_SUBJECT:
         words = ["events"]
     return shlex.join(("quaestor", *words, "--cluster", cluster))
 

@@ -15,6 +15,7 @@ PLACEHOLDER_NAMES: Final = (
     "Host",
     "Id",
     "Kind",
+    "Link",
     "Output",
     "Reason",
     "Since",

@@ -73,6 +73,12 @@ class MailKeys(SectionKeys):
         None, "in `mail`: the credentials. Write the password as `{secret:NAME}`", fills={MailSpec: "user"}
     )
     password: ConfigKey[Password] = ConfigKey("", user.meaning, fills={MailSpec: "password"})
+    use_tls: ConfigKey[bool] = ConfigKey(
+        True,  # noqa: FBT003 - the default
+        "in `mail`: `false` sends in plain text, to a relay that has no TLS",
+        name="useTLS",
+        fills={MailSpec: "use_tls"},
+    )
 
 
 class NotifyKeys(SectionKeys):
@@ -92,7 +98,7 @@ class NotifyKeys(SectionKeys):
     )
     mail: ConfigKey[NestedConfigSection | None] = ConfigKey(
         None,
-        "a mail for each message, with the keys from `host` to `password`",
+        "a mail for each message, with the keys from `host` to `useTLS`",
         fills={ReceiverSpec: "mail"},
         section=MailKeys,
     )

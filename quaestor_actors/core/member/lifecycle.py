@@ -166,7 +166,9 @@ def _reset_failure_counts(member: SupervisedMember) -> SupervisedMember:
 
 
 def _reset_failure_history(member: SupervisedMember) -> SupervisedMember:
-    return replace(_reset_failure_counts(member), cause="", failed_at=None, has_failed_without_restart=False)
+    return replace(
+        _reset_failure_counts(member), cause="", failed_at=None, crashed_at=None, has_failed_without_restart=False
+    )
 
 
 # Starting
@@ -841,6 +843,8 @@ def _apply_restart_policy(
         stopped = _enter_state(ended, MemberState.STOPPED, done, now, None)
         return stopped, (*effects, MemberEndedWithoutRestart(member_id=member.member_id, reason=reason))
     again, caused = _restart_or_give_up(member, reason, now, rules, random_draw)
+    if not is_normal and not again.failed_starts:
+        again = replace(again, crashed_at=now)
     return again, (*effects, *caused)
 
 

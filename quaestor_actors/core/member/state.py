@@ -143,6 +143,8 @@ class SupervisedMember:
     """Why the last process ended unexpectedly."""
     failed_at: float | None = None
     """When the last process ended unexpectedly."""
+    crashed_at: float | None = None
+    """When a process that had served last ended abnormally. Neither a failed start nor a normal exit counts."""
     consecutive_failures: int = 0
     """The number of unexpected ends in a row. It sets the backoff; a stable period of serving clears it."""
     failing_since: float | None = None

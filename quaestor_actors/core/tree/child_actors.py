@@ -130,6 +130,9 @@ class ChildActor:
     deadline: float | None = None
     consecutive_failures: int = 0
     """The number of times that the actor has ended in a row, without running stably in between."""
+    crashed_at: float | None = None
+    """When the actor last ended unexpectedly and was restarted, because of `last_failure`."""
+    last_failure: str = ""
     unconfirmed_stop_count: int = 0
     """The number of times that the actor was asked to stop its processes, but has not confirmed doing so."""
     is_removed_from_config: bool = False
@@ -750,6 +753,8 @@ def _restart_or_back_off(
 ) -> SupervisorStateAndEffects:
     failures = 1 if _has_run_stably(state, child, now) else child.consecutive_failures + 1
     child = replace(child, consecutive_failures=failures)
+    if not child.has_finished:
+        child = replace(child, crashed_at=now, last_failure=reason)
     delay_s = state.backoff.delay_s(failures)
     if delay_s == 0.0:
         return _create_children(state, [child], f"{reason}; restarted", now)

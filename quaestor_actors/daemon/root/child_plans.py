@@ -9,6 +9,7 @@ an import at the top would cost memory in each of them.
 from __future__ import annotations
 
 import os
+import socket
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -34,6 +35,7 @@ from quaestor_actors.actors.messages.user_actor import StartUserActor
 from quaestor_actors.actors.registry.registry_actor import CarriedRegistryActor, RegistryActor
 from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.agent.state import MovedMemberState
+from quaestor_actors.core.alerts.links import list_page_addresses
 from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import find_managed_etcd
@@ -494,6 +496,7 @@ class ChildActorPlanner:
             return StartNotifier(
                 identity=self._build_identity(NOTIFIER_ACTOR_NAME, incarnation),
                 receivers=self.spec.notify,
+                page=list_page_addresses(self.spec, socket.gethostname()),
                 certificates=list_certificates(self.spec),
                 host=self.spec.host if self.spec.has_other_hosts else "",
                 directory=self._start_root_message.state_directory.parent,

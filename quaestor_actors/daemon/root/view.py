@@ -435,4 +435,4 @@ def _summarize_registry(registry: RegistryView) -> tuple[str, bool, str]:
 
 
 def _has_actor_changed(new: ActorView, old: ActorView | None) -> bool:
-    return old is None or replace(new, since=0.0, reason="") != replace(old, since=0.0, reason="")
+    return old is None or replace(new, since=old.since, reason=old.reason, crashed_at=old.crashed_at) != old

@@ -12,7 +12,8 @@ from unit.actors.told_people import People, receiver
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.launcher import UpdateConfigurationView
-from quaestor_actors.actors.messages.view import ConfigurationView
+from quaestor_actors.actors.messages.silences import SilenceRequest
+from quaestor_actors.actors.messages.view import ConfigurationView, SilenceView
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec, RestartSpec
@@ -184,7 +185,8 @@ def test__restart_between_decision_and_message__loses_and_repeats_nothing(start:
     tree.command(MemberCommand.START, "Worker/1")
     tree.kill(killed)
     tree.pass_time(60.0)
-    assert len(people.heard) == 2
+    # The third death of the notifier is an incident, too.
+    assert [each.action for each in people.messages if each.kind == "given_up"] == ["trigger", "resolve"]
 
 
 def test__changed_receivers__go_on_with_what_they_know(start: Start) -> None:
@@ -199,3 +201,108 @@ def test__changed_receivers__go_on_with_what_they_know(start: Start) -> None:
     tree.reload(replace(tree.spec, notify=()))
     tree.pass_time(10.0)
     assert "notifier" not in {actor.name for actor in tree.status().actors}
+
+
+# Crash loops
+
+
+def crash(tree: SimpleTree, times: int, period_s: float, *, code: int = 3) -> None:
+    """Let the process of Worker/1 end at regular intervals."""
+    for _ in range(times):
+        tree.processes.exit(tree.member("Worker/1"), code=code)
+        wait(tree, period_s)
+
+
+def wait(tree: SimpleTree, seconds: float) -> None:
+    """Let time pass, and skip the middle of a long time."""
+    tree.pass_time(min(seconds, 40.0))
+    if seconds > 40.0:
+        tree.jump(seconds - 40.0)
+
+
+@pytest.mark.parametrize("period_s", [20.0, 33.0, 600.0, 3600.0, 86400.0])
+def test__member_that_keeps_crashing__is_one_incident_until_it_stays_up(start: Start, period_s: float) -> None:
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),))
+    people = People(tree)
+    crash(tree, 2, period_s)
+    assert people.heard == []
+    tree.kill("notifier")
+    crash(tree, 3, period_s)
+    assert people.heard == ["trigger: Worker/1 is unhealthy"]
+    crash(tree, 3, period_s)
+    assert len(people.heard) == 1
+    assert "exited with code 3" in people.messages[0].reason
+    wait(tree, 2 * period_s + 100.0)
+    tree.pass_time(10.0)
+    assert [each.action for each in people.messages] == ["trigger", "resolve"]
+
+
+def test__normal_exits_and_one_burst_of_crashes__are_no_loop(start: Start) -> None:
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),))
+    people = People(tree)
+    crash(tree, 4, 600.0, code=0)
+    crash(tree, 4, 5.0)
+    tree.pass_time(100.0)
+    assert people.heard == []
+
+
+def test__outage_of_a_member_that_crashes_slowly__is_told_each_time(start: Start) -> None:
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),))
+    people = People(tree)
+    crash(tree, 3, 3600.0)
+    assert people.messages[0].reason.startswith("at least 3 crashes within 2 h 0 min; the last failure: ")
+    for count in (2, 3):
+        tree.processes.spawn_faults = ["No such file"] * 8
+        tree.processes.crash(tree.member("Worker/1"))
+        tree.pass_time(200.0)
+        assert people.heard == ["trigger: Worker/1 is unhealthy"] * count
+    tree.command(MemberCommand.RESTART, "Worker/1")
+    tree.pass_time(40.0)
+    assert people.messages[-1].action == "resolve"
+
+
+def test__actor_that_crashes_slowly__is_told(start: Start) -> None:
+    tree = start(agent(), notify=(receiver(),))
+    people = People(tree)
+    for _ in range(3):
+        tree.kill("prober")
+        wait(tree, 600.0)
+    assert people.heard == ["trigger: prober is unhealthy"]
+
+
+# Silences
+
+
+def silence(tree: SimpleTree, seconds: float) -> None:
+    """Silence the agent Worker."""
+    at = tree.clock.wall_clock()
+    wanted = SilenceView(agent="Worker", host="", until=at + seconds, by="jo", changed_at=at)
+    tree.send(tree.root, SilenceRequest(request_id="", silences=(wanted,), is_new=True))
+    tree.settle()
+
+
+@pytest.mark.parametrize("killed", ["notifier", "root"])
+def test__failure_that_outlasts_its_silence__is_told_then_and_its_end_always(start: Start, killed: str) -> None:
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),), startup_retries=2)
+    people = People(tree)
+    silence(tree, 100.0)
+    tree.processes.spawn_faults = ["No such file"] * 2
+    tree.processes.crash(tree.member("Worker/1"))
+    tree.pass_time(40.0)
+    tree.kill(killed)
+    tree.pass_time(55.0)
+    assert (people.heard, len(tree.status().silences)) == ([], 1)
+    tree.pass_time(15.0)
+    assert (people.heard, tree.status().silences) == (["trigger: Worker/1 was given up"], ())
+    silence(tree, 1000.0)
+    tree.command(MemberCommand.START, "Worker/1")
+    tree.pass_time(40.0)
+    assert people.messages[1].action == "resolve"
+
+
+def test__silenced_agent_that_ends_the_cluster__is_told(start: Start) -> None:
+    tree = start(agent(count=1, probe=UNPROBED, restart=LIMITED, essential=True), notify=(receiver(),))
+    people = People(tree)
+    silence(tree, 100.0)
+    fail(tree, "Worker/1")
+    assert people.heard == ["trigger: the cluster was given up"]

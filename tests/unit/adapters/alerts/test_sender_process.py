@@ -8,6 +8,7 @@ import os
 import select
 import ssl
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,8 @@ from quaestor_actors.adapters.alerts.sender_process import DeliveryAttempt
 from quaestor_actors.core.alerts.message import AlertMessage, build_test_message, to_receiver_json
 from quaestor_actors.core.spec import MailSpec, ReceiverSpec, WebhookSpec
 
-MESSAGE = build_test_message(cluster="shop", host="a1", at=0.0)
+LINK = "https://ops.example.org/#view=tree"
+MESSAGE = build_test_message(cluster="shop", host="a1", link=LINK, at=0.0)
 PASSWORD_PLACE = "{secret:smtp}"  # noqa: S105 - it only names the password
 
 
@@ -44,12 +46,12 @@ def secrets(tmp_path: Path, **named: str) -> str:
 
 
 def test__program__gets_the_message_as_json_and_in_variables(tmp_path: Path) -> None:
-    script = f'cat > {tmp_path}/document; echo "$QUAESTOR_ALERT_ACTION $QUAESTOR_ALERT_SUMMARY" > {tmp_path}/variables'
+    script = f"cat > {tmp_path}/document; echo $QUAESTOR_ALERT_LINK $QUAESTOR_ALERT_SUMMARY > {tmp_path}/variables"
     begun = DeliveryAttempt(ReceiverSpec(name="r", program=("/bin/sh", "-c", script)), MESSAGE)
     assert select.select([begun.pidfd], [], [], PATIENCE_S)[0]
     assert begun.finish() == DeliveryOutcome()
     assert json.loads((tmp_path / "document").read_text()) == to_receiver_json(MESSAGE)
-    assert (tmp_path / "variables").read_text() == "trigger shop: this is a trial\n"
+    assert (tmp_path / "variables").read_text() == f"{LINK} shop: this is a trial\n"
 
 
 @pytest.mark.parametrize(
@@ -236,13 +238,28 @@ def test__mail__that_some_may_not_get__has_arrived_with_a_remark() -> None:
     assert refused == "127.0.0.1: [Errno 111] Connection refused"
 
 
-def test__mail_password_beyond_ascii__is_not_quoted(tmp_path: Path) -> None:
-    with mailbox(free_port(), has_login=True) as server:
+@pytest.mark.parametrize("without", ["PLAIN", "LOGIN"])
+def test__mail_password_beyond_ascii__is_sent_and_not_quoted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, without: str
+) -> None:
+    monkeypatch.setattr("support.alert_receivers.PASSWORD", "gärden")
+    with mailbox(free_port(), has_login=True, auth_exclude_mechanism=[without]) as server:
         spec = MailSpec(
             host="127.0.0.1", port=server.port, sender="a@b.c", to=("d@e.f",), user=USER, password=PASSWORD_PLACE
         )
-        problem = send(ReceiverSpec(name="r", mail=spec, secrets_file=secrets(tmp_path, smtp="gärden"))).problem
-    assert problem == "the user, the password or the host has a letter beyond ASCII, which cannot be sent"
+        receiver = ReceiverSpec(name="r", mail=spec, secrets_file=secrets(tmp_path, smtp="gärden"))
+        assert send(receiver) == DeliveryOutcome()
+        secrets(tmp_path, smtp="wröng")
+        assert send(receiver).problem == "SMTP 535: 5.7.8 Authentication credentials invalid"
+    assert len(server.mails) == 1
+
+
+def test__mail_server_on_this_machine__may_demand_tls_with_any_certificate(tmp_path: Path) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*Authority(tmp_path).issue("mail.example.org"))
+    with mailbox(free_port(), context=context, require_starttls=True) as server:
+        mail.send_mail(MailSpec(host="127.0.0.1", port=server.port, sender="a@b", to=("c@d",)), MESSAGE, {})
+    assert LINK in server.mails[0].get_content().splitlines()
 
 
 @pytest.mark.parametrize("is_tls_port", [False, True])
@@ -258,8 +275,11 @@ def test__mail_to_another_machine__needs_tls_and_a_trusted_certificate(
     monkeypatch.setattr(mail, "SMTP_IMPLICIT_TLS_PORT", spec.port if is_tls_port else 465)
     attempt: Callable[[], None] = lambda: mail.send_mail(spec, MESSAGE, {})  # noqa: E731
     if not is_tls_port:
-        with mailbox(spec.port), pytest.raises(AlertNotSentError, match="STARTTLS extension not supported"):
-            attempt()
+        with mailbox(spec.port) as relay:
+            with pytest.raises(AlertNotSentError, match="write `useTLS: false`"):
+                attempt()
+            mail.send_mail(replace(spec, use_tls=False), MESSAGE, {})
+        assert len(relay.mails) == 1
     with mailbox(spec.port, context=context, is_tls_port=is_tls_port) as server:
         with pytest.raises(AlertNotSentError, match="CERTIFICATE_VERIFY_FAILED"):
             attempt()

@@ -9,14 +9,15 @@ import pytest
 from quaestor_actors.adapters.records import alert_file
 from quaestor_actors.adapters.records.alert_file import SavedAlerts
 from quaestor_actors.core.alerts import delivery
+from quaestor_actors.core.alerts.crashes import CrashSeries
 from quaestor_actors.core.alerts.delivery import (
     FIRST_RETRY_DELAY_S,
     MAX_MESSAGE_AGE_S,
     MAX_RETRY_DELAY_S,
     NotificationOutbox,
 )
-from quaestor_actors.core.alerts.incidents import Incident
-from quaestor_actors.core.alerts.message import build_test_message
+from quaestor_actors.core.alerts.incidents import AlertAction, Incident, SendAlert
+from quaestor_actors.core.alerts.message import build_message, build_test_message, build_test_resolution
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.errors import OperationError
 
@@ -69,22 +70,50 @@ def test__pauses__grow_to_a_limit_and_respect_the_receiver() -> None:
     )
 
 
-def test__message_that_nobody_takes__is_dropped_after_a_day() -> None:
-    found, _ = attempt(outbox("shop", "shop"), 0.0)
+def test__message_that_nobody_takes__is_dropped_after_a_day_only_if_a_later_one_tells_the_end() -> None:
+    found, _ = attempt(outbox("shop"), 0.0)
+    assert delivery.record_delivery_failure(found, "refused", 0.0, at=MAX_MESSAGE_AGE_S)[1]
+    found = delivery.enqueue_message(found, build_test_resolution(found.notifications[0].message), at=0.0)
+    assert delivery.record_delivery_failure(found, "refused", 0.0, at=MAX_MESSAGE_AGE_S - 1)[1]
     found, is_kept = delivery.record_delivery_failure(found, "refused", 0.0, at=MAX_MESSAGE_AGE_S)
     assert not is_kept
-    assert attempt(found, 0.0)[1] == 2
+    found, number = attempt(found, 0.0)
+    assert (number, delivery.record_delivery_failure(found, "refused", 0.0, at=MAX_MESSAGE_AGE_S)[1]) == (2, True)
+
+
+FILE_OF_0_2_0 = """{"version": 1, "receivers": {"ops": {
+"incidents": [{"subjects": ["W/1", "W/2"], "kind": "given_up", "since": 1.5, "stages": ["given_up ", "unhealthy "]}],
+"letters": [{"number": 4, "message": {"id": "shop W/1", "action": "trigger", "kind": "given_up", "cluster": "shop",
+"host": "a1", "summary": "shop: W/1 and W/2 were given up", "reason": "exited with code 3", "output": "",
+"since": "1970-01-01T00:00:01Z", "duration": "", "command": "quaestor explain W/1 --cluster shop"},
+"at": 7.0, "tries": 2, "problem": "HTTP 503"}]}}, "hosts": ["a2"]}"""
+
+
+def test__file_of_0_2_0__opens_whole_and_its_incident_ends_under_the_same_id(tmp_path: Path) -> None:
+    (tmp_path / alert_file.ALERT_FILE_NAME).write_text(FILE_OF_0_2_0)
+    saved = alert_file.load_alerts(tmp_path)
+    (incident,), (unsent,) = saved.incidents["ops"], saved.pending_notifications["ops"]
+    assert incident.reported_stages == dict.fromkeys(("W/1", "W/2"), frozenset({"given_up ", "unhealthy "}))
+    assert (saved.hosts, unsent.sequence_number, unsent.tries, unsent.message.link) == ({"a2"}, 4, 2, "")
+    end = build_message(SendAlert(action=AlertAction.RESOLVE, incident=incident), cluster="shop", host="a1", at=9.0)
+    assert (end.id, end.since) == (unsent.message.id, unsent.message.since)
 
 
 def test__file__keeps_what_was_decided_and_says_if_it_is_damaged(tmp_path: Path) -> None:
     assert alert_file.load_alerts(tmp_path) == SavedAlerts()
     incident = Incident(
-        subjects=("W/1",), kind=IncidentKind.GIVEN_UP, since=1.0, reported_escalation_stages=frozenset({"given_up "})
+        name="W/1 (2)",
+        subjects=("W/1", "W/2"),
+        kind=IncidentKind.GIVEN_UP,
+        since=1.0,
+        reported_stages={"W/2": frozenset({"given_up "})},
+        view="member=W/1",
     )
     remembered = SavedAlerts(
         incidents={"ops": (incident,)},
         pending_notifications={"ops": outbox("shop").notifications},
         hosts=frozenset({"a2"}),
+        crashes={"W/1": CrashSeries(since=1.0, times=(1.0, 50.0))},
     )
     alert_file.save_alerts(tmp_path, remembered)
     assert alert_file.load_alerts(tmp_path) == remembered

@@ -19,6 +19,7 @@ from quaestor_actors.core.spec import IncidentKind
 
 PAGE = (ROOT / "docs" / "alerts.md").read_text(encoding="utf-8")
 EXAMPLES = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
+LINK = f"https://ops.example.org/quaestor/#member={'W' * 60}/0@{'h' * 60}"
 KEY = "0123456789abcdef0123456789abcdef"
 
 
@@ -31,11 +32,9 @@ def message(action: AlertAction = AlertAction.TRIGGER) -> AlertMessage:
         )
         for at, each in enumerate(subjects)
     )
-    incident = Incident(
-        subjects=subjects, kind=IncidentKind.GIVEN_UP, since=0.0, reported_escalation_stages=frozenset()
-    )
+    incident = Incident(name=subjects[0], subjects=subjects, kind=IncidentKind.GIVEN_UP, since=0.0, reported_stages={})
     tell = SendAlert(action=action, incident=incident, conditions=troubles if action is AlertAction.TRIGGER else ())
-    return build_message(tell, cluster="c" * 60, host="h" * 60, output=["o" * 200] * 10, at=60.0)
+    return build_message(tell, cluster="c" * 60, host="h" * 60, output=["o" * 200] * 10, link=LINK, at=60.0)
 
 
 def sent(folder: Path, name: str, found: AlertMessage) -> Any:
@@ -45,7 +44,7 @@ def sent(folder: Path, name: str, found: AlertMessage) -> Any:
         secrets = folder / "alerts.secrets"
         secrets.touch(mode=0o600)
         secrets.write_text(f"{name} {KEY if name == 'pagerduty' else server.url}\n")
-        (folder / CLUSTER_FILE).write_text(re.sub(r"https://\S+", server.url, example))
+        (folder / CLUSTER_FILE).write_text(re.sub(r"https://events\S+", server.url, example))
         loaded = load_cluster(folder, environ={})
         assert not loaded.warnings
         (receiver,) = loaded.spec.notify
@@ -56,7 +55,8 @@ def sent(folder: Path, name: str, found: AlertMessage) -> Any:
 def test__slack__gets_plain_text_of_allowed_length(tmp_path: Path) -> None:
     found = sent(tmp_path, "slack", message())
     assert found["text"] == message().summary
-    (block,) = found["blocks"]
+    block, link = found["blocks"]
+    assert link["text"] == {"type": "mrkdwn", "text": f"<{LINK}|Open the page>"}
     assert block["text"]["type"] == "plain_text"
     assert len(block["text"]["text"]) <= 3000
 
@@ -67,12 +67,13 @@ def test__teams__gets_an_adaptive_card(tmp_path: Path) -> None:
     assert (found["type"], attachment["contentType"]) == ("message", "application/vnd.microsoft.card.adaptive")
     assert attachment["content"]["version"] == "1.4"
     assert attachment["content"]["body"][0]["text"] == message().text
+    assert attachment["content"]["actions"][0]["url"] == LINK
 
 
 def test__pagerduty__gets_an_event_and_its_end(tmp_path: Path) -> None:
     begin, end = (sent(tmp_path, "pagerduty", message(action)) for action in (AlertAction.TRIGGER, AlertAction.RESOLVE))
     assert (begin["event_action"], end["event_action"]) == ("trigger", "resolve")
-    assert begin["routing_key"] == KEY
+    assert (begin["routing_key"], begin["links"][0]["href"]) == (KEY, LINK)
     assert begin["dedup_key"] == end["dedup_key"]
     assert 0 < len(begin["dedup_key"]) <= 255
     assert 0 < len(begin["payload"]["summary"]) <= 1024

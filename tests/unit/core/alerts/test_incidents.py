@@ -75,6 +75,20 @@ def test__members_given_up_together__are_one_message_and_one_when_all_are_well()
     assert story.see() == []
 
 
+def test__member_that_has_recovered__is_told_again_under_another_name_while_others_stay_broken() -> None:
+    story = Story()
+    story.see(trouble("W/1"), trouble("W/2"))
+    story.wait(GROUPING_WINDOW_S)
+    assert story.see(trouble("W/1"), trouble("W/2")) == ["trigger W/1 W/2"]
+    assert story.see(trouble("W/2")) == []
+    story.see(trouble("W/1"), trouble("W/2"))
+    story.wait(MIN_ALERT_INTERVAL_S)
+    assert story.see(trouble("W/1"), trouble("W/2")) == ["trigger W/1"]
+    assert [each.name for each in story.state.incidents] == ["W/1", "W/1 (2)"]
+    assert story.see(trouble("W/1")) == ["resolve W/2"]
+    assert story.see() == ["resolve W/1"]
+
+
 def test__others_given_up_soon_after__share_the_next_message() -> None:
     story = Story()
     story.see(trouble("W/0"))
@@ -176,6 +190,14 @@ def test__restart__ends_no_incident_before_all_have_reported() -> None:
     assert successor.see(trouble("W/1")) == []
     successor.wait(1)
     assert successor.see() == ["resolve W/1"]
+
+
+def test__restart__lets_a_subject_that_has_reported_recover_at_once() -> None:
+    story = Story()
+    story.see(trouble("J/1"), is_last=True)
+    state = IncidentState(incidents=story.state.incidents, loaded_from_file_at=0.0)
+    seen = ConditionsObserved(conditions=(), observed_subjects=frozenset({"J/1"}), observed_at=EPOCH)
+    assert decide_alerts(state, seen, 0.0, story.receiver)[0].incidents == ()
 
 
 def test__actions__are_those_of_pagerduty() -> None:

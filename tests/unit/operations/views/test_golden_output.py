@@ -23,7 +23,7 @@ SCHEMAS = ROOT / "docs" / "schemas"
 NAMES = (
     *("status", "tree", "registry-list", "plan", "discover", "health", "load", "events", "doctor", "notify", "xds"),
     *("hosts", "status-of-hosts", "tree-of-hosts", "events-of-hosts", "top", "top-of-hosts"),
-    *("history", "history-entry", "explain-service"),
+    *("history", "history-entry", "explain-service", "silence"),
     *("peers", "peers-of-hosts", "explain-group", "explain-group-of-hosts", "explain-peer"),
 )
 LIKE = {
