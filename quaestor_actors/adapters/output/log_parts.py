@@ -91,9 +91,9 @@ def read_lines_in_order(path: Path, wanted: LogLineQuery) -> Iterator[TimedLines
         OperationError: a file cannot be read.
     """
     with ExitStack() as files:
+        parts, rotated = _open_file_ranges(path, wanted, files)
         yield from _split_into_lines(
-            _read_chunks_with_write_times(path, _find_file_ranges(path, wanted, files), wanted.read_block_bytes),
-            wanted.max_line_bytes,
+            _read_chunks_with_write_times(path, parts, rotated, wanted.read_block_bytes), wanted.max_line_bytes
         )
 
 
@@ -105,8 +105,7 @@ def read_lines_newest_first(path: Path, wanted: LogLineQuery) -> Iterator[LineBl
         RotatedAwayError: the older lines are gone.
     """
     with ExitStack() as files:
-        rotated = read_inode(build_rotated_path(path, 1))
-        parts = _find_file_ranges(path, wanted, files)
+        parts, rotated = _open_file_ranges(path, wanted, files)
         yield from _split_backwards_into_lines(
             _read_chunks_backwards(path, parts, rotated, wanted.read_block_bytes), wanted.max_line_bytes
         )
@@ -123,6 +122,17 @@ def read_inode(path: Path) -> int | None:
         return path.stat().st_ino
     except FileNotFoundError:
         return None
+
+
+def _open_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> tuple[list[_FileRange], int | None]:
+    """Return the ranges of `_find_file_ranges`, and the inode of the newest rotated file that belongs to them."""
+    rotated = read_inode(build_rotated_path(path, 1))
+    parts = _find_file_ranges(path, wanted, files)
+    if (after := read_inode(build_rotated_path(path, 1))) == rotated:
+        return parts, rotated
+    # The files were renamed meanwhile. The next rotation is a second away at least.
+    files.close()
+    return _find_file_ranges(path, wanted, files), after
 
 
 def _find_file_ranges(path: Path, wanted: LogLineQuery, files: ExitStack) -> list[_FileRange]:
@@ -204,13 +214,12 @@ def _find_tail_start(file: BinaryIO, first: int, end: int, missing: int | None) 
 
 
 def _read_chunks_with_write_times(
-    path: Path, parts: Iterable[_FileRange], block_bytes: int
+    path: Path, parts: Iterable[_FileRange], rotated: int | None, block_bytes: int
 ) -> Iterator[tuple[float | None, bytes]]:
     """Yield the bytes of log file ranges in pieces, each with the time at which it was written.
 
     That is the time of the lines that end in the piece.
     """
-    rotated = read_inode(build_rotated_path(path, 1))
     for part in parts:
         for offset, data in _read_blocks(path, part, rotated, block_bytes):
             if part.times is None:
