@@ -106,7 +106,14 @@ def _import_down_command() -> click.Command:
     return down
 
 
-@_declare_command("logs", "Show the output of members.", HelpSection.INSPECT)
+@_declare_command("api", "Print the API's address, or with --page a link to the web page.", HelpSection.INSPECT)
+def _import_api_command() -> click.Command:
+    from quaestor_actors.cli.commands.api import api
+
+    return api
+
+
+@_declare_command("logs", "Show or search the output of members.", HelpSection.INSPECT)
 def _import_logs_command() -> click.Command:
     from quaestor_actors.cli.commands.logs import logs
 
@@ -246,14 +253,14 @@ def _import_apply_command() -> click.Command:
     return apply
 
 
-@_declare_command("promote", "Give the canaries' configuration to all members.")
+@_declare_command("promote", "Give the canaries' configuration to all members.", HelpSection.CHANGE)
 def _import_promote_command() -> click.Command:
     from quaestor_actors.cli.commands.trial import promote
 
     return promote
 
 
-@_declare_command("abort", "Roll back a configuration that is on trial.")
+@_declare_command("abort", "Roll back a configuration that is on trial.", HelpSection.CHANGE)
 def _import_abort_command() -> click.Command:
     from quaestor_actors.cli.commands.trial import abort
 
@@ -295,7 +302,7 @@ def _import_discover_command() -> click.Command:
     return discover
 
 
-@_declare_command("health", "Ask a server whether it is serving.", HelpSection.SERVICES)
+@_declare_command("health", "Ask a server whether it is serving.")
 def _import_health_command() -> click.Command:
     from quaestor_actors.cli.commands.health import health
 
@@ -323,14 +330,7 @@ def _import_xds_command() -> click.Command:
     return xds
 
 
-@_declare_command("api", "Print the address of the HTTP API, or a token for it.")
-def _import_api_command() -> click.Command:
-    from quaestor_actors.cli.commands.api import api
-
-    return api
-
-
-@_declare_command("xds-bootstrap", "Print what gRPC clients need to use xDS.", HelpSection.SERVICES)
+@_declare_command("xds-bootstrap", "Print what gRPC clients need to use xDS.")
 def _import_xds_bootstrap_command() -> click.Command:
     from quaestor_actors.cli.commands.xds_bootstrap import xds_bootstrap
 
@@ -454,7 +454,7 @@ DISPATCHER = Dispatcher()
 
 @contextlib.contextmanager
 def _handle_output_errors() -> Iterator[None]:
-    """Handle errors in writing the output: exit with success on a broken pipe, and report a full disk.
+    """Handle errors in writing the output: exit with success on a broken pipe, and report any other error.
 
     The pipe breaks when its reader, such as `head`, has exited.
     """
@@ -471,10 +471,18 @@ def _handle_output_errors() -> Iterator[None]:
             raise OperationError("the other side closed a connection in the middle of a message") from error
         raise click.exceptions.Exit(ExitCode.OK) from error
     except OSError as error:
+        if _was_raised_by_echo(error):
+            raise OperationError(f"cannot write the output: {error.strerror}") from error
         # Commands report errors of their own files themselves.
         if error.errno not in {errno.ENOSPC, errno.EDQUOT} or error.filename is not None:
             raise
         raise OperationError(f"a write has failed, probably that of the output: {error.strerror}") from error
+
+
+def _was_raised_by_echo(error: OSError) -> bool:
+    import traceback
+
+    return any(frame.f_code is click.echo.__code__ for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
 def move_example_to_end_of_help(command: click.Command) -> click.Command:
@@ -564,7 +572,6 @@ class LazyGroup(click.Group):
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the help without importing the commands. It fits a terminal of 80 x 40 characters."""
         self.format_usage(ctx, formatter)
-        formatter.write_paragraph()
         formatter.write_text(str(self.help))
         formatter.write_paragraph()
         width = max(len(name) for name, each in COMMANDS.items() if each.section is not None)

@@ -7,17 +7,14 @@ from pathlib import Path
 
 import click
 
+from quaestor_actors.cli.options import declare_config_directory_option
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.util.directory_names import find_current_directory, make_absolute_keeping_symlinks
 
-directory_option = click.option(
-    "-c",
-    "--configDir",
-    "--config-dir",
+directory_option = declare_config_directory_option(
     "directory",
     type=click.Path(path_type=Path, file_okay=False),
     default=Path(),
-    metavar="DIR",
     help="Directory for the new file. Default: the current directory.",
 )
 

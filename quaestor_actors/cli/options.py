@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import datetime
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 
 import click
 
-from quaestor_actors.errors import QuaestorError
+from quaestor_actors.errors import ConflictError, QuaestorError
 from quaestor_actors.operations.periods import (
     ParsedTime,
     build_period,
@@ -50,15 +50,86 @@ def complete_cluster_names(_context: click.Context, _parameter: click.Parameter,
     return [name for name in names if name.startswith(incomplete)]
 
 
-config_option = click.option(
-    "-c",
-    "--configDir",
-    "--config-dir",
+class RenamedOption(click.Option):
+    """An option that also has old spellings. They keep working, and neither the help nor an error shows them."""
+
+    def __init__(self, declarations: Sequence[str], *, old_spellings: Sequence[str], **attributes: Any) -> None:
+        """Create the option like `click.Option`."""
+        super().__init__(declarations, **attributes)
+        self.old_spellings = tuple(old_spellings)
+        self._without_old_spellings = click.Option(declarations, **attributes)
+        self.opts += old_spellings
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        """Return the option's entry in the help."""
+        return self._without_old_spellings.get_help_record(ctx)
+
+    def get_error_hint(self, ctx: Any) -> str:
+        """Return the option's names for an error message."""
+        return self._without_old_spellings.get_error_hint(ctx)
+
+
+declare_config_directory_option = partial(
+    click.option, "-c", "--config-dir", cls=RenamedOption, old_spellings=["--configDir"], metavar="DIR"
+)
+"""Declares `-c`, given the name of its parameter, its type and its help."""
+
+declare_lines_option = partial(
+    click.option,
+    "-n",
+    "--lines",
+    "count",
+    cls=RenamedOption,
+    old_spellings=["--tail"],
+    type=click.IntRange(min=0),
+    metavar="N",
+)
+"""Declares `-n`, given its help."""
+
+config_directory_option = declare_config_directory_option(
     "config_directory",
     type=click.Path(path_type=Path),
-    metavar="DIR",
     help="Directory of the configuration files. Default: the current directory if it has them, otherwise the sample.",
 )
+
+
+def config_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `-c` and `--cluster` to a command that reads a configuration. It gets either as `config_directory`."""
+
+    @wraps(command)
+    def call_with_directory(*, config_directory: Path | None, cluster: str | None, **others: Any) -> Any:
+        if cluster is not None:
+            if config_directory is not None:
+                raise click.UsageError(
+                    "-c names a directory, --cluster that of a running cluster: give only one of them"
+                )
+            config_directory = _find_config_directory_of_cluster(cluster)
+        return command(config_directory=config_directory, **others)
+
+    directory = declare_config_directory_option(
+        "config_directory",
+        type=click.Path(path_type=Path),
+        help="Directory of the configuration files. Default: the current directory if it has them, "
+        "otherwise that of the running cluster.",
+    )
+    cluster = click.option(
+        "--cluster",
+        metavar="NAME",
+        shell_complete=complete_cluster_names,
+        help="Read the configuration files of this running cluster.",
+    )
+    return directory(cluster(call_with_directory))
+
+
+def _find_config_directory_of_cluster(name: str) -> Path:
+    from quaestor_actors.adapters.records.launchers import find_config_directory
+    from quaestor_actors.transport.running_clusters import find_cluster_of_user
+
+    found = find_config_directory(os.environ, find_cluster_of_user(os.environ, name).name)
+    if found is None:
+        raise ConflictError(f"the cluster {name!r} has recorded no configuration file; name its directory with -c")
+    return found
+
 
 host_option = click.option(
     "--host",
@@ -73,6 +144,13 @@ cluster_option = click.option(
     shell_complete=complete_cluster_names,
     help="Name of the cluster. Required if several are running.",
 )
+
+
+def pass_cluster_to_subcommand(name: str | None) -> None:
+    """Let a group's subcommand have the `--cluster` that stands before it."""
+    context = click.get_current_context()
+    if name is not None and context.invoked_subcommand is not None:
+        context.default_map = {context.invoked_subcommand: {"name": name}}
 
 
 hosts_option = click.option(

@@ -266,7 +266,8 @@ def with_hint(error: click.UsageError) -> click.UsageError:
     parameters = error.ctx.command.get_params(error.ctx)
     takes_selectors = any(each.name == "selectors" for each in parameters)
     if isinstance(error, click.NoSuchOption):
-        known = [option for each in parameters if isinstance(each, click.Option) for option in each.opts]
+        options = [each for each in parameters if isinstance(each, click.Option)]
+        known = [name for each in options for name in each.opts if name not in getattr(each, "old_spellings", ())]
         what = f"there is no option {error.option_name!r}"
         found = suggest_option(error.option_name, [*known, "all"] if takes_selectors else known)
         found = found or _UNKNOWN_OPTION_HINTS.get(str(error.ctx.info_name), "")

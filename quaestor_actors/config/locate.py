@@ -96,7 +96,7 @@ def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, d
             searched = searched[: searched.index(directory) + 1]
             break
     places = " or ".join(str(directory) for directory in searched)
-    remedy = f"rename {alike[0]} to that" if alike else "name its directory with --configDir"
+    remedy = f"rename {alike[0]} to that" if alike else "name its directory with --config-dir"
     raise _build_file_error(file_name, f"not found in {places}; {remedy}")
 
 

@@ -15,7 +15,7 @@ from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.chaos.plan import ALL_FAULTS, FaultKind, generate_chaos_steps
 from quaestor_actors.chaos.report import ChaosRunReport
-from quaestor_actors.cli.options import config_option
+from quaestor_actors.cli.options import config_directory_option
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import ask_root
@@ -36,7 +36,7 @@ def _parse_fault_option(
 
 
 @click.command
-@config_option
+@config_directory_option
 @click.option(
     "--minutes", type=click.FloatRange(min=0, min_open=True), default=10.0, show_default=True, help="How long to run."
 )

@@ -10,7 +10,7 @@ from typing import NoReturn
 
 import click
 
-from quaestor_actors.cli.options import add_period_options, cluster_option
+from quaestor_actors.cli.options import add_period_options, cluster_option, declare_lines_option
 from quaestor_actors.cli.shell_completion import complete_all_selector_names
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.core.event import Event
@@ -33,13 +33,7 @@ from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
 @click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_all_selector_names)
 @click.option("-f", "--follow", "is_followed", is_flag=True, help="Keep showing new events until Ctrl+C.")
 @add_period_options
-@click.option(
-    "-n",
-    "--lines",
-    "--tail",
-    "count",
-    type=click.IntRange(min=0),
-    metavar="N",
+@declare_lines_option(
     help=f"Show only the newest N events. Default: {DEFAULT_EVENT_DISPLAY_LIMIT}, or all with --since or --until.",
 )
 @cluster_option

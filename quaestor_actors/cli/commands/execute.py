@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.options import cluster_option, declare_config_directory_option
 from quaestor_actors.cli.shell_completion import complete_local_names
 from quaestor_actors.operations.actions.one_off_command import find_member_settings, run_one_off_command
 
@@ -27,12 +27,9 @@ class _CommandAfterDashes(click.Command):
 @click.argument("selector", metavar="AGENT", shell_complete=complete_local_names)
 @click.argument("words", nargs=-1, required=True, metavar="-- COMMAND...")
 @cluster_option
-@click.option(
-    "-c",
-    "--config-dir",
+@declare_config_directory_option(
     "config_directory",
     type=click.Path(path_type=Path),
-    metavar="DIR",
     help="Directory of the cluster's files, which are read if it does not run. Default: the current directory.",
 )
 def execute(selector: str, words: tuple[str, ...], name: str | None, config_directory: Path | None) -> None:

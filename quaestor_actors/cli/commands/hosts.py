@@ -7,7 +7,7 @@ import click
 from quaestor_actors.cli.commands.host_drain import drain, rebalance, undrain
 from quaestor_actors.cli.commands.joining import admit, remove
 from quaestor_actors.cli.commands.rotate_cookie import rotate_cookie
-from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.options import cluster_option, pass_cluster_to_subcommand
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.reports.hosts import fetch_hosts_listing
@@ -24,12 +24,9 @@ def hosts(name: str | None, output: OutputOptions) -> None:
 
     Example: quaestor hosts -w
     """
-    context = click.get_current_context()
-    if context.invoked_subcommand is not None:
-        # `--cluster` may also stand before the subcommand.
-        context.default_map = {context.invoked_subcommand: {"name": name}} if name else None
-        return
-    output.print_or_watch_listing(lambda: fetch_hosts_listing(find_running_cluster(name)))
+    pass_cluster_to_subcommand(name)
+    if click.get_current_context().invoked_subcommand is None:
+        output.print_or_watch_listing(lambda: fetch_hosts_listing(find_running_cluster(name)))
 
 
 hosts.add_command(drain)

@@ -21,7 +21,7 @@ from quaestor_actors.adapters.records.runtime_directory import (
     find_runtime_base_directory,
     make_directories,
 )
-from quaestor_actors.cli.options import config_option
+from quaestor_actors.cli.options import config_directory_option
 from quaestor_actors.config import CLUSTER_FILE, find_main_config_file, load_cluster, load_standalone_balancer
 from quaestor_actors.config.loaded import LoadedClusterConfig
 from quaestor_actors.core.diagnosis.limit_rights import (
@@ -205,7 +205,7 @@ def _parse_run_as_user(_context: click.Context, _parameter: click.Parameter, val
 
 
 @click.command("install-service")
-@config_option
+@config_directory_option
 @click.option("--name", callback=_parse_unit_name, help="Name of the service. Default: quaestor-CLUSTER.")
 @click.option("--user", "per_user", is_flag=True, help="Install a user service instead of a system service.")
 @click.option(

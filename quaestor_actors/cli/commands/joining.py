@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.options import SecondsParamType, cluster_option, declare_config_directory_option
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -134,14 +134,10 @@ def admit(
 
 @click.command()
 @click.argument("text", metavar="TOKEN")
-@click.option(
-    "-c",
-    "--configDir",
-    "--config-dir",
+@declare_config_directory_option(
     "directory",
     type=click.Path(path_type=Path, file_okay=False),
     default=".",
-    metavar="DIR",
     help="Directory for the configuration files. Default: the current directory.",
 )
 @click.option("--no-start", is_flag=True, help="Fetch and check everything, but do not start the cluster.")

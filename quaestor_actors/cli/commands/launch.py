@@ -21,7 +21,7 @@ import click
 from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
-from quaestor_actors.cli.options import config_option, host_option
+from quaestor_actors.cli.options import config_directory_option, host_option
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher.console import (
@@ -223,7 +223,7 @@ def _print_configuration_warnings(remarks: tuple[str, ...], console: Console) ->
 
 
 @click.command
-@config_option
+@config_directory_option
 @host_option
 @detach_option
 @log_format_option
@@ -246,7 +246,7 @@ def cluster(config_directory: Path | None, host: str | None, detach: bool, log_f
 
 
 @click.command("load-balancer")
-@config_option
+@config_directory_option
 @detach_option
 @log_format_option
 def load_balancer(config_directory: Path | None, detach: bool, log_format: str) -> int:  # noqa: FBT001 - likewise

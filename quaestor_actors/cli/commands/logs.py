@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quaestor_actors.cli.options import add_period_options, cluster_option
+from quaestor_actors.cli.options import RenamedOption, add_period_options, cluster_option, declare_lines_option
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.screen import ColourChoice, inspect_screen
 from quaestor_actors.core.member.newest_lines import OutputLines
@@ -50,13 +50,7 @@ _WRITE_BUFFER_BYTES = 65536
 @click.command()
 @click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_selectors)
 @click.option("-f", "--follow", "is_followed", is_flag=True, help="Keep showing new lines until Ctrl+C.")
-@click.option(
-    "-n",
-    "--lines",
-    "--tail",
-    "count",
-    type=click.IntRange(min=0),
-    metavar="N",
+@declare_lines_option(
     help=f"Show only the last N lines of each member. Default: {DEFAULT_LINE_COUNT}, "
     f"or {LINE_COUNT_WITHOUT_SELECTOR} without SELECTOR and --grep, or all with --since or --until.",
 )
@@ -77,8 +71,9 @@ _WRITE_BUFFER_BYTES = 65536
 @click.option(
     "-t",
     "--times/--no-times",
-    "--timestamps",
     "has_times",
+    cls=RenamedOption,
+    old_spellings=["--timestamps"],
     default=None,
     help="Start each line with its time. Default: only in a terminal.",
 )

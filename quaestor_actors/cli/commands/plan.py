@@ -13,7 +13,7 @@ from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
 from quaestor_actors.cli.commands.apply import build_rollout
 from quaestor_actors.cli.options import (
     cluster_option,
-    config_option,
+    config_directory_option,
     copy_config_to_hosts_option,
     host_option,
     hosts_option,
@@ -34,7 +34,7 @@ from quaestor_actors.operations.views.plan import build_host_plans_listing, buil
 
 
 @click.command()
-@config_option
+@config_directory_option
 @host_option
 @hosts_option
 @copy_config_to_hosts_option
@@ -62,7 +62,7 @@ def plan(
         if hosts is not None or carry:
             if config_directory is not None or host is not None:
                 raise click.UsageError(
-                    "--hosts reads the files of the running cluster: leave out --configDir and --host"
+                    "--hosts reads the files of the running cluster: leave out --config-dir and --host"
                 )
             directory = find_running_cluster(name)
             rollout = build_rollout(directory, hosts, carry=carry)

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 import click
 
-from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.options import cluster_option, declare_config_directory_option, pass_cluster_to_subcommand
 from quaestor_actors.cli.server_options import parse_address
 from quaestor_actors.cli.terminal.output_options import OutputFormatType, OutputOptions, add_output_options
 from quaestor_actors.core.location import ClientTls, Location
@@ -49,13 +49,9 @@ from quaestor_actors.operations.views.registry import (
 from quaestor_actors.operations.views.status import IN_MEMORY_STORE_NAME, list_registry_warnings
 from quaestor_actors.operations.views.text import escape_unprintable
 
-etcd_config_dir_option = click.option(
-    "-c",
-    "--configDir",
-    "--config-dir",
+etcd_config_dir_option = declare_config_directory_option(
     "config_directory",
     type=click.Path(path_type=Path),
-    metavar="DIR",
     help="Directory of the configuration that names the etcd to ask. Default: ask the running cluster.",
 )
 
@@ -95,7 +91,8 @@ def _find_source_and_spec(config_directory: Path | None, name: str | None) -> tu
 
 
 @click.group
-def registry() -> None:
+@cluster_option
+def registry(name: str | None) -> None:
     """Show the registered services with their owners and leases, follow changes, or remove an entry.
 
     With -c, the command asks the etcd in that configuration, and needs no running cluster. Without -c, or if the
@@ -104,6 +101,7 @@ def registry() -> None:
 
     Example: quaestor registry list -c /etc/quaestor
     """
+    pass_cluster_to_subcommand(name)
 
 
 @registry.command("list", short_help="Show the registered services.")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.options import RenamedOption, SecondsParamType, cluster_option
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -14,9 +14,10 @@ from quaestor_actors.operations.reports.top import fetch_top_listing
 @click.command()
 @click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=complete_selectors)
 @click.option(
-    "-n",
     "--interval",
     "every_s",
+    cls=RenamedOption,
+    old_spellings=["-n"],
     type=SecondsParamType(min=0.1, max=86400),
     default=2.0,
     show_default=True,
@@ -40,7 +41,7 @@ def top(selectors: tuple[str, ...], name: str | None, every_s: float, output: Ou
 
     The command prints the list once if you pass --once, choose json, yaml or tsv, or run it without a terminal.
 
-    Example: quaestor top -n 5
+    Example: quaestor top --interval 5
     """
     if once or not (output.output_format.is_human_readable and output.measure_screen().is_terminal):
         output.print_or_watch_listing(lambda: fetch_top_listing(find_running_cluster(name), selectors))

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.options import cluster_option, config_option, host_option
+from quaestor_actors.cli.options import cluster_option, config_directory_option, host_option
 from quaestor_actors.cli.server_options import parse_address
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.location import ClientTls, join_address
@@ -88,7 +88,7 @@ def _add_client_tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
     is_flag=True,
     help="Print JSON for gRPC for Java, which cannot read the list that joins several balancers.",
 )
-@config_option
+@config_directory_option
 @host_option
 @cluster_option
 def xds_bootstrap(

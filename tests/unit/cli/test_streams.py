@@ -29,6 +29,11 @@ def test__output_on_a_full_disk__is_one_line_of_error(command: str) -> None:
     assert "No space left on device" in answer.stderr
 
 
+def test__output_that_is_not_open_for_writing__is_one_line_of_error() -> None:
+    answer = shell('"$Q" --help 1< /dev/null')
+    assert (answer.returncode, answer.stderr) == (1, "quaestor: cannot write the output: Bad file descriptor\n")
+
+
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
 def test__closed_streams__change_no_exit_code(closed: str) -> None:
     answer = shell(f'"$Q" health 127.0.0.1:1 {closed}; echo "$?"; "$Q" schema {closed} | wc -c')

@@ -110,7 +110,7 @@ def test__backup_file__is_ignored(tmp_path: Path, name: str) -> None:
     (tmp_path / CLUSTER_FILE).write_text(CLUSTER)
     (tmp_path / name).write_text(BALANCER)
     assert load_cluster(tmp_path, environ={}).warnings == ()
-    with pytest.raises(ConfigError, match="name its directory with --configDir"):
+    with pytest.raises(ConfigError, match="name its directory with --config-dir"):
         find_config_directory(tmp_path, LOAD_BALANCER_FILE, cwd=tmp_path)
 
 

@@ -244,7 +244,7 @@ def test__config_directory__is_the_named_one_else_current_else_defaults(tmp_path
     assert find_config_directory(None, CLUSTER_FILE, cwd=cwd, defaults=defaults) == cwd
     with pytest.raises(ConfigError) as caught:
         find_config_directory(named, CLUSTER_FILE, cwd=cwd, defaults=defaults)
-    assert str(caught.value) == f"{CLUSTER_FILE}: not found in {named}; name its directory with --configDir"
+    assert str(caught.value) == f"{CLUSTER_FILE}: not found in {named}; name its directory with --config-dir"
     with pytest.raises(ConfigError, match=f"not found in {named} or {tmp_path};"):
         find_config_directory(None, LOAD_BALANCER_FILE, cwd=named, defaults=tmp_path)
     assert (find_default_config_directory() / CLUSTER_FILE).is_file()

@@ -26,7 +26,7 @@ def test__older_command_names__work(name: str) -> None:
         [QUAESTOR.with_name(name), "--help"], capture_output=True, text=True, timeout=20, check=False
     )
     assert answer.returncode == 0
-    assert "--configDir" in answer.stdout
+    assert "--config-dir" in answer.stdout
 
 
 @pytest.mark.parametrize("arguments", [("bogus",), ("cluster", "--bogus"), ("status", "-o", "xml")])
