@@ -105,7 +105,9 @@ def _resolve_target(text: str, hosts: Mapping[str, HostView]) -> tuple[str, str]
         return agent, host or ""
     if agent.lower() in ALL_SELECTORS or (host and not agent):
         return "", host or ""
-    raise ConflictError(_explain_unknown_agent(name, known))
+    unheard = [each.name for each in hosts.values() if each.tree is None and host in {None, each.name}]
+    hint = f". The agents of {format_name_list(unheard)} are not known; write @{unheard[0]}" if unheard else ""
+    raise ConflictError(_explain_unknown_agent(name, known) + hint)
 
 
 def _list_agents_and_actors(hosts: Mapping[str, HostView]) -> list[str]:
@@ -123,7 +125,9 @@ def _explain_unknown_agent(name: str, known: Sequence[str]) -> str:
     if (agent := match_name_ignoring_case(MemberName.parse(name).agent, known)) in known:
         return f"{name!r} is a member, and a silence is for a whole agent; write {agent}"
     near = find_nearest_name(name, known)
-    return f"there is no agent or actor {name!r}; " + (f"did you mean {near}?" if near else "see `quaestor tree`")
+    return f"no host reports an agent or actor {name!r} " + (
+        f"(did you mean {near}?)" if near else "(see `quaestor tree`)"
+    )
 
 
 def _select_silences(text: str, in_force: Sequence[SilenceView]) -> Sequence[SilenceView]:

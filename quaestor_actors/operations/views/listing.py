@@ -194,7 +194,7 @@ _HEALTHY_STATES = frozenset(
 )
 _FAILED_STATES = frozenset(
     {MemberState.FAILED, DisplayState.EJECTED, ActorState.CRASHED, AgentPhase.GAVE_UP, HostConnectionState.LOST}
-    | {HealthCheckStatus.NOT_SERVING, HealthCheckStatus.UNREACHABLE, "missed"}
+    | {HealthCheckStatus.NOT_SERVING, HealthCheckStatus.UNREACHABLE, "missed", "run_failed"}
 )
 _INACTIVE_STATES = frozenset({MemberState.STOPPED, DisplayState.DONE, JobDisplayState.IDLE, JobDisplayState.PAUSED})
 

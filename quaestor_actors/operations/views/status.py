@@ -7,6 +7,7 @@ says how old that answer is. Members whose supervisor does not answer are shown 
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -96,6 +97,9 @@ IN_MEMORY_STORE_NAME = "memory"
 """The store name of a registry that is kept in memory and not shared with other machines."""
 
 RECENT_FAILURE_SIGN = "!"
+
+_TAKEN_PORT_PATTERN = re.compile(r"(?!port \d).*(is taken|already in use|EADDRINUSE|failed to bind)", re.IGNORECASE)
+"""The pattern of a reason that tells of a taken port, and does not begin with its number."""
 
 NO_LOADS_WARNING = "balancer: does not answer, so loads and error rates may be missing"
 
@@ -231,14 +235,15 @@ def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[Clus
 def build_status_listing(status: ClusterStatus) -> OutputListing[Any]:
     """Build the status table with its summary lines and the members of all hosts."""
     if status.hosts:
+        rows = list_members_of_all_hosts(status.hosts)
         return OutputListing(
-            columns=_build_multi_host_columns(status.now),
-            rows=list_members_of_all_hosts(status.hosts),
+            columns=_build_multi_host_columns(status.now, _choose_port_detail_level(row.member for row in rows)),
+            rows=rows,
             document=partial(build_cluster_document, status),
             header_lines=_build_multi_host_header_lines(status),
         )
     return OutputListing(
-        columns=_build_columns(status.now, status.tree.agents),
+        columns=_build_columns(status.now, status.tree.agents, _choose_port_detail_level(status.tree.members)),
         rows=sort_members(status.tree),
         document=partial(build_cluster_document, status),
         header_lines=_build_single_host_header_lines(status),
@@ -297,9 +302,18 @@ def has_failed_recently(member: MemberView, now: float) -> bool:
     return is_back and member.failed_at is not None and now - member.failed_at < RECENT_FAILURE_WINDOW_S
 
 
+def _choose_table_state(member: MemberView, state: str) -> str:
+    """Return the state that a table shows. An idle job whose last run went wrong shows that instead."""
+    if state != member.state:
+        return state
+    if member.job is not None and member.display_state == JobDisplayState.IDLE and member.failed_at is not None:
+        return "missed" if member.job.verdict is not None and member.job.verdict.outcome == "missed" else "run_failed"
+    return member.display_state
+
+
 def format_member_state(member: MemberView, state: str, now: float) -> str:
     """Format a member's state for display, with `!` if the member has failed recently."""
-    state = member.display_state if state == member.state else state
+    state = _choose_table_state(member, state)
     return f"{format_state(state)} {RECENT_FAILURE_SIGN}" if has_failed_recently(member, now) else format_state(state)
 
 
@@ -308,12 +322,9 @@ def build_member_state_column(state: Callable[[Row], tuple[MemberView, str]], no
 
     Tables show the display states, such as those of jobs, and TSV output has the raw state.
     """
-
-    def choose_display_state(row: Row) -> str:
-        member, found = state(row)
-        return member.display_state if found == member.state else found
-
-    column = build_state_column(choose_display_state, text=lambda row: format_member_state(*state(row), now))
+    column: Column[Row] = build_state_column(
+        lambda row: _choose_table_state(*state(row)), text=lambda row: format_member_state(*state(row), now)
+    )
     return replace(column, format_tsv_cell=lambda row: state(row)[1])
 
 
@@ -359,14 +370,22 @@ def _describe_member_state_reason(member: MemberView, agents: Iterable[AgentView
     return describe_state_reason(member, next((agent for agent in agents if agent.agent == member.agent), None))
 
 
-def _build_columns(now: float, agents: Sequence[AgentView]) -> tuple[Column[MemberView], ...]:
+def _choose_port_detail_level(members: Iterable[MemberView]) -> TableDetailLevel:
+    """Return the level of the PORT column. It stays in a narrow table, where WHY may lose a taken port's number."""
+    is_needed = any(each.port is not None and _TAKEN_PORT_PATTERN.match(each.reason) for each in members)
+    return TableDetailLevel.MINI if is_needed else TableDetailLevel.FULL
+
+
+def _build_columns(
+    now: float, agents: Sequence[AgentView], port_level: TableDetailLevel
+) -> tuple[Column[MemberView], ...]:
     return (
         Column(title="MEMBER", text=lambda one: one.member),
         build_member_state_column(lambda one: (one, one.state), now),
         build_state_duration_column(lambda one: (one, one.since), now, tier=TableDetailLevel.SMALL),
         Column(title="PID", text=lambda one: format_optional_number(one.pid), min_detail_level=TableDetailLevel.FULL),
         Column(title="HOST", text=lambda one: one.host, min_detail_level=TableDetailLevel.WIDE),
-        Column(title="PORT", text=lambda one: format_optional_number(one.port), min_detail_level=TableDetailLevel.FULL),
+        Column(title="PORT", text=lambda one: format_optional_number(one.port), min_detail_level=port_level),
         Column(title="RESTARTS", text=lambda one: str(one.restarts), min_detail_level=TableDetailLevel.FULL),
         Column(title="INCARNATION", text=lambda one: str(one.incarnation), min_detail_level=TableDetailLevel.WIDE),
         build_error_rate_column(lambda one: one.error_rate),
@@ -380,7 +399,7 @@ def _build_columns(now: float, agents: Sequence[AgentView]) -> tuple[Column[Memb
     )
 
 
-def _build_multi_host_columns(now: float) -> tuple[Column[MemberWithHost], ...]:
+def _build_multi_host_columns(now: float, port_level: TableDetailLevel) -> tuple[Column[MemberWithHost], ...]:
     return (
         Column(title="MEMBER", text=lambda one: one.member.member),
         Column(title="HOST", text=lambda one: one.host.name),
@@ -393,7 +412,7 @@ def _build_multi_host_columns(now: float) -> tuple[Column[MemberWithHost], ...]:
         Column(
             title="PORT",
             text=lambda one: format_optional_number(one.member.port),
-            min_detail_level=TableDetailLevel.FULL,
+            min_detail_level=port_level,
         ),
         Column(title="RESTARTS", text=lambda one: str(one.member.restarts), min_detail_level=TableDetailLevel.FULL),
         Column(

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from repo.mutants.planting import Fault
 
-_DECIDED = ("tests/unit/core/alerts/test_incidents.py", "tests/unit/core/alerts/test_incidents_model.py")
+_MODEL = ("tests/unit/core/alerts/test_incidents_model.py",)
+_DECIDED = ("tests/unit/core/alerts/test_incidents.py", *_MODEL)
 _TOLD = ("tests/unit/actors/alerts/test_notifier.py",)
 _SENT = ("tests/unit/adapters/alerts/test_sender_process.py",)
 _OF_HOSTS = ("tests/unit/actors/alerts/test_alert_conditions.py",)
@@ -13,9 +14,65 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: an incident is over as soon as one of its members is well",
         file="core/alerts/incidents.py",
-        old="if not is_early and lasting.isdisjoint(incident.subjects)",
-        new="if not is_early and not lasting.issuperset(incident.subjects)",
-        tests=_DECIDED,
+        old="        if left:\n",
+        new="        if left.keys() == incident.reported_stages.keys():\n",
+        tests=_MODEL,
+    ),
+    Fault(
+        name="alerts: a member that has recovered stays in its incident",
+        file="core/alerts/incidents.py",
+        old="kept.append(replace(incident, reported_stages=left))",
+        new="kept.append(incident)",
+        tests=_MODEL,
+    ),
+    Fault(
+        name="alerts: a new incident takes the name of an open one",
+        file="core/alerts/incidents.py",
+        old="name=next(name for name in names if name not in taken_names),",
+        new="name=next(names),",
+        tests=_MODEL,
+    ),
+    Fault(
+        name="alerts: a member that serves between its crashes is well",
+        file="core/alerts/crashes.py",
+        old="return len(self.times) >= MIN_CRASHES_OF_LOOP",
+        new="return False",
+        tests=_MODEL,
+    ),
+    Fault(
+        name="alerts: a slow crash loop ends before its next crash",
+        file="core/alerts/crashes.py",
+        old="min(MAX_CRASH_INTERVAL_S, QUIET_FACTOR * longest_s)",
+        new="min(100.0, QUIET_FACTOR * longest_s)",
+        tests=_MODEL,
+    ),
+    Fault(
+        name="alerts: a restart of the notifier forgets the crashes",
+        file="adapters/records/alert_file.py",
+        old='document.get("crashes", {}).items()',
+        new="{}.items()",
+        tests=_MODEL,
+    ),
+    Fault(
+        name="alerts: a silence holds back nothing",
+        file="core/alerts/incidents.py",
+        old="if pending.due_at <= now and not pending.is_silenced:",
+        new="if pending.due_at <= now:",
+        tests=_MODEL,
+    ),
+    Fault(
+        name="alerts: a silence never ends",
+        file="core/alerts/incidents.py",
+        old="each.until > observation.observed_at and each.covers(",
+        new="each.covers(",
+        tests=_MODEL,
+    ),
+    Fault(
+        name="alerts: the end of an incident overtakes its refused beginning",
+        file="core/alerts/delivery.py",
+        old="{each.message.id: each for each in reversed(outbox.notifications)}",
+        new="{each.message.id: each for each in outbox.notifications}",
+        tests=_MODEL,
     ),
     Fault(
         name="alerts: after a restart everything is well that nobody has reported yet",
@@ -42,8 +99,8 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: a member that serves for a moment begins anew",
         file="core/alerts/incidents.py",
-        old="        due_at = min(due_at, before.due_at)\n",
-        new="        due_at = max(due_at, before.due_at)\n",
+        old="due_at = min(due_at, before[key].due_at)",
+        new="due_at = max(due_at, before[key].due_at)",
         tests=_DECIDED,
     ),
     Fault(
@@ -56,7 +113,7 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: members of an agent that is given up are told one by one",
         file="actors/alerts/alert_conditions.py",
-        old="if name in given_up or (one.job is not None and one.job.awaits_record):",
+        old="if one.agent in given_up or (one.job is not None and one.job.awaits_record):",
         new="if one.job is not None and one.job.awaits_record:",
         tests=_TOLD,
     ),
@@ -76,10 +133,10 @@ FAULTS_OF_ALERTS = (
         file="core/alerts/incidents.py",
         old=(
             "due_conditions = _select_due_conditions(\n"
-            "        pending_alerts, state.last_sent_at, now, is_last=observation.is_cluster_stopping\n"
+            "        pending_alerts.values(), state.last_sent_at, now, is_last=observation.is_cluster_stopping\n"
             "    )"
         ),
-        new="due_conditions = _select_due_conditions(pending_alerts, state.last_sent_at, now, is_last=False)",
+        new="due_conditions = _select_due_conditions(pending_alerts.values(), state.last_sent_at, now, is_last=False)",
         tests=_DECIDED,
     ),
     Fault(
@@ -99,8 +156,8 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: mails to other machines need no TLS",
         file="adapters/alerts/mail.py",
-        old="if not _is_local_server(server):",
-        new='if not _is_local_server(server) and server.has_extn("starttls"):',
+        old="if not is_local:",
+        new="if False:",
         tests=_SENT,
     ),
     Fault(

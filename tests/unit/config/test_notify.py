@@ -32,6 +32,19 @@ def test__receiver__has_defaults(folder: Path) -> None:
 
 
 @pytest.mark.parametrize(
+    ("keys", "expected"),
+    [
+        ("webhook: {url: 'http://h', body: {more: '{Link}'}}", "{Link} is empty without `api`"),
+        (f"mail: {{{MAIL}, user: u, password: '{{secret:key}}', useTLS: false}}", "the password is sent in plain text"),
+    ],
+)
+def test__receiver_that_may_not_do_what_is_meant__is_a_warning(folder: Path, keys: str, expected: str) -> None:
+    config = f"notify: {{ops: {{secretsFile: secrets, {keys}}}}}"
+    (warning,) = load(folder, agent("A"), config=config, environ={}).warnings
+    assert expected in warning
+
+
+@pytest.mark.parametrize(
     ("receiver", "expected"),
     [
         ("{}", "ops: expected one of program, webhook and mail, found none"),

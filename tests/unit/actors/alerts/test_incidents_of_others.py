@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import signal
 from pathlib import Path
 
 import pytest
 from support.alert_receivers import PATIENCE_S, told, webhook
 from testbed.cluster import Cluster
-from testbed.host_cluster import make_hosts, start_hosts
+from testbed.host_cluster import HostCluster, make_hosts, start_hosts
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
@@ -69,21 +70,32 @@ def test__launcher_killed_between_incident_and_message(tmp_path: Path) -> None:
         cluster.clean_up()
 
 
-def test__lost_host__is_told_by_the_first_of_the_others(tmp_path: Path) -> None:
+def silenced(host: HostCluster) -> list[str]:
+    """Return the silences that a host itself has stored."""
+    answer = host.run("notify", "-c", host.directory, "--host", host.host, "-o", "json")
+    return [each["target"] for each in json.loads(answer.stdout)["silences"]]
+
+
+def test__lost_host__is_told_by_the_first_of_the_others_when_its_silence_has_ended(tmp_path: Path) -> None:
     with webhook() as server:
         notify = f"notify: {{ops: {{webhook: {{url: '{server.url}'}}, unhealthySeconds: 3}}}}"
         hosts = make_hosts(tmp_path, cluster_extra=notify)
         try:
             start_hosts(hosts)
-            first, _, third = hosts
+            first, second, third = hosts
+            assert first.run("silence", "@a2", "--for", "1h").returncode == 0
             first.cut_power()
+            assert "learns of it later: a1" in third.run("silence", "@a1", "@a3", "--for", "1h").stderr
+            assert silenced(second) == ["@a1", "@a2", "@a3"]
+            assert third.run("silence", "--end", "@a1", "@a2").returncode == 0
             message = told(server, "host_lost")
             assert (message["summary"], message["host"]) == ("many: host a1 is lost", "a2")
             # A host that is stopped in order is not lost.
             assert third.stop() == 0
             first.launch()
+            wait_until(lambda: silenced(first) == ["@a3"], PATIENCE_S, "a1 to learn what it has missed")
             assert told(server, "host_lost", "resolve")["host"] == "a2"
-            assert len(server.documents) == 2
+            assert (len(server.documents), silenced(second)) == (2, ["@a3"])
         finally:
             for host in hosts:
                 host.clean_up()

@@ -14,9 +14,11 @@ from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.launcher import UpdateConfigurationView
 from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, SilenceView
+from quaestor_actors.core.alerts.links import PageAddresses
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec, RestartSpec
+from quaestor_actors.daemon.root import child_plans
 
 Start = Callable[..., SimpleTree]
 UNPROBED = ProbeSpec(kind=ProbeKind.NONE)
@@ -268,6 +270,17 @@ def test__actor_that_crashes_slowly__is_told(start: Start) -> None:
         tree.kill("prober")
         wait(tree, 600.0)
     assert people.heard == ["trigger: prober is unhealthy"]
+
+
+def test__alert_and_its_end__link_to_the_member(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Without a server for it, the tree has no API.
+    monkeypatch.setattr(child_plans, "list_page_addresses", lambda *_: PageAddresses(usual="https://ops/q"))
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),))
+    people = People(tree)
+    crash(tree, 3, 33.0)
+    tree.command(MemberCommand.STOP, "Worker/1")
+    tree.pass_time(5.0)
+    assert [each.link for each in people.messages] == ["https://ops/q/#member=Worker/1"] * 2
 
 
 # Silences

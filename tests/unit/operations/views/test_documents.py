@@ -66,9 +66,9 @@ def test__each_key_of_a_type__is_in_its_schema(name: str) -> None:
 @pytest.mark.parametrize(
     ("source", "document", "left_out"),
     [
-        (view.MemberView, status.MemberDocument, set()),
-        (view.AgentView, status.AgentDocument, {"is_one_off"}),
-        (view.ActorView, status.ActorDocument, set()),
+        (view.MemberView, status.MemberDocument, {"crashed_at"}),
+        (view.AgentView, status.AgentDocument, {"is_one_off", "strategy", "restart", "depends_on"}),
+        (view.ActorView, status.ActorDocument, {"crashed_at", "last_failure"}),
         (view.RegistryView, status.RegistryStateDocument, set()),
         (view.ConfigurationView, status.ConfigurationDocument, set()),
         (view.CoordinationView, status.HostCoordinationDocument, set()),

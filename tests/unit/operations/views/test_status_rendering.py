@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from support.listings import NOW, SHOWN, TROUBLED
 
-from quaestor_actors.actors.messages.view import AgentView, RegistryView, TreeView
+from quaestor_actors.actors.messages.view import AgentView, JobView, RegistryView, TreeView
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus, build_status_listing, list_agent_warnings
@@ -40,6 +40,32 @@ def test__status__as_text() -> None:
         "Worker/2   backing off  9s     -     -     4         exited with code 1\n"
         "Worker/10  serving      9s     4130  5170  0         cluster start"
     )
+
+
+@pytest.mark.parametrize("width", [60, 80])
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "port 21001 is taken by pid 4711 (python3 -m http.server 21001), which does not serve",
+        "quaestor_actors.errors.ConflictError: cannot listen on localhost:21001: the port is taken",
+        "OSError: [Errno 98] Address already in use; exited with code 1",
+    ],
+)
+def test__narrow_status__shows_the_number_of_a_taken_port(reason: str, width: int) -> None:
+    member = replace(SHOWN.tree.members[0], member="CheckoutService/1", state="backing_off", port=21001, reason=reason)
+    listing = build_status_listing(replace(SHOWN, tree=replace(SHOWN.tree, members=(member,))))
+    assert "21001" in render_listing(listing, OutputFormat.TABLE, width=width)
+
+
+def test__failed_job__is_not_shown_as_idle() -> None:
+    job = JobView(schedule=None, time_zone="UTC", next_at=None)
+    member = replace(SHOWN.tree.members[0], member="Backup/1", state="stopped", job=job, failed_at=NOW - 5)
+    shown = replace(SHOWN, tree=replace(SHOWN.tree, members=(member,)))
+    assert "Backup/1  run failed" in status_text(shown)
+    assert "\x1b[31mrun failed !" in render_listing(
+        build_status_listing(shown), OutputFormat.TABLE, width=80, has_colours=True
+    )
+    assert status_document(shown)["members"][0]["state"] == "stopped"
 
 
 def test__status__without_members_and_launcher() -> None:
