@@ -73,6 +73,16 @@ class AlertCondition:
         """The kind and the stage, of which a receiver hears once for each subject."""
         return f"{self.kind} {self.stage}"
 
+    def format_view(self, own_host: str) -> str:
+        """Return the address of the page's view that shows the condition, which the host `own_host` has observed."""
+        return format_view_address(
+            self.kind,
+            host=self.host or own_host,
+            agent=self.agent,
+            member=self.member,
+            number=self.configuration_number,
+        )
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConditionsObserved:
@@ -214,7 +224,7 @@ def _release_recovered_subjects(
 ) -> tuple[list[Incident], list[SendAlert]]:
     """Return the incidents that stay open, without the subjects that have recovered, and the alerts about the others.
 
-    A subject that serves between its crashes has recovered from everything else, so its next outage is news.
+    A subject that serves between its crashes has recovered from everything else, so its next outage counts.
     """
     loops = {each.subject: each for each in observation.conditions if each.stage == CRASH_LOOP_STAGE}
     lasting = {each.subject for each in observation.conditions if each.stage != CRASH_LOOP_STAGE}
@@ -337,7 +347,7 @@ def _build_trigger_alerts(
         incident = by_name[incident.name] = replace(
             incident,
             reported_stages={**incident.reported_stages, **stages},
-            view=format_view_address(conditions[0], own_host=own_host),
+            view=conditions[0].format_view(own_host),
         )
         alerts.append(SendAlert(action=AlertAction.TRIGGER, incident=incident, conditions=tuple(conditions)))
     return alerts

@@ -5,14 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 from urllib.parse import urlencode, urlsplit
 
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.spec import ClusterSpec, IncidentKind
-
-if TYPE_CHECKING:
-    from quaestor_actors.core.alerts.incidents import AlertCondition
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,23 +45,30 @@ def replace_wildcard_address(url: str, name: str) -> str:
     return re.sub(r"//(0\.0\.0\.0|\[::\]):", f"//{name}:", url)
 
 
-def format_view_address(condition: AlertCondition, *, own_host: str) -> str:
+def format_view_address(
+    kind: IncidentKind, *, host: str = "", agent: str = "", member: str = "", number: int | None = None
+) -> str:
     """Return the part of the page's address behind `#` that shows a failure, or empty for the overview.
 
-    `own_host` is the name of the host that reports it, and empty on a single machine.
+    Args:
+        kind: of the failure.
+        host: where it is; empty on a single machine.
+        agent: the agent or actor, if it concerns one.
+        member: the member, if it concerns one.
+        number: of the configuration that has failed, if the history has it.
     """
     query: dict[str, str | int | None]
-    match condition.kind:
+    match kind:
         case IncidentKind.JOB_FAILED:
-            query = {"view": "job", "job": append_host_to_member_name(condition.agent, condition.host)}
+            query = {"view": "job", "job": append_host_to_member_name(agent, host)}
         case IncidentKind.DEPLOY_FAILED:
-            query = {"view": "deploys", "number": condition.configuration_number, "host": own_host}
+            query = {"view": "deploys", "number": number, "host": host}
         case IncidentKind.HOST_LOST:
-            query = {"view": "events", "host": condition.host}
+            query = {"view": "events", "host": host}
         case IncidentKind.ETCD_AWAY | IncidentKind.ETCD_SPACE:
             query = {"view": "events", "select": "registry"}
-        case _ if condition.agent and condition.member:
-            query = {"member": append_host_to_member_name(condition.member, condition.host)}
+        case _ if agent and member:
+            query = {"member": append_host_to_member_name(member, host)}
         case _:
-            query = {"view": "tree"} if condition.agent else {}
+            query = {"view": "tree"} if agent else {}
     return urlencode({name: value for name, value in query.items() if value}, safe="/@")

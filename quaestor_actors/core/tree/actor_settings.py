@@ -7,7 +7,6 @@ also derives those settings. A child that only the new or only the old configura
 
 from __future__ import annotations
 
-from quaestor_actors.core.alerts.links import list_page_addresses
 from quaestor_actors.core.etcd.agent import find_managed_etcd
 from quaestor_actors.core.etcd.space import derive_quota_settings
 from quaestor_actors.core.location import ClientTls, Location, Registration
@@ -69,9 +68,10 @@ def is_api_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
     return before.api is not None and after.api not in {None, before.api}
 
 
-def is_notifier_outdated(before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool) -> bool:
-    """Return whether a change of configuration or certificates requires a new notifier actor."""
-    has_new_links = list_page_addresses(before, "") != list_page_addresses(after, "")
+def is_notifier_outdated(
+    before: ClusterSpec, after: ClusterSpec, *, has_new_certificates: bool, has_new_links: bool
+) -> bool:
+    """Return whether a change of receivers, certificates or the page's addresses requires a new notifier actor."""
     is_changed = before.notify != after.notify or has_new_certificates or has_new_links
     return bool(before.notify and after.notify) and is_changed
 

@@ -12,6 +12,7 @@ from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.registry import STATIC_REGISTRATIONS_OWNER, AnnounceRegistrations
 from quaestor_actors.actors.messages.supervision import SetLogLevel
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
+from quaestor_actors.core.alerts.links import list_page_addresses
 from quaestor_actors.core.changes.plan import with_members_killed_at_shutdown
 from quaestor_actors.core.changes.verdict import ConfigurationChange, apply_edit_to_last_good_spec
 from quaestor_actors.core.diagnosis.certificates import list_certificates
@@ -152,7 +153,10 @@ class ClusterSpecApplier:
             self._child_actors.replace_child(METRICS_ACTOR_NAME, _ACTOR_REPLACEMENT_REASON)
         if actor_settings.is_api_outdated(before, spec):
             self._child_actors.replace_child(API_ACTOR_NAME, _ACTOR_REPLACEMENT_REASON)
-        if actor_settings.is_notifier_outdated(before, spec, has_new_certificates=has_new_certificates):
+        has_new_links = list_page_addresses(before, "") != list_page_addresses(spec, "")
+        if actor_settings.is_notifier_outdated(
+            before, spec, has_new_certificates=has_new_certificates, has_new_links=has_new_links
+        ):
             self._child_actors.replace_child(NOTIFIER_ACTOR_NAME, _ACTOR_REPLACEMENT_REASON)
         if actor_settings.is_keeper_outdated(before, spec):
             self._child_actors.replace_child(KEEPER_ACTOR_NAME, _ACTOR_REPLACEMENT_REASON)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.job.formatting import summarize_run
+from quaestor_actors.core.job.record import JobRunOutcome
 from quaestor_actors.operations.views.text import format_clock_time, format_optional_timestamp, format_timestamp
 
 if TYPE_CHECKING:
@@ -25,6 +26,12 @@ def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
         ("succeeded", f"{succeeded}; in all: {totals}" if totals else succeeded),
         *(("" if number else "runs", line) for number, line in enumerate(runs)),
     ]
+
+
+def choose_failure_state(job: JobView) -> str:
+    """Return what a table shows in place of `idle` for a job whose last run went wrong."""
+    is_missed = job.verdict is not None and job.verdict.outcome == JobRunOutcome.MISSED
+    return JobRunOutcome.MISSED.value if is_missed else "run_failed"
 
 
 def build_job_document(job: JobView | None) -> JobDocument | None:

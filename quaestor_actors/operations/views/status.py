@@ -307,7 +307,7 @@ def _choose_table_state(member: MemberView, state: str) -> str:
     if state != member.state:
         return state
     if member.job is not None and member.display_state == JobDisplayState.IDLE and member.failed_at is not None:
-        return "missed" if member.job.verdict is not None and member.job.verdict.outcome == "missed" else "run_failed"
+        return jobs.choose_failure_state(member.job)
     return member.display_state
 
 

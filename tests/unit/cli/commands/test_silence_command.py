@@ -14,7 +14,7 @@ AGENTS = """
 - {agentType: Web, executablePath: /bin/sleep, commandLineArguments: "1000", probe: none, clusterShutdownAction: Kill}
 """
 REFUSED = {
-    "Wep --for 1h": "no host reports an agent or actor 'Wep' (did you mean Web?)",
+    "Webs --for 1h": "no host reports an agent or actor 'Webs' (did you mean Web?)",
     "Web/1 --for 1h": "'Web/1' is a member, and a silence is for a whole agent; write Web",
     "@a3 --for 1h": "this cluster has only one machine",
     "Web --for 2": "'2' is no duration; write 90s, 30m, 2h or 1d",

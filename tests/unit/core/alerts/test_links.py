@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from quaestor_actors.core.alerts.incidents import AlertCondition
-from quaestor_actors.core.alerts.links import format_view_address, list_page_addresses
+from quaestor_actors.core.alerts.links import list_page_addresses
 from quaestor_actors.core.spec import ApiSpec, ClusterSpec, HostSpec, IncidentKind
 
 HOSTS = (HostSpec(name="a1", address="10.0.0.1"), HostSpec(name="a2", address="10.0.0.2"))
@@ -33,7 +33,7 @@ def test__condition__has_the_view_of_its_subject(
     kind: str, fields: dict[str, Any], own_host: str, expected: str
 ) -> None:
     condition = AlertCondition(subject="s", kind=IncidentKind(kind), since=0.0, reason="", **fields)
-    assert format_view_address(condition, own_host=own_host) == expected
+    assert condition.format_view(own_host) == expected
 
 
 @pytest.mark.parametrize(
