@@ -73,6 +73,9 @@ class ProcessOperations(Protocol):
         This ends the rest of its process group and closes its pidfd.
         """
 
+    def has_process_group(self, pid: int) -> bool:
+        """Return whether any process is left in the group that a process has led."""
+
     def forget(self, watched: WatchedProcess) -> None:
         """Close the pidfd of a watched process."""
 
@@ -107,7 +110,7 @@ class PortOperations(Protocol):
     def free_port(self, host_name: str) -> int:
         """Return a free port."""
 
-    def holder_of(self, port: int) -> ListeningProcess:
+    def holder_of(self, port: int, *, host_name: str | None = None) -> ListeningProcess:
         """Return the process that listens on a port."""
 
 

@@ -30,7 +30,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, StopSignalTarget
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.testing.clock import FakeClock
-from quaestor_actors.util.ports import ListeningProcess
+from quaestor_actors.util.ports import VANISHED_PORT_HOLDER, ListeningProcess
 
 FIRST_FAKE_PIDFD = 2_000_000
 """The number of the first fake pidfd. It is so high that no real open file has it."""
@@ -314,6 +314,10 @@ class FakeProcesses:
         finally:
             self.forget(watched)
 
+    def has_process_group(self, pid: int) -> bool:
+        """Return whether any live process is left in the group that a process has led."""
+        return any(each.group == pid for each in self.alive)
+
     def forget(self, watched: WatchedProcess) -> None:
         """Close the pidfd of a watched process.
 
@@ -375,10 +379,12 @@ class FakeProcesses:
         self._last_port += 1
         return self._last_port
 
-    def holder_of(self, port: int) -> ListeningProcess:
+    def holder_of(self, port: int, *, host_name: str | None = None) -> ListeningProcess:  # noqa: ARG002 - the same
         """Return the process that listens on a port."""
         process = self.listener(port)
-        if process is None or process.is_hidden:
+        if process is None:
+            return VANISHED_PORT_HOLDER
+        if process.is_hidden:
             return OTHER_USER_PORT_HOLDER
         return ListeningProcess(pid=process.pid, text=f"pid {process.pid} ({process.name})")
 

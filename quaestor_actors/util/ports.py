@@ -6,12 +6,12 @@ import errno
 import os
 import re
 import socket
+from contextlib import suppress
 from dataclasses import dataclass
 
 from quaestor_actors.util import bounded
 
 _IP_LITERAL = re.compile(r"[0-9.]+|.*:.*")
-_WILDCARD_ADDRESSES = frozenset({("0.0.0.0",), ("::",)})  # noqa: S104 - compared with, not bound
 
 
 def resolve_addresses(host_name: str) -> list[tuple[int, str]]:
@@ -119,7 +119,7 @@ class ListeningProcess:
     """The process that listens on a port."""
 
     pid: int | None
-    """The pid of the listening process, or None if it is another user's and cannot be seen."""
+    """The pid of the listening process, or None if none can be seen."""
     text: str
     """A description of the listening process, for messages to users."""
 
@@ -128,31 +128,47 @@ class ListeningProcess:
         return self.text
 
 
-def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -> ListeningProcess:
-    """Return the process that listens on a local port, if this user can see it.
+VANISHED_PORT_HOLDER = ListeningProcess(pid=None, text="a process that has just released it, or does not listen")
+"""The holder of a port for which the kernel lists no socket. It does not list those that are only bound."""
+
+
+def holder_of(port: int, *, host_name: str | None = None, protocol: str = "tcp") -> ListeningProcess:
+    """Return what has a local port, as far as this user can see it.
 
     Args:
         port: The port.
-        address: A literal address of this machine, if different processes may use the port on other addresses; None:
-            any.
+        host_name: The name or address at which the port is needed; None: any.
         protocol: `tcp` or `udp`.
     """
     # Imported here because only error messages need it.
-    import psutil  # noqa: PLC0415
+    from quaestor_actors.util import port_sockets  # noqa: PLC0415
 
-    for connection in psutil.net_connections(protocol):
-        # UDP has no states.
-        listens_there = connection.status in {psutil.CONN_LISTEN, psutil.CONN_NONE} and connection.laddr[1:] == (port,)
-        if not listens_there or connection.pid is None:
-            continue
-        if address is not None and connection.laddr[:1] not in {(address,), *_WILDCARD_ADDRESSES}:
-            continue
-        try:
-            name = psutil.Process(connection.pid).name()
-        except psutil.NoSuchProcess:
-            continue
-        return ListeningProcess(pid=connection.pid, text=f"pid {connection.pid} ({name})")
-    return ListeningProcess(pid=None, text="a process of another user")
+    wanted = set()
+    # A name that is unknown by now rules out no socket.
+    with suppress(OSError):
+        if host_name is not None:
+            wanted = {port_sockets.parse_ip_address(address) for _, address in _resolve_with_timeout(host_name)}
+    try:
+        sockets = list(port_sockets.list_port_sockets(port, protocol))
+    except OSError as error:
+        return ListeningProcess(pid=None, text=f"an unknown process ({error.filename}: {error.strerror})")
+    if wanted and not any(each.is_unspecified for each in wanted):
+        sockets = [each for each in sockets if each.address in wanted or each.address.is_unspecified]
+    found = max(sockets, key=lambda each: (each.is_server, each.inode > 0, each.address in wanted), default=None)
+    if found is None:
+        return VANISHED_PORT_HOLDER
+    if not found.inode:
+        return ListeningProcess(pid=None, text="a closed connection that the kernel still keeps")
+    pid, name = port_sockets.find_socket_process(found.inode) or (None, "")
+    if pid is not None:
+        text = f"pid {pid} ({name})"
+    elif found.uid != os.geteuid():
+        text = f"a process of another user (uid {found.uid})"
+    else:
+        text = "a process that is ending, or is hidden from this user"
+    if not found.is_server:
+        return ListeningProcess(pid=None, text=f"a connection of {text}")
+    return ListeningProcess(pid=pid, text=text)
 
 
 def describe_port_conflict(owner: str, key: str, host: str, port: int) -> str:
@@ -165,6 +181,6 @@ def describe_port_conflict(owner: str, key: str, host: str, port: int) -> str:
         port: The port.
     """
     return (
-        f"{owner} port {port} on {host} is taken by {holder_of(port)}: end that process, or set another port of {key} "
-        "in the configuration"
+        f"{owner} port {port} on {host} is taken by {holder_of(port, host_name=host)}: end that process, or set "
+        f"another port of {key} in the configuration"
     )

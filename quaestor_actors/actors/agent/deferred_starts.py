@@ -171,7 +171,7 @@ class MemberStarter:
                 self._agent_specs.plan.one_off_step_permission,
                 group.members.get(self._floating_one_off_member_id),
             )
-            if any(isinstance(each, PortHeldByMember) for each in self._deferred_spawns.values()):
+            if any(isinstance(each, PortHeldByMember) or each.needs_polling for each in self._deferred_spawns.values()):
                 self._supervisor.wake_at(PORT_POLL_WAKE_KEY, self._supervisor.env.clock() + PORT_POLL_INTERVAL_S)
         return facts
 

@@ -34,6 +34,7 @@ from quaestor_actors.core.member.state import (
     ProcessSpawned,
     SpawnFailed,
     SpawnProcess,
+    StartDeferred,
     SupervisedMember,
     strip_successor_suffix,
     to_successor_id,
@@ -44,6 +45,9 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, Slot, StopSpec
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.errors import SpawnError
+
+KILLED_GROUP_TIMEOUT_S = 10.0
+"""The seconds for which a start waits for the killed children of its previous process to release its port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,6 +115,8 @@ class MemberProcesses:
         """The new processes whose logs are not tracked yet, with each log's `stat` result, by member id."""
         self._killed_members: set[str] = set()
         """The members to which this supervisor has sent SIGKILL."""
+        self._killed_groups: dict[str, tuple[int, float]] = {}
+        """The process group that each member with a fixed port has left last, and the time of its kill."""
 
     @property
     def _spec(self) -> AgentSpec:
@@ -141,11 +147,20 @@ class MemberProcesses:
         except OSError as error:
             reason = f"no port is available on {host}: {error.strerror or error}"
             return SpawnFailed(incarnation=effect.incarnation, reason=reason)
+        # Before the port is tried, because the group may end in between.
+        has_dying_children = self._has_dying_children(name)
         is_taken = launch.port is not None and self._env.ports.is_taken(host, port)
         if is_taken and not self._can_share_port(
             to_successor_id(name) if name == effect.member_id else name, launch, spec, port
         ):
-            return self._handle_taken_port(effect, port, others)
+            if has_dying_children:
+                return StartDeferred(
+                    incarnation=effect.incarnation,
+                    reason=f"waits for port {port}, while the children of its previous process end",
+                    extra_time_s=KILLED_GROUP_TIMEOUT_S,
+                    needs_polling=True,
+                )
+            return self._handle_taken_port(effect, host, port, others)
         environment_tag = f"{self._agent_tag} {name} {effect.incarnation} {port}"
         environment = self._build_environment(name, launch)
         try:
@@ -227,13 +242,28 @@ class MemberProcesses:
             Slot(self._spec.agent_type, number), token, now=self._env.boot_clock()
         )
 
-    def _handle_taken_port(self, effect: SpawnProcess, port: int, others: Iterable[SupervisedMember]) -> MemberEvent:
+    def _has_dying_children(self, member: str) -> bool:
+        """Return whether children of a member's previous process have been killed, and have not ended yet.
+
+        They keep its port until the kernel has freed their memory, and meanwhile /proc does not show whose it is.
+        """
+        if member not in self._killed_groups:
+            return False
+        group, killed_at = self._killed_groups[member]
+        if self._env.clock() < killed_at + KILLED_GROUP_TIMEOUT_S and self._env.processes.has_process_group(group):
+            return True
+        del self._killed_groups[member]
+        return False
+
+    def _handle_taken_port(
+        self, effect: SpawnProcess, host: str, port: int, others: Iterable[SupervisedMember]
+    ) -> MemberEvent:
         on_port = (each for each in others if each.port == port and each.member_id != effect.member_id)
         known = (strip_successor_suffix(each.member_id) for each in on_port if each.process or each.has_foreign_process)
         if (member := next(known, None) or self._find_member_on_port(port, excluded=effect.member_id)) is not None:
             return PortHeldByMember(incarnation=effect.incarnation, port=port, holding_member=member)
         holder, is_successor = (
-            self._env.ports.holder_of(port),
+            self._env.ports.holder_of(port, host_name=host),
             strip_successor_suffix(effect.member_id) != effect.member_id,
         )
         if not self._spec.probe.kind.is_run_by_prober or self._spec.floating is not None or is_successor:
@@ -332,6 +362,8 @@ class MemberProcesses:
         watched = self._processes.pop(member_id)
         self._supervisor.unwatch(watched.pidfd)
         ending = self._env.processes.reap(watched)
+        if self._spec.ports:
+            self._killed_groups[strip_successor_suffix(member_id)] = watched.process.pid, self._env.clock()
         if ending.code in self._spec.restart.normal_exit_codes:
             ending = replace(ending, normal=True)
         was_killed = member_id in self._killed_members

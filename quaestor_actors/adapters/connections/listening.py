@@ -52,8 +52,8 @@ def _bind(server: grpc.Server | grpc.aio.Server, address: str, certificate: Serv
         # gRPC reports only in its log whether the certificate or the port is the reason.
         if certificate is not None and not _is_certificate_usable(certificate):
             raise OperationError(f"gRPC refuses {certificate}; use another certificate") from error
-        # The port was free a moment ago, so another process was faster.
-        raise ConflictError(f"{address} is taken by another process") from error
+        # The port was free a moment ago.
+        raise ConflictError(f"gRPC cannot listen on {address}; probably another process has just taken it") from error
 
 
 def _is_certificate_usable(certificate: ServerCertificate) -> bool:
@@ -97,7 +97,8 @@ def _is_bindable(family: int, host: str, *, host_name: str, port: int, is_shared
             case errno.EADDRNOTAVAIL | errno.EAFNOSUPPORT:
                 return False
             case errno.EADDRINUSE:
-                raise ConflictError(f"port {port} on {host_name} is taken by {holder_of(port)}") from error
+                holder = holder_of(port, host_name=host)
+                raise ConflictError(f"port {port} on {host_name} is taken by {holder}") from error
             case _:
                 raise OperationError(f"cannot listen on {join_address(host_name, port)}: {error.strerror}") from error
     return True

@@ -247,7 +247,7 @@ def _create_bound_socket(
         bound.close()
         if error.errno != errno.EADDRINUSE:
             raise
-        holder = holder_of(port, protocol="tcp" if kind is socket.SOCK_STREAM else "udp")
+        holder = holder_of(port, host_name=address, protocol="tcp" if kind is socket.SOCK_STREAM else "udp")
         raise ConflictError(
             f"the dns port {port} is taken by {holder}: end that process, or set another port in loadBalancerConfig"
         ) from error

@@ -175,6 +175,18 @@ def reap(watched: WatchedProcess) -> ProcessExit:
     )
 
 
+def has_process_group(pid: int) -> bool:
+    """Return whether any process is left in the group that a process has led."""
+    try:
+        os.killpg(pid, 0)
+    except ProcessLookupError:
+        return False
+    except PermissionError:
+        # Those that are left run as another user.
+        return True
+    return True
+
+
 def _compute_peak_bytes(usage: resource.struct_rusage) -> int | None:
     """Return the peak memory of a child process, or None if it is not above this process's own peak.
 

@@ -52,12 +52,13 @@ def doctor(config_directory: Path | None, host: str | None, output: OutputOption
 
     Each finding says what is wrong, where, and how to fix it. The command looks for leftovers of killed clusters,
     clusters that do not answer, outdated libraries, and problems in the groups that local services have joined. With a
-    configuration it also checks ports, secrets, etcd, clocks and limits. It exits with 3 if it finds a problem.
+    configuration it also checks ports, secrets, etcd, clocks and limits. It exits with 3 if it finds a problem. The
+    known bugs of an etcd that works do not count as one.
 
     Example: quaestor doctor -c conf
     """
     listing = output.print_or_watch_listing(lambda: _run_checks(config_directory, host))
-    return ExitCode.NOT_HEALTHY if listing.rows else ExitCode.OK
+    return ExitCode.OK if all(each.is_advice for each in listing.rows) else ExitCode.NOT_HEALTHY
 
 
 def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Finding]:
@@ -98,7 +99,8 @@ def _run_checks(directory: Path | None, host: str | None) -> OutputListing[Findi
     else:
         from quaestor_actors.cli.doctor.configuration import check_configuration
 
-        findings += check_configuration(reading.spec, base)
+        running = (each for each in (base, *others) if runtime_directory.is_cluster_running(each / reading.spec.name))
+        findings += check_configuration(reading.spec, next(running, base))
     programs = list(check_etcd_programs(None if reading is None else reading.spec))
     findings += (each for each in programs if isinstance(each, Finding))
     remarks += tuple(each for each in programs if isinstance(each, str))

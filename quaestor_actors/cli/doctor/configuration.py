@@ -7,13 +7,16 @@ import resource
 import shlex
 import stat
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
 import psutil
 
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members import limit_rights, processes
 from quaestor_actors.adapters.records import alert_file, runtime_directory
+from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
 from quaestor_actors.cli.doctor.etcd_risks import check_etcd_exposure_and_space, check_exposed_addresses
 from quaestor_actors.cli.doctor.firewall import check_firewall
@@ -117,19 +120,21 @@ def _check_resource_limits(spec: ClusterSpec, directory: Path) -> Iterator[Findi
 
 def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     wanted = _list_listening_ports(spec)
-    # The actors listen on one address; other hosts in this machine may use the port on others.
-    actors_at: str | None = None
     if spec.has_other_hosts:
         endpoint = build_host_endpoint(spec)
-        actors_at = endpoint.interface.address
-        wanted.append((f"the actors of {endpoint.name}", actors_at, endpoint.choose_thespian_admin_port()))
-    own = {process.pid for process in processes.find_tagged_processes(f"{directory}/")}
-    admin = runtime_directory.find_running_actor_system(directory)
+        address, port = endpoint.interface.address, endpoint.choose_thespian_admin_port()
+        wanted.append((f"the actors of {endpoint.name}", address, port))
+    # Servers such as nginx and redis overwrite their environment, and with it the tag.
+    ports_by_pid = _find_ports_of_running_members(directory)
+    own = {*ports_by_pid, *(process.pid for process in processes.find_tagged_processes(f"{directory}/"))}
+    if (admin := runtime_directory.find_running_actor_system(directory)) is not None:
+        own.add(admin.pid)
     for who, host, port in wanted:
         if not ports.is_taken(host, port):
             continue
-        holder = ports.holder_of(port, address=host if host == actors_at else None)
-        if holder.pid is not None and _belongs_to_cluster(holder.pid, own | ({admin.pid} if admin else set())):
+        holder = ports.holder_of(port, host_name=host)
+        # Even root may be unable to see the sockets of a member that runs as another user.
+        if port in ports_by_pid.values() if holder.pid is None else _belongs_to_cluster(holder.pid, own):
             continue
         remedy = "end that process, or choose another port in the configuration"
         alone = directory.with_name(f"loadbalancer-{port}")
@@ -191,11 +196,27 @@ def _check_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
             os.environ[COOKIE_VARIABLE] = digits
 
 
+def _find_ports_of_running_members(directory: Path) -> dict[int, int | None]:
+    """Return the port of each live process that the cluster has started as a member, by pid."""
+    return {
+        member.process.pid: member.port
+        for file in (directory / "agents").glob("*.json")
+        for member in AgentStateFile(file).load().members.values()
+        if member.process is not None
+        and not member.has_foreign_process
+        and read_start_ticks(member.process.pid) == member.process.start_ticks
+    }
+
+
 def _belongs_to_cluster(pid: int, own: set[int]) -> bool:
-    try:
-        return bool({pid, os.getsid(pid), *(each.pid for each in psutil.Process(pid).parents())} & own)
-    except (psutil.Error, ProcessLookupError):
-        return False
+    """Return whether a process is one of `own`, or is in the session of one or below one."""
+    # It has ended, or /proc hides its remaining ancestors (hidepid).
+    with suppress(psutil.Error, ProcessLookupError):
+        while pid > 0:
+            if pid in own or os.getsid(pid) in own:
+                return True
+            pid = psutil.Process(pid).ppid()
+    return False
 
 
 def _check_secret_files(spec: ClusterSpec) -> Iterator[Finding]:
@@ -208,7 +229,13 @@ def _check_secret_files(spec: ClusterSpec) -> Iterator[Finding]:
             file = read_secret_file(name, rules, max_bytes=0)
         except OSError as error:
             if not (isinstance(error, FileNotFoundError) and name == made_by_start):
-                yield _build_secret_file_mode_finding(f"{what}: {describe_read_error(name, error)}", name)
+                yield Finding(
+                    check="secrets",
+                    severity=Severity.ERROR,
+                    what=f"{what}: {describe_read_error(name, error)}",
+                    where=name,
+                    remedy="put a file there that only the cluster's user can read, or name another one",
+                )
             continue
         mode = stat.S_IMODE(file.status.st_mode)
         # systemd's credentials and Debian's keys belong to root, who lets this user read them by an ACL or a group.

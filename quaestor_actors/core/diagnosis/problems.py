@@ -55,6 +55,8 @@ class Finding:
     where: str
     """The file, address or process that has the problem."""
     remedy: str
+    is_advice: bool = False
+    """Whether nothing is wrong with this set-up, so that the finding does not change the exit code."""
 
 
 def build_kill_command(pids: Iterable[int]) -> str:
@@ -164,6 +166,7 @@ def check_etcd_version(version: str, *, where: str) -> Finding | None:
         where=where,
         remedy=f"run etcd {wanted} or later of the same minor version, from your distribution or {ETCD_RELEASES_URL}; "
         "a cluster takes its etcd from PATH, or from executablePath",
+        is_advice=True,
     )
 
 

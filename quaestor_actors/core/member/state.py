@@ -316,7 +316,7 @@ class ForeignProcessFound:
 
     incarnation: int
     process: ProcessId | None
-    """The foreign process on the port, or None if it belongs to another user."""
+    """The foreign process on the port, or None if it cannot be seen."""
     port: int
     process_description: str
     """A readable description of the foreign process that listens on the port."""
@@ -350,6 +350,8 @@ class StartDeferred:
     """The extra seconds that the start may take, or None if it has no deadline while it waits."""
     outdated_holder: str = ""
     """The outdated member for whose end the start waits, or empty. That member must not wait for its turn."""
+    needs_polling: bool = False
+    """Whether no event reports the end of what the start waits for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

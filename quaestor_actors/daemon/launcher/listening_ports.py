@@ -14,6 +14,7 @@ from quaestor_actors.util import ports
 
 PORT_RELEASE_TIMEOUT_S = 1.0
 """The seconds to wait for a balancer to release a port that it has just stopped using."""
+_FIRST_UNPRIVILEGED_PORT = 1024
 
 
 def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, timeout_s: float) -> None:
@@ -69,13 +70,12 @@ def check_new_admin_port(running: ClusterSpec, spec: ClusterSpec) -> None:
 def _check_port(owner: str, host: str, port: int, timeout_s: float) -> None:
     if not _wait_until_port_is_free(host, port, timeout_s):
         raise ConflictError(
-            f"{owner} port {port} is taken by {ports.holder_of(port)}: end that process, or set another port in "
-            "loadBalancerConfig"
+            f"{owner} port {port} is taken by {ports.holder_of(port, host_name=host)}: end that process, or set "
+            "another port in loadBalancerConfig"
         )
     if _is_binding_denied(host, port):
-        raise OperationError(
-            f"{owner} port {port} needs root, like all below 1024: set another port in loadBalancerConfig"
-        )
+        why = "needs root, like all below 1024" if port < _FIRST_UNPRIVILEGED_PORT else "is forbidden to this user"
+        raise OperationError(f"{owner} port {port} {why}: set another port in loadBalancerConfig")
 
 
 def _iter_balancer_ports(balancer: BalancerSpec | None) -> Iterator[tuple[str, str, int]]:
@@ -112,8 +112,8 @@ def _check_admin_port(endpoint: HostEndpoint, port: int, timeout_s: float) -> No
         ) from error
     if not _wait_until_port_is_free(address, port, timeout_s):
         raise ConflictError(
-            f"the port {port} of the actors of {endpoint.name} is taken by {ports.holder_of(port, address=address)}: "
-            "end that process, or set another adminPort in hosts"
+            f"the port {port} of the actors of {endpoint.name} is taken by "
+            f"{ports.holder_of(port, host_name=address)}: end that process, or set another adminPort in hosts"
         )
 
 

@@ -193,7 +193,7 @@ def _check_ports(token: JoinToken, record: JoinRecord, spec: ClusterSpec, run: C
                 listeners.enter_context(socket.create_server((token.address, port)))
             except OSError as error:
                 is_taken = error.errno == errno.EADDRINUSE
-                why = f"it is taken by {ports.holder_of(port, address=token.address)}" if is_taken else error.strerror
+                why = f"it is taken by {ports.holder_of(port, host_name=token.address)}" if is_taken else error.strerror
                 raise ConflictError(f"cannot listen at {token.address}:{port}: {why}; free it, {_AGAIN}") from error
         answer = _ask_admitting_host(token, record, tries_ports=True)
     other, blocked = answer["admitting_host"], []
@@ -207,7 +207,10 @@ def _check_ports(token: JoinToken, record: JoinRecord, spec: ClusterSpec, run: C
         elif probe.error not in {"", REFUSED}:
             run.report(f"warning: {text}")
     if blocked:
-        raise OperationError(f"{'; '.join(blocked)}; nothing was started. Open that in the firewall, {_AGAIN}")
+        raise OperationError(
+            f"{'; '.join(blocked)}; nothing was started. Open that in the firewall, or start what listens there, "
+            f"{_AGAIN}"
+        )
 
 
 def _start_cluster(arguments: list[str], run: CommandRun) -> None:

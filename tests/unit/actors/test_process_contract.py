@@ -445,7 +445,7 @@ def test__port__is_taken_by_the_process_that_listens(machine: Machine) -> None:
         assert holder.text.startswith(f"pid {pid} (")
     assert not machine.ports.is_taken("localhost", port)
     nobody = machine.ports.holder_of(port)
-    assert (nobody.pid, nobody.text) == (None, "a process of another user")
+    assert (nobody.pid, nobody.text) == (None, "a process that has just released it, or does not listen")
 
 
 @pytest.mark.parametrize("shares_port", [True, False])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+import subprocess
 
 import pytest
 from testbed.ports import free_port
@@ -66,4 +67,58 @@ def test__free_port__can_be_bound() -> None:
 
 def test__unknown_host__port_is_not_taken() -> None:
     assert not ports.is_taken("no such host", 1)
-    assert str(ports.holder_of(free_port())) == "a process of another user"
+
+
+@pytest.mark.parametrize(
+    ("bound", "asked", "is_found"),
+    [
+        ("::ffff:127.0.0.2", "127.0.0.2", True),
+        ("127.0.0.2", "::ffff:127.0.0.2", True),
+        ("::ffff:0.0.0.0", "127.0.0.2", True),
+        ("127.0.0.2", "0.0.0.0", True),  # noqa: S104 - only looked up
+        ("127.0.0.1", "localhost", True),
+        ("127.0.0.2", "127.0.0.3", False),
+    ],
+)
+def test__holder__is_the_process_on_that_address_in_any_spelling(bound: str, asked: str, *, is_found: bool) -> None:
+    with socket.socket(socket.AF_INET6 if ":" in bound else socket.AF_INET) as server:
+        server.bind((bound, 0))
+        server.listen()
+        assert ports.holder_of(server.getsockname()[1], host_name=asked).pid == (os.getpid() if is_found else None)
+
+
+def test__holder__of_a_socket_that_workers_share__is_their_parent() -> None:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[server.fileno()]),
+    ):
+        assert ports.holder_of(server.getsockname()[1]).pid == os.getpid()
+
+
+def test__holder__of_the_port_of_an_outgoing_connection__is_named_as_that() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
+        port = client.getsockname()[1]
+        assert ports.is_taken("127.0.0.1", port)
+        holder = ports.holder_of(port)
+    assert holder.pid is None
+    assert holder.text.startswith(f"a connection of pid {os.getpid()} ")
+
+
+@pytest.mark.parametrize(
+    ("uid", "text"),
+    [
+        (os.geteuid(), "a process that is ending, or is hidden from this user"),
+        (NOBODY, f"a process of another user (uid {NOBODY})"),
+    ],
+)
+def test__holder__that_no_process_shows__is_another_user_s_only_by_its_uid(uid: int, text: str) -> None:
+    if os.geteuid() not in {0, uid}:
+        pytest.skip("only root can give a socket away")
+    sender, receiver = socket.socketpair()
+    with sender, receiver:
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            port = server.getsockname()[1]
+            os.fchown(server.fileno(), uid, -1)
+            # A descriptor on its way stays open, and is in no process.
+            socket.send_fds(sender, [b"."], [server.fileno()])
+        assert str(ports.holder_of(port)) == text
