@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from quaestor_actors.config.keys.sections import ConfigSection, read_section
 from quaestor_actors.core.keys.declaration import SectionKeys
+from quaestor_actors.util.installation import advise_missing_extra
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport
@@ -53,7 +54,7 @@ def read_server_section(
     except PackageNotFoundError:
         # A start that tolerates this continues without the key.
         report.add_missing_prerequisite(
-            entry.key_place, f"the package {package} is missing; run: pip install 'quaestor-actors[{key}]'"
+            entry.key_place, f"the package {package} is missing; {advise_missing_extra(key, package)}"
         )
         return None
     return inner

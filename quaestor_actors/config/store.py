@@ -13,6 +13,7 @@ from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER
 from quaestor_actors.core.etcd.password_file import MAX_PASSWORD_FILE_BYTES, parse_password
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import KEY_VALUE_STORE, StoreSpec
+from quaestor_actors.util.installation import advise_missing_extra
 from quaestor_actors.util.paths import make_absolute
 from quaestor_actors.util.secret_file import PASSWORD_FILE_RULES
 
@@ -135,7 +136,7 @@ def build_etcd_store_spec(
         report: collects the errors.
     """
     if not is_etcd_client_installed():
-        message = "the package etcd-sdk-python is missing; run: pip install 'quaestor-actors[etcd]'"
+        message = f"the package etcd-sdk-python is missing; {advise_missing_extra('etcd', 'etcd-sdk-python')}"
         report.add_error(agent.agent_name_position, message)
     return build_spec(
         StoreSpec,

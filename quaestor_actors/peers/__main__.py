@@ -57,7 +57,10 @@ def main() -> int:
         os.execve(sys.executable, [sys.executable, "-P", "-m", "quaestor_actors.peers", *sys.argv[1:]], environment)  # noqa: S606 - it needs no shell
     os.umask(0o077)
     if find_spec("pyetcd") is None:
-        return _report_start_failure("it needs the package etcd-sdk-python: pip install 'quaestor-actors[etcd]'")
+        from quaestor_actors.util.installation import advise_missing_extra  # noqa: PLC0415 - only for this error
+
+        advice = advise_missing_extra("etcd", "etcd-sdk-python")
+        return _report_start_failure(f"it needs the package etcd-sdk-python; {advice}")
     try:
         require_system_calls(optional=_SYSTEM_CALLS_UNUSED_BY_DAEMON)
         directory = lock_daemon_directory(Path(find_peers_directory(os.environ)))

@@ -2,7 +2,7 @@
 
 clusterConfig:
   name: etcd-one-machine
-  etcd: true                               # with mutual TLS; the etcd in PATH, or else that of quaestor-actors[etcd]
+  etcd: true                               # with mutual TLS; the etcd in PATH, or else that of the extra `etcd`
   # etcd:                                  # the same, with other settings
   #   port: 2379
   #   leaseTtlSeconds: 10                  # what a host has registered vanishes so long after the host did

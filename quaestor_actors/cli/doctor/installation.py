@@ -16,6 +16,7 @@ from quaestor_actors.operations.queries.restart_due import (
     needs_restart_after_upgrade,
 )
 from quaestor_actors.transport.running_clusters import list_running_clusters
+from quaestor_actors.util.installation import format_install_command
 
 _REQUIRED_VERSION_PATTERNS = (
     ("grpcio", r"GRPC_GENERATED_VERSION = '(\d+)\.(\d+)\.(\d+)"),
@@ -39,9 +40,10 @@ def check_installation() -> Iterator[Finding]:
             except metadata.PackageNotFoundError:
                 installed = None
             numbers = tuple(map(int, needed.groups()))
-            if (
-                found := check_package_version(package, installed=installed, needed=numbers, where=str(rpc))
-            ) is not None:
+            found = check_package_version(
+                package, installed=installed, needed=numbers, where=str(rpc), format_command=format_install_command
+            )
+            if found is not None:
                 yield found
                 break
 

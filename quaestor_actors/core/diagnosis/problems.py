@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -136,9 +136,12 @@ def check_certificate_expiry(begins: datetime, ends: datetime, *, now: datetime,
 
 
 def check_package_version(
-    package: str, *, installed: str | None, needed: tuple[int, ...], where: str
+    package: str, *, installed: str | None, needed: tuple[int, ...], where: str, format_command: Callable[[str], str]
 ) -> Finding | None:
-    """Return a finding if a package is missing or older than the generated code needs, else None."""
+    """Return a finding if a package is missing or older than the generated code needs, else None.
+
+    `format_command` returns the command line that installs a requirement.
+    """
     wanted = ".".join(map(str, needed))
     if installed is not None and known_bugs.parse_version(installed) >= needed:
         return None
@@ -148,7 +151,7 @@ def check_package_version(
         severity=Severity.ERROR,
         what=f"{package} {there}, and the generated code needs {wanted} or newer",
         where=where,
-        remedy=f"pip install --upgrade '{package}>={wanted}', with the Python that runs quaestor",
+        remedy=format_command(f"{package}>={wanted}"),
     )
 
 

@@ -37,6 +37,7 @@ from quaestor_actors.importing.schedules import convert_cron_to_schedule
 from quaestor_actors.importing.settings import LOG_SETTING_IGNORED_REASON, SettingNode, SourceSettings, UnknownValue
 from quaestor_actors.importing.source import SourceFile, SourceFiles, SourceLine, make_absolute_keeping_symlinks
 from quaestor_actors.importing.variables import Dotenv, read_dotenv_file, warn_about_variables_of_environment
+from quaestor_actors.util.installation import advise_missing_extra
 
 _INTERPRETERS_BY_SUFFIX: Final = {
     **dict.fromkeys((".js", ".cjs", ".mjs"), "node"),
@@ -179,7 +180,7 @@ def _read_ecosystem_file(source: SourceFile, start: Path) -> _Ecosystem:
     try:
         from quaestor_actors.importing.formats.javascript import read_javascript  # noqa: PLC0415 - of an extra
     except ImportError:
-        remedy = "run: pip install 'quaestor-actors[import]'"
+        remedy = advise_missing_extra("import", "tree-sitter-javascript")
         raise OperationError(f"{SourceLine(source.file)} is JavaScript, and needs a parser; {remedy}") from None
     module = read_javascript(source, start, is_expression=is_expression)
     dotenv_file = make_absolute_keeping_symlinks(start / module.dotenv_file) if module.dotenv_file else None

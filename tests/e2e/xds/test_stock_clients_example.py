@@ -30,7 +30,7 @@ def test__readme__calls_one_service_from_python_node_and_http(tmp_path: Path) ->
         "PATH": os.pathsep.join((str(Path(sys.executable).parent), str(envoy().parent), os.environ["PATH"])),
     }
     # Another Envoy may run on this machine.
-    given = {**ports, "envoy -c": "envoy --use-dynamic-base-id -c"}
+    given = {**ports, "pip install": "true", "envoy -c": "envoy --use-dynamic-base-id -c"}
     with shell(folder, environment, state=tmp_path) as opened:
         try:
             outputs = dict(follow(EXAMPLE / "README.md", opened, folder=folder, given=given))

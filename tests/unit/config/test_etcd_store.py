@@ -20,6 +20,7 @@ from quaestor_actors.config import (
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import ConfigError
+from quaestor_actors.util.installation import advise_missing_extra
 
 AN_ENDPOINT = "expected host:port such as 10.0.0.7:2379 or [::1]:2379, without a scheme"
 HEAD = "clusterConfig: {name: c}\n"
@@ -271,7 +272,8 @@ def test__client_of_etcd__not_installed__is_a_fault_with_its_remedy(
 ) -> None:
     monkeypatch.setitem(sys.modules, "pyetcd", None)
     assert complaints(tmp_path, "ports: [1]") == [
-        "3:14: agents[0].agentType: the package etcd-sdk-python is missing; run: pip install 'quaestor-actors[etcd]'"
+        "3:14: agents[0].agentType: the package etcd-sdk-python is missing; "
+        + advise_missing_extra("etcd", "etcd-sdk-python")
     ]
 
 

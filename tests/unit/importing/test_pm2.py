@@ -158,4 +158,4 @@ def test_the_missing_parser_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "quaestor_actors.importing.formats.javascript", None)
     write({FILE: "module.exports = {script: 'a.js'}"})
     answer = quaestor("import", FILE)
-    assert (answer.code, "pip install 'quaestor-actors[import]'" in answer.err) == (1, True)
+    assert (answer.code, "add the extra `import` with: " in answer.err) == (1, True)

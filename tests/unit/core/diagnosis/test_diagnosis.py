@@ -49,7 +49,7 @@ def test__descriptors__as_many_as_members_may_need() -> None:
     [("1.76.0", True), ("1.77.0rc1", True), ("2.0", True), ("1.75.9", False), ("1.8.0", False), (None, False)],
 )
 def test__package__must_be_new_enough(installed: str | None, *, fits: bool) -> None:
-    found = check_package_version("grpcio", installed=installed, needed=(1, 76, 0), where="x")
+    found = check_package_version("grpcio", installed=installed, needed=(1, 76, 0), where="x", format_command=str)
     assert (found is None) == fits
 
 
