@@ -217,6 +217,7 @@ def test__releases_reloads_and_restarts__fail_no_request_and_cut_no_task(
     times = [time.monotonic()]
     with run_load(site.port, *CLIENTS) as load:
         assert_replaced(site, load, set())
+        type_in(site.reader, "quaestor doctor -c current")
         for step in STEPS:
             step(site, load)
             times.append(time.monotonic())

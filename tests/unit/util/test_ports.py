@@ -28,10 +28,10 @@ def test__taken_port__of_either_loopback_address__names_its_process(address: str
 def test__same_port_on_two_addresses__has_two_processes() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        assert ports.holder_of(port, address="127.0.0.1").pid == os.getpid()
-        assert ports.holder_of(port, address="127.0.0.2").pid is None
+        assert ports.holder_of(port, host_name="127.0.0.1").pid == os.getpid()
+        assert ports.holder_of(port, host_name="127.0.0.2").pid is None
     with socket.create_server(("0.0.0.0", 0)) as server:  # noqa: S104 - that is what is tested
-        assert ports.holder_of(server.getsockname()[1], address="127.0.0.2").pid == os.getpid()
+        assert ports.holder_of(server.getsockname()[1], host_name="127.0.0.2").pid == os.getpid()
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1", "0.0.0.0", "::"])  # noqa: S104 - that is what is tested

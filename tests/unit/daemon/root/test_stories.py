@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from itertools import pairwise
 
+import pytest
 from support.simple_tree import SimpleTree, agent
 
 from quaestor_actors.actors.messages.agent import MemberCommand
@@ -154,6 +155,25 @@ def test__foreign_process_that_serves_on_the_port__is_adopted_and_never_signalle
     assert tree.has_stopped
     assert stranger.is_alive
     assert not stranger.signals
+
+
+@pytest.mark.parametrize("is_hidden", [True, False])
+def test__killed_children_keep_the_port_for_a_moment__the_start_waits_without_a_second_failure(
+    start: Start, monkeypatch: pytest.MonkeyPatch, *, is_hidden: bool
+) -> None:
+    tree = start(agent(count=1))
+    master = tree.member("Worker/1")
+    child = tree.processes.fork(master, takes_port=True)
+    child.is_hidden = is_hidden
+    with monkeypatch.context() as slow_death:
+        slow_death.setattr(tree.processes, "signal_group", lambda *_: None)
+        tree.processes.crash(master, signal.SIGKILL)
+        tree.pass_time(0.5)
+    assert tree.shown("Worker/1").reason.endswith("waits for port 5001, while the children of its previous process end")
+    tree.processes.crash(child, signal.SIGKILL)
+    tree.pass_time(0.125)
+    shown = tree.shown("Worker/1")
+    assert (shown.state, shown.reason, shown.failures) == ("serving", "killed by SIGKILL; restarted", 1)
 
 
 def test__member_ignores_sigterm_and_has_children__all_are_killed_at_the_deadline(start: Start) -> None:

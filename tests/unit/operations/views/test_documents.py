@@ -75,7 +75,7 @@ def test__each_key_of_a_type__is_in_its_schema(name: str) -> None:
         (view.PlaceView, status.FloatingPlacementDocument, set()),
         (view.RejectionView, listings.XdsRejectionDocument, set()),
         (Event, listings.EventDocument, set()),
-        (Finding, listings.DoctorFindingDocument, set()),
+        (Finding, listings.DoctorFindingDocument, {"is_advice"}),
         (LeaseOwner, listings.EtcdLeaseOwnerDocument, set()),
     ],
 )
