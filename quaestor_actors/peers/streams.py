@@ -136,7 +136,7 @@ class HostStream:
             details = (error.details() or "").upper()
             if any(word in details for word in _CERTIFICATE_ERRORS):
                 closing_error = ForeignCookieError(
-                    f"{self._address} has another cookie: all hosts need the same cookie_file"
+                    f"{self._address} probably has another cookie: all hosts need the same cookie_file"
                 )
             else:
                 closing_error = HostUnreachableError(f"{self._address} does not answer: {error.code().name.lower()}")

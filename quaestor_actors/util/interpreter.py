@@ -14,6 +14,7 @@ _MAX_SHEBANG_BYTES: Final = 256
 _SHEBANG_PATTERN: Final = re.compile(r"#![ \t]*(?P<interpreter>[^ \t\0]+)[ \t]*(?P<argument>[^\0]*?)[ \t]*")
 _ENV_PROGRAM_PATTERN: Final = re.compile(r"-S\s*(\w[\w.+-]*)(?:\s.*)?|([^-=][^=]*)")
 """The pattern of an argument of `env` that plainly names a program. Without `-S`, all of it is the name."""
+_SHELL_NAMES: Final = frozenset({"sh", "bash", "dash", "ash", "ksh", "zsh"})
 
 
 def describe_missing_interpreter(path: str, *, directory: str | None = None, search_path: str | None = None) -> str:
@@ -33,9 +34,14 @@ def describe_missing_interpreter(path: str, *, directory: str | None = None, sea
     program = found["interpreter"]
     exists = _is_found(PurePath(directory or "", program))
     through_env = _ENV_PROGRAM_PATTERN.fullmatch(found["argument"]) if PurePath(program).name == "env" else None
-    if exists and through_env is not None and search_path is not None:
+    if exists and through_env is not None:
         program = through_env[1] or through_env[2]
-        exists = any(_is_found(PurePath(directory or "", each, program)) for each in search_path.split(os.pathsep))
+        exists = not program.endswith("\r") and (
+            search_path is None
+            or any(_is_found(PurePath(directory or "", each, program)) for each in search_path.split(os.pathsep))
+        )
+    if exists and PurePath(program).name in _SHELL_NAMES and through_env is None and found[0].endswith("\r"):
+        return f"the first line of {path} ends with CRLF, and a shell takes each CR as a part of its line"
     if exists:
         return ""
     if program.endswith("\r"):

@@ -48,6 +48,7 @@ _EXTERNAL_KILL_REASONS = (
     *(f"killed by {name}" for name in ("SIGKILL", "SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT")),
     *(f"exited with code {128 + number}" for number in (signal.SIGKILL, signal.SIGTERM, signal.SIGINT)),
     "killed for memory",
+    "probably killed for memory",
 )
 """The prefixes of the exit reasons which mean that a member was killed, and did not fail by itself.
 

@@ -11,6 +11,7 @@ from typing import TypeVar
 import grpc
 
 from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
+from quaestor_actors.core.diagnosis.other_protocol import describe_other_protocol
 from quaestor_actors.errors import OperationError
 
 Credentials = Callable[[], grpc.ChannelCredentials]
@@ -109,7 +110,7 @@ def explain_connection_failure(channel: grpc.aio.Channel, error: grpc.aio.AioRpc
     # gRPC's text is a chain of causes. The last one helps users.
     details = _UNHELPFUL_ERROR_SUFFIX_PATTERN.sub("", error.details() or "")
     _, is_from_tls, cause = details.rpartition("OPENSSL_internal:")
-    return cause if is_from_tls else details.rsplit(": ", maxsplit=1)[-1]
+    return cause if is_from_tls else describe_other_protocol(details) or details.rsplit(": ", maxsplit=1)[-1]
 
 
 async def is_server_responsive(server: ServerTarget, *, timeout_s: float) -> bool:

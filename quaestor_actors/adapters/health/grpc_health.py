@@ -46,6 +46,7 @@ from quaestor_actors.adapters.connections.server_connection import (
     wait_for_connection_state,
 )
 from quaestor_actors.adapters.connections.tcp import describe_connection_error, open_tcp_connection
+from quaestor_actors.core.diagnosis.other_protocol import HTTP1_ANSWER_TEXT, UNKNOWN_ANSWER_TEXT
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
@@ -132,7 +133,6 @@ Such a server logs each attempt. The delay doubles each time. After an answer in
 once.
 """
 
-_OTHER_PROTOCOL_PATTERN = re.compile(r"Failed parsing HTTP/2|Trying to connect an http1\.x server")
 _CLOSED_BY_PEER_PATTERN = re.compile(r"Socket closed|Connection reset by peer|Broken pipe|End of TCP stream")
 """The pattern of gRPC's error messages for a connection that the server has closed.
 
@@ -839,8 +839,8 @@ class HealthCheckConnection:
 
 
 def is_non_http2_error(detail: str) -> bool:
-    """Return whether a gRPC error message says that the server answered in a protocol other than HTTP/2."""
-    return _OTHER_PROTOCOL_PATTERN.search(detail) is not None
+    """Return whether the result of a health check says that the server answered in a protocol other than HTTP/2."""
+    return detail.startswith((HTTP1_ANSWER_TEXT, UNKNOWN_ANSWER_TEXT))
 
 
 def _convert_status_to_health(service_name: str, status: int) -> ServiceHealth:
@@ -867,10 +867,10 @@ def _convert_error_to_health(service_name: str, error: grpc.aio.AioRpcError) -> 
             # The status of a server that already has as many requests as it allows.
             health, detail = Health.SERVING, f"serving, but at its request limit: {to_printable_line(error.details())}"
         case grpc.StatusCode.DEADLINE_EXCEEDED:
-            # The check has no deadline of its own, so a proxy before the service has timed out.
+            # The check has no deadline of its own.
             health, detail = (
                 Health.BUSY,
-                f"a proxy before the service has timed out: {to_printable_line(error.details())}",
+                f"the server, or a proxy before the service, has timed out: {to_printable_line(error.details())}",
             )
         case grpc.StatusCode.UNAVAILABLE:
             # There is a connection, but the service behind the server or proxy is not available.

@@ -490,9 +490,9 @@ def get_rlimit_constant(name: str) -> int:
 
 def _explain_start_error(spec: LaunchSpec, error: OSError) -> str:
     """Return why the system did not start a process; the cause comes first, and the remedy last."""
-    resources = {errno.EAGAIN, errno.ENOMEM}
+    resources = {errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE}
     if error.filename in {None, spec.working_directory} and error.errno not in resources:
-        return explain_preexec_error(spec)
+        return explain_preexec_error(spec, error.strerror or "")
     path = str(error.filename or spec.executable)
     if error.errno == errno.ENOENT and os.path.exists(path):  # noqa: PTH110 - Path's raises where a directory may not be entered
         return _explain_missing_loader(path)
@@ -504,13 +504,13 @@ def _explain_missing_loader(path: str) -> str:
     with contextlib.suppress(OSError):
         if missing := describe_missing_interpreter(path):
             return f"{missing}; {suggest_interpreter_remedy(missing)}"
-    return f"{path} was built for another system, and its loader does not exist here; build it for this one"
+    return f"{path} exists, but its loader or that of its interpreter does not; it is probably for another system"
 
 
-def explain_preexec_error(spec: LaunchSpec) -> str:
+def explain_preexec_error(spec: LaunchSpec, system_error: str = "") -> str:
     """Return a message that says why a new process failed before exec.
 
-    The cause is its directory, a limit, or the change of user.
+    The cause is its directory, a limit, or the change of user. `system_error` is the system's text, if it is known.
     """
     directory = spec.working_directory
     if directory is not None and not (os.path.isdir(directory) and os.access(directory, os.X_OK)):  # noqa: PTH112 - raises not
@@ -524,14 +524,16 @@ def explain_preexec_error(spec: LaunchSpec) -> str:
             )
     asked = [f"{name}: {_format_limit(value)}" for name, value in spec.rlimits]
     asked += [f"user: {spec.user}"] if spec.user is not None else []
-    return f"the system refuses {', '.join(asked)}; the cluster lacks the privilege, see capabilities(7)"
+    if not asked:
+        return f"its process failed before the start of its program: {system_error or 'the cause is not known'}"
+    return f"the system refuses {', '.join(asked)}; probably the cluster lacks the privilege, see capabilities(7)"
 
 
 def _format_limit(limit: int) -> str:
     return "unlimited" if limit == UNLIMITED else str(limit)
 
 
-def _suggest_remedy(path: str, spec: LaunchSpec, number: int | None) -> str:
+def _suggest_remedy(path: str, spec: LaunchSpec, number: int | None) -> str:  # noqa: PLR0911 - a table
     match number:
         case errno.ENOENT if os.path.lexists(path):
             return "it is a link to a file that does not exist; correct the link"
@@ -548,6 +550,8 @@ def _suggest_remedy(path: str, spec: LaunchSpec, number: int | None) -> str:
             return "something still writes to it; replace programs by renaming"
         case errno.EAGAIN:
             return "a limit on processes is reached; raise it (nproc, or pids.max of the control group)"
+        case errno.EMFILE | errno.ENFILE:
+            return "the cluster or the machine has reached its limit of open files; raise it"
         case errno.ENOMEM:
             return "free memory, or start fewer members"
         case _:

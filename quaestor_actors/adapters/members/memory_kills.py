@@ -3,7 +3,7 @@
 A parent only sees SIGKILL. But the kernel counts these kills, for each control group and for the machine, and every
 user can read the numbers. If one has grown since the last check, some process was killed for memory. The kernel's log
 says which one, and how much it had. Without access to the log, a process that has just ended by SIGKILL counts as
-killed for memory.
+probably killed for memory.
 """
 
 from __future__ import annotations
@@ -76,7 +76,8 @@ class OomKillDetector:
         # Another member may have been killed at the same time, and its end comes next.
         self._known_kill_count += 1
         size = "" if peak_bytes is None else f" at {peak_bytes / _MEGABYTE:.0f} MB"
-        return replace(ending, reason=f"killed for memory{size}: {how}")
+        doubt = "" if logged is not None and pid in logged else "probably "
+        return replace(ending, reason=f"{doubt}killed for memory{size}: {how}")
 
     def _read_oom_kill_count(self) -> int:
         """Return how many processes the kernel has killed for memory; 0 if that is not known."""

@@ -126,7 +126,7 @@ def _check_etcd_of_peers_daemon(store_document: DaemonEtcdSnapshot) -> Iterator[
     if store_document["is_own"]:
         yield from check_built_in_etcd(parse_group_etcd(store_document))
     elif store_document["trouble"]:
-        remedy = "start etcd there, or correct the firewall in between; services continue by themselves"
+        remedy = "start etcd there, or correct the firewall in between or the login; services continue by themselves"
         yield _build_store_error_finding(parse_group_etcd(store_document), remedy)
     else:
         files = store_document["tls"]
@@ -159,7 +159,7 @@ def check_built_in_etcd(store: GroupEtcdView) -> Iterator[Finding]:
         # The file names contain the port of this host's address.
         port = next((f"-{each.address.rpartition(':')[2]}" for each in store.hosts if each.is_local), "")
         remedy = (
-            f"start a service on {missing}"
+            f"start a service on {missing}; if one runs there, check the firewall"
             if missing
             else f"{get_daemon_directory()}/etcd{port}.log may have the reason"
         )
@@ -171,7 +171,7 @@ def check_built_in_etcd(store: GroupEtcdView) -> Iterator[Finding]:
             what=f"{missing} {'does' if len(store.lost_hosts) == 1 else 'do'} not answer; "
             f"{count - len(store.lost_hosts)} of {count} hosts are left, and {compute_majority(count)} are needed",
             where=store.name,
-            remedy="start a service there, or name another host instead, in `hosts` of all services",
+            remedy="start a service there, check the firewall, or name another host in `hosts` of all services",
         )
     yield from check_database_space(store.space, describe_built_in_space_warning(store.space), where=store.name)
     if count and count % 2 == 0:

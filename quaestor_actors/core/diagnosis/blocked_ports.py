@@ -74,5 +74,5 @@ def find_blocked_ports(probes: Mapping[str, Sequence[PortProbe]], *, joined: Col
                 what=f"{format_address_list(sources)} cannot reach port {probe.port} of {probe.host}, "
                 f"for {probe.purpose}: {probe.error}",
                 where=f"{probe.address}:{probe.port}",
-                remedy=f"allow TCP port {probe.port} between the hosts in their firewalls",
+                remedy=f"probably a firewall blocks it: allow TCP port {probe.port} between the hosts",
             )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import grpc
 
+from quaestor_actors.core.diagnosis.other_protocol import describe_other_protocol
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 from quaestor_actors.operations.views.text import escape_unprintable
 
@@ -12,6 +13,8 @@ _MAX_MESSAGE_CHARS = 200
 _EXPLANATIONS_BY_SUBSTRING = {
     "Hostname Verification": "its certificate is for another name; give that name with --server-name",
     "Peer name": "its certificate is for another name; give that name with --server-name",
+    "certificate has expired": "its certificate has expired, by this machine's clock",
+    "certificate is not yet valid": "its certificate is not valid yet, by this machine's clock",
     "CERTIFICATE_VERIFY_FAILED": "its certificate is not trusted; name its CA certificate with --ca-certificate",
     "WRONG_VERSION_NUMBER": "it does not speak TLS; leave out --tls",
     "Connection refused": "Connection refused; nothing listens there: is the server started, and is this its port?",
@@ -37,8 +40,8 @@ def explain_rpc_error(error: grpc.RpcError, *, address: str, access: GrpcConnect
     match code:
         case grpc.StatusCode.DEADLINE_EXCEEDED:
             return (
-                f"no answer from {address} within {access.timeout_s:g} s: the server hangs, or packets are lost; "
-                "--timeout gives it more time"
+                f"no answer from {address} within {access.timeout_s:g} s: the server hangs or is busy, or packets "
+                "are lost; --timeout gives it more time"
             )
         case grpc.StatusCode.UNIMPLEMENTED:
             return f"the server at {address} does not implement {service}: is it the right address?"
@@ -58,6 +61,8 @@ def _explain_connection_error(details: str, access: GrpcConnectionOptions) -> st
     for sign, known in _EXPLANATIONS_BY_SUBSTRING.items():
         if sign in details:
             return known
+    if protocol := describe_other_protocol(details):
+        return f"{protocol}; is this its port for gRPC{'' if access.use_tls else ', and does it need --tls'}?"
     # gRPC's text is a chain of causes; people can act on the last one.
     cause = shorten_message(details.rsplit(": ", maxsplit=1)[-1]).rstrip(".")
     if not access.use_tls:

@@ -105,7 +105,7 @@ def _ask_daemon(question: MessageToDaemon, timeout_s: float) -> MessageFromDaemo
             f"the peers daemon does not answer within {timeout_s:g} s; its log is {place}/daemon.log"
         ) from error
     except PermissionError as error:
-        raise OperationError(f"the peers daemon in {place} belongs to another user: ask as that user") from error
+        raise OperationError(f"the peers daemon in {place} is closed to this user: ask as its owner") from error
     if answer is not None and "refused" in answer:
         raise OperationError(answer["refused"]["reason"])
     return answer

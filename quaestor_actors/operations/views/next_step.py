@@ -127,7 +127,7 @@ def list_troubleshooting_advice(
         return []
     name = append_host_to_member_name(member_view.member, host)
     reason = found[0].reason if found else extract_cause(member_view.last_failure)
-    fix = suggest_remedy(reason, agent.agent)
+    fix = found[0].remedy if found else suggest_remedy(member_view.last_failure, agent.agent)
     if member_view.display_state == MemberState.SERVING:
         fix = f"it serves again; if it fails once more: {fix}"
     lines = [describe_fatal_signal(member_view.member, reason, events) or fix]

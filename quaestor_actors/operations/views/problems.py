@@ -44,6 +44,8 @@ class MemberProblem:
     symptom: str
     """The text that says what is wrong and since when, such as `failed 7 times since 03:15:02`."""
     reason: str
+    remedy: str
+    """The advice that tells the operator how to fix the problem."""
     is_given_up: bool = False
     """Whether the members are given up, so that only an operator starts them again."""
     has_recovered: bool = False
@@ -67,11 +69,6 @@ class MemberProblem:
             else (append_host_to_member_name(self.agent, self.host),)
         )
 
-    @property
-    def remedy(self) -> str:
-        """The advice that tells the operator how to fix the problem."""
-        return suggest_remedy(self.reason, self.agent)
-
 
 def find_member_problems(
     members: Iterable[MemberView], agents: Iterable[AgentView], *, host: str = ""
@@ -86,12 +83,12 @@ def find_member_problems(
         host: its name, if the cluster has several.
     """
     by_name = {agent.agent: agent for agent in agents}
-    found: dict[tuple[str, str, str], list[tuple[str, str, str]]] = {}
+    found: dict[tuple[str, str, str], list[tuple[str, str, str, str]]] = {}
     for one in members:
         agent = one.agent
         if agent not in by_name or (state := _diagnose_member(one, by_name[agent])) is None:
             continue
-        what, why = state
+        what, whole_reason = state
         display_state = one.state if one.job is not None else one.display_state
         kind = (
             _JOB_PROBLEM_KIND
@@ -100,8 +97,9 @@ def find_member_problems(
             if display_state in _RECOVERED_STATES | _GIVEN_UP_STATES
             else ""
         )
+        why = whole_reason if kind == _JOB_PROBLEM_KIND else extract_cause(whole_reason)
         found.setdefault((agent, _NUMBERS_IN_REASON_PATTERN.sub("", why), kind), []).append(
-            (append_host_to_member_name(one.member, host), what, why)
+            (append_host_to_member_name(one.member, host), what, why, whole_reason)
         )
     problems = [
         MemberProblem(
@@ -110,6 +108,7 @@ def find_member_problems(
             host=host,
             symptom=those[0][1],
             reason=those[0][2],
+            remedy=suggest_remedy(those[0][3], agent),
             is_given_up=kind in _GIVEN_UP_STATES,
             has_recovered=kind in _RECOVERED_STATES,
             is_job=kind == _JOB_PROBLEM_KIND,
@@ -178,17 +177,17 @@ def find_missing_prerequisite(one: MemberView, agent: AgentView) -> str:
 
 
 def _diagnose_member(one: MemberView, agent: AgentView) -> tuple[str, str] | None:  # noqa: C901, PLR0911 - a table
-    """Return a failing member's symptom and cause, or None if it is healthy or has ended on purpose."""
-    why = extract_cause(one.last_failure or one.reason)
+    """Return a failing member's symptom and whole reason, or None if it is healthy or has ended on purpose."""
+    why = one.last_failure or one.reason
     match one.state:
         case DisplayState.UNKNOWN:
-            return f"is unknown since {format_clock_time(one.since)}", extract_cause(one.reason)
+            return f"is unknown since {format_clock_time(one.since)}", one.reason
         case _ if one.job is not None and one.failed_at is not None:
             return f"failed at {format_clock_time(one.failed_at)}", one.last_failure
         case MemberState.PENDING if missing := find_missing_prerequisite(one, agent):
             return f"cannot start since {format_clock_time(one.since)}", missing
         case MemberState.DEGRADED:
-            return f"does not serve since {format_clock_time(one.since)}", extract_cause(one.reason)
+            return f"does not serve since {format_clock_time(one.since)}", one.reason
         case MemberState.FAILED:
             return f"{_describe_failures(one)}; given up at {format_clock_time(one.since)}", why
         case MemberState.STOPPED if one.last_failure and one.reason.startswith(one.last_failure):

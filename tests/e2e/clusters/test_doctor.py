@@ -9,6 +9,8 @@ import secrets
 import shutil
 import signal
 import socket
+import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from datetime import timedelta
@@ -37,7 +39,7 @@ def findings(cluster: Cluster, *options: str) -> dict[str, dict[str, Any]]:
     answer = cluster.run("doctor", "-o", "json", *(options or ("-c", str(cluster.directory))))
     assert answer.stderr == ""
     found = json.loads(answer.stdout)["findings"]
-    assert answer.returncode == (3 if found else 0)
+    assert answer.returncode == (3 if any("has known bugs" not in one["what"] for one in found) else 0)
     assert all(one["where"] and one["remedy"] for one in found)
     assert len({one["check"] for one in found}) == len(found), found
     return {one["check"]: one for one in found}
@@ -103,6 +105,17 @@ def test__output_for_people__has_problem_place_and_remedy(cluster: Cluster) -> N
     assert first.startswith(f"error: port {cluster.balancer_port} of the balancer is taken by pid {os.getpid()} ")
     assert where == f"  where   127.0.0.1:{cluster.balancer_port}"
     assert remedy.startswith("  remedy  end that process")
+
+
+@pytest.mark.long
+def test__own_ports__where_proc_hides_other_processes__are_no_finding(cluster: Cluster) -> None:
+    # Without capabilities, root sees as little of other processes as any user.
+    hiding = 'mount -t proc -o hidepid=1,gid=54321 proc /proc && exec setpriv --bounding-set=-all --inh-caps=-all "$@"'
+    cluster.prefix = ("unshare", "-m", "sh", "-c", hiding, "sh")
+    if os.geteuid() != 0 or subprocess.run([*cluster.prefix, "true"], capture_output=True, check=False).returncode:
+        pytest.skip("only root with CAP_SYS_ADMIN can mount /proc")
+    cluster.launch()
+    assert findings(cluster) == {}
 
 
 def test__taken_port_of_a_member__is_found(cluster: Cluster) -> None:
@@ -317,6 +330,17 @@ def test__agent_removed_after_the_launcher_was_killed__its_members_are_found(clu
     assert f"kill -- -{pid}" in found["orphans"]["remedy"]
     os.kill(pid, signal.SIGTERM)
     wait_until(lambda: "orphans" not in findings(cluster), TIMEOUT_S, "nothing to be left")
+
+
+@pytest.mark.long
+def test__http_server_under_a_grpc_probe__is_named_as_that(cluster: Cluster) -> None:
+    arguments = "-m http.server -b 127.0.0.1 {Port}"
+    web = {"agentType": "Web", "executablePath": sys.executable, "commandLineArguments": arguments}
+    cluster.write(f"- {json.dumps(web | {'startupWaitSeconds': 2})}")
+    cluster.launch(wait_for="the server does not answer in HTTP/2, which gRPC needs (connection to localhost:")
+    wait_until(
+        lambda: "set its `probe` to http" in " ".join(cluster.run("explain", "Web").stdout.split()), what="the remedy"
+    )
 
 
 def test__member_that_fails__is_found(cluster: Cluster) -> None:

@@ -63,7 +63,7 @@ def test__killed_by_the_kernel_for_memory__is_said_with_the_size(cluster: Cluste
     with small_group() as group:
         cluster.write(SHELL.format(script=f"exec {sys.executable} {program} {group}/cgroup.procs", extra=""))
         cluster.launch(wait_for="killed for memory at ")
-        assert re.match("killed for memory at [0-9]+ MB: the machine or its ", cluster.member("Job/1")["last_failure"])
+        assert re.search("killed for memory at [0-9]+ MB: the machine or its ", cluster.member("Job/1")["last_failure"])
         assert cluster.stop() == 0
 
 

@@ -94,7 +94,7 @@ def test__check_breaks_once__the_next_one_counts(status: Code) -> None:
 SAID = {
     Code.NOT_FOUND: (Health.NOT_SERVING, 'service "Worker" is unknown to the server'),
     Code.RESOURCE_EXHAUSTED: (Health.SERVING, "serving, but at its request limit: not now"),
-    Code.DEADLINE_EXCEEDED: (Health.BUSY, "a proxy before the service has timed out: not now"),
+    Code.DEADLINE_EXCEEDED: (Health.BUSY, "the server, or a proxy before the service, has timed out: not now"),
     Code.UNAVAILABLE: (Health.UNREACHABLE, "the server answers UNAVAILABLE: not now"),
     Code.UNIMPLEMENTED: (Health.NOT_SERVING, "the server does not implement grpc.health.v1.Health"),
     Code.UNAUTHENTICATED: (

@@ -19,7 +19,7 @@ from quaestor_actors.core.spec import AgentSpec
 
 PID = 77
 KILLED = ProcessExit(reason="killed by SIGKILL", normal=False, peak_bytes=300 << 20)
-BY_THE_KERNEL = "killed for memory at 300 MB: the machine or its control group had none left"
+BY_THE_KERNEL = "probably killed for memory at 300 MB: the machine or its control group had none left"
 
 
 @pytest.fixture
@@ -128,7 +128,7 @@ def test__real_kill_by_the_kernel__has_the_size(group: Path, tmp_path: Path, is_
         processes.signal_group(member, signal.SIGKILL)
         ending = processes.reap(member)
     reason = kills.explain_exit(ending, member.process.pid).reason
-    assert reason.startswith("killed for memory"), (reason, (tmp_path / "log").read_text())
+    assert reason.removeprefix("probably ").startswith("killed for memory"), (reason, (tmp_path / "log").read_text())
     assert reason.endswith(": a process that it had started; exited with code 137" if is_shell else "had none left")
     # This process may have had more, and then the member's size is not known. What a member had before it joined the
     # group does not count there.

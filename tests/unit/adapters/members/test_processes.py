@@ -435,7 +435,7 @@ def test__program_that_is_a_dead_link_or_needs_another_loader__is_named(tmp_path
     assert loader is not None
     program.write_bytes(built.replace(loader[0], b"/gone".ljust(len(loader[0]), b"/"), 1))
     program.chmod(0o700)
-    assert f"{program} was built for another system, and its loader does not exist" in fault_of(spec, tmp_path)
+    assert f"{program} exists, but its loader or that of its interpreter does not" in fault_of(spec, tmp_path)
 
 
 def test__log_that_cannot_be_written__is_named(tmp_path: Path) -> None:

@@ -86,7 +86,7 @@ def with_registry(state: str, reason: str = "", *, store: str = "etcd at 10.0.0.
 
 
 LAST_KNOWN = "balancers answer from the last known state"
-HANGS = "that etcd hangs, or the network to it is down"
+HANGS = "that etcd hangs or has no majority, or the network to it is down"
 SUMMARY = "cluster demo: 1/2 members serving, 1 backing off, balancer on 127.0.0.1:5150"
 
 
