@@ -40,6 +40,8 @@ _ESCAPE_PATTERN: Final = re.compile(
     rb"|(?P<entity>&#?[0-9A-Za-z]{2,8};)"
     rb"|(?P<colour>\x1b\[[0-?]*+[ -/]*+[@-~]))"
 )
+_ESCAPE_STARTS: Final = (b"\\", b"%", b"&", b"\x1b", b"  ", b"''", b'""', b"'\"'")
+"""The beginnings of all matches of `_ESCAPE_PATTERN`. Searching for them is many times faster."""
 
 
 def encode_utf8(text: str) -> bytes:
@@ -58,7 +60,9 @@ def decode_escape_layers(text: bytes) -> list[bytes]:
     """
     steps = [text.translate(_TO_SPACE_TRANSLATION_TABLE)]
     while (
-        len(steps) <= _MAX_DECODING_STEPS and (decoded := _ESCAPE_PATTERN.sub(_decode_escape, steps[-1])) != steps[-1]
+        len(steps) <= _MAX_DECODING_STEPS
+        and any(map(steps[-1].__contains__, _ESCAPE_STARTS))
+        and (decoded := _ESCAPE_PATTERN.sub(_decode_escape, steps[-1])) != steps[-1]
     ):
         steps.append(decoded.translate(_TO_SPACE_TRANSLATION_TABLE))
     return steps

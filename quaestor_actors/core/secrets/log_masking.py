@@ -22,9 +22,11 @@ def mask_lines(
         may_be_cut_at_start: the first one may begin within a secret.
         may_be_cut_at_end: the last one may end within a secret.
     """
-    masked = []
-    for number, line in enumerate(lines, start=1):
-        start = _ELLIPSIS if may_be_cut_at_start and number == 1 else b""
-        end = _ELLIPSIS if may_be_cut_at_end and number == len(lines) else b""
-        masked.append(masker.mask_bytes(start + line + end).removeprefix(start).removesuffix(end))
+    masked = list(lines)
+    cut_at_start = {0} if lines and may_be_cut_at_start else set()
+    cut_at_end = {len(lines) - 1} if lines and may_be_cut_at_end else set()
+    for index in {*masker.find_suspect_lines(lines), *cut_at_start, *cut_at_end}:
+        start = _ELLIPSIS if index in cut_at_start else b""
+        end = _ELLIPSIS if index in cut_at_end else b""
+        masked[index] = masker.mask_bytes(start + lines[index] + end).removeprefix(start).removesuffix(end)
     return masked

@@ -5,7 +5,7 @@ from __future__ import annotations
 import binascii
 import re
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Final
@@ -29,6 +29,10 @@ _TRUNCATED_WORD_PATTERN: Final = re.compile(rb"(?<![0-9A-Za-z])(?=(.{3,5}?)(\.{3
 _PARTIAL_ESCAPE_PATTERN: Final = re.compile(rb"(?:\\[uUx]?[0-9a-fA-F]*|%[0-9a-fA-F]?|&#?\w*)$")
 _NON_ASCII_RUN_PATTERN: Final = re.compile(r"[^\0-\x7f]+")
 _MAX_ESCAPE_LENGTH: Final = 10
+_LINE_SEPARATOR: Final = b"\xff"
+"""Joins lines that are decoded together. Decoding keeps it, and it is no part of an escape except after a backslash."""
+_MAX_FORMS_SEARCHED_ONE_BY_ONE: Final = 500
+"""The number of forms above which `mask_bytes` on each line is faster than a search for each form."""
 _URL_SAFE_BASE64_TABLE: Final = bytes.maketrans(b"+/", b"-_")
 _BASE64_LINE_WIDTHS: Final = (64, 76)
 """The line widths at which `openssl base64` and `base64` wrap their output."""
@@ -100,6 +104,28 @@ class SecretMasker:
                 pieces += [text[visible_from:start], SECRET_MASK.encode()]
             visible_from = max(visible_from, end)
         return b"".join([*pieces, text[visible_from:]])
+
+    def find_suspect_lines(self, lines: Sequence[bytes]) -> Iterable[int]:
+        """Return the indexes of the lines that `mask_bytes` may change. It leaves all others as they are."""
+        if len(self._signs_of_secrets) > _MAX_FORMS_SEARCHED_ONE_BY_ONE:
+            return range(len(lines))
+        suspects: set[int] = set()
+        for step in decode_escape_layers(_LINE_SEPARATOR.join([*lines, b""])):
+            if step.count(_LINE_SEPARATOR) != len(lines):
+                return range(len(lines))
+            for sign in self._signs_of_secrets:
+                number, start = 0, 0
+                while (at := step.find(sign, start)) >= 0:
+                    number += step.count(_LINE_SEPARATOR, start, at)
+                    suspects.add(number)
+                    number, start = number + 1, step.index(_LINE_SEPARATOR, at) + 1
+        return suspects
+
+    @cached_property
+    def _signs_of_secrets(self) -> set[bytes]:
+        forms = {form.text for form in (*self._long_secret_forms, *self._short_secret_forms)}
+        # A line that ends in a backslash is decoded in another way alone.
+        return {*forms, b"...", _ELLIPSIS, b"\\" + _LINE_SEPARATOR}
 
     def _find_secret_spans(self, text: bytes) -> Iterator[Span]:
         for start, form in _find_possible_secret_starts(text, self._prefix_index):
