@@ -16,7 +16,7 @@ from quaestor_actors.adapters.output.log_search import (
     search_log,
 )
 from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition
-from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap
+from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, compute_time_share_s
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.output.search_process import SearchProcess
@@ -54,7 +54,7 @@ def collect_newest_output(
 ) -> dict[str, OutputPosition]:
     """Add the wanted lines of members to a collection, and return the positions from which their logs can be followed.
 
-    Each member gets an equal share of the time that is left. Small logs come first, and leave their time to large ones.
+    The members share the time. Small logs come first, and leave their time to large ones.
 
     Args:
         files: the logs by member.
@@ -65,13 +65,21 @@ def collect_newest_output(
     Raises:
         OperationError: a file cannot be read, or the process has failed.
     """
-    deadline = time.monotonic() + wanted.time_limit_s
+    begun_at = time.monotonic()
     count = wanted.lines_per_member
     positions: dict[str, OutputPosition] = {}
+    sizes = {member: read_total_size(path) for member, path in files.items()} if process is not None else {}
+    total_bytes, bytes_so_far = sum(sizes.values()), 0
     # Without a pattern, the logs that were written last spare the reading of the others.
-    for member in sorted(files, key=lambda name: (_read_age if process is None else read_total_size)(files[name])):
-        now = time.monotonic()
-        share_s = (deadline - now) / (1 if process is None else len(files) - len(positions))
+    for member in sorted(files, key=lambda name: _read_age(files[name]) if process is None else sizes[name]):
+        bytes_so_far += sizes.get(member, 0)
+        elapsed_s = time.monotonic() - begun_at
+        share_s = compute_time_share_s(
+            wanted.time_limit_s,
+            elapsed_s=elapsed_s,
+            members_left=len(files) - len(positions),
+            fraction_of_bytes=bytes_so_far / total_bytes if total_bytes else 1.0,
+        )
         positions[member] = LogTailReader(files[member]).position
         if share_s <= 0:
             found.add(OutputGap(member, GapCause.TIME))
@@ -92,11 +100,10 @@ def collect_newest_output(
             query=query,
             count=count,
             max_bytes=wanted.max_bytes,
-            deadline=now + share_s,
+            deadline=begun_at + elapsed_s + share_s,
             secrets=wanted.secrets,
         )
-        for each in search_log(search) if process is None else process.search_log(search):
-            found.add(each)
+        found.extend(search_log(search) if process is None else process.search_log(search))
     return positions
 
 

@@ -20,6 +20,7 @@ _INVISIBLE_TEXT: Final = re.compile(r"\x1b(?:\[[0-?]*+[ -/]*+[@-~]|\][^\x07\x1b\
 _POSIX_CLASS: Final = re.compile(
     r"(?<!\\)\[:(?:al(?:num|pha)|blank|cntrl|x?digit|graph|lower|print|punct|space|upper):\]"
 )
+_SPECIAL_CHARACTER: Final = re.compile(r"[.^$*+?{}\[\]\\()]")
 _LEADING_WILDCARD: Final = re.compile(r"\A\.\*(?![+?])")
 """The pattern of a `.*` that changes no result, and makes the time grow with the square of a line's length."""
 
@@ -52,8 +53,12 @@ class LineMatcher:
             raise InvalidPatternError(f"the pattern has {len(text)} characters, and may have {MAX_PATTERN_CHARS}")
         if "\n" in text:
             raise InvalidPatternError("the pattern has a line break, but lines are searched one by one; A|B finds both")
-        self._is_literal = pattern.is_fixed_string or re.escape(text).replace("\\ ", " ") == text
-        if self._is_literal:
+        self._ignores_case = pattern.ignores_case
+        words = [text] if pattern.is_fixed_string else [] if _SPECIAL_CHARACTER.search(text) else text.split("|")
+        self._words = [word.lower() for word in words] if pattern.ignores_case else words
+        """The texts of which every match is one, or nothing if the pattern is more than a list of texts."""
+        self._is_ascii = text.isascii()
+        if pattern.is_fixed_string:
             self._expression = re.compile(re.escape(text), flags)
             return
         if found := _POSIX_CLASS.search(text):
@@ -72,10 +77,16 @@ class LineMatcher:
         text = b"\n".join(lines).decode(errors="replace")
         if "\x1b" in text:
             text = _INVISIBLE_TEXT.sub("", text)
-        if self._is_literal and not self._expression.search(text):
+        if not self._may_match(text):
             return []
         visible_lines = text.replace("\r\n", "\n").removesuffix("\r").split("\n")
         return list(compress(lines, map(self._expression.search, visible_lines)))
+
+    def _may_match(self, text: str) -> bool:
+        """Return False if no line of a text matches. This is many times faster than a regular expression."""
+        if not self._words or (self._ignores_case and not (self._is_ascii and text.isascii())):
+            return True
+        return any(map((text.lower() if self._ignores_case else text).__contains__, self._words))
 
 
 def _describe_error(error: Exception) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from math import inf
@@ -11,6 +11,8 @@ from typing import Final
 
 _BYTES_AROUND_LINE: Final = 64
 """The memory that a line takes beside its text, in bytes."""
+
+_HEAD_START_FRACTION: Final = 0.1
 
 _Place = tuple[float, str, int]
 """The place of some lines among those of all members: their time, their member, and their place in its log."""
@@ -56,6 +58,22 @@ def measure_lines(texts: Sequence[bytes]) -> int:
     return sum(map(len, texts)) + _BYTES_AROUND_LINE * len(texts)
 
 
+def compute_time_share_s(limit_s: float, *, elapsed_s: float, members_left: int, fraction_of_bytes: float) -> float:
+    """Return the seconds for which the next member's log may be searched.
+
+    That is an equal share of the time that is left, so that every member's newest lines are searched. It is more while
+    the search is ahead of its schedule, so that a short delay does not cut a search that would end in time.
+
+    Args:
+        limit_s: the time for all members.
+        elapsed_s: the part of it that has passed.
+        members_left: including the next one.
+        fraction_of_bytes: the part of all logs that is searched after this member.
+    """
+    scheduled_s = limit_s * (_HEAD_START_FRACTION + (1 - _HEAD_START_FRACTION) * fraction_of_bytes)
+    return max((limit_s - elapsed_s) / members_left, scheduled_s - elapsed_s)
+
+
 class NewestLines:
     """The newest of the lines that were added. Each member's lines must be added from the newest to the oldest."""
 
@@ -93,6 +111,11 @@ class NewestLines:
             self._free_bytes -= measure_lines(found.texts)
             while self._free_lines < 0 or self._free_bytes < 0:
                 self._drop_oldest_lines()
+
+    def extend(self, found: Iterable[OutputLines | OutputGap]) -> None:
+        """Add each of these in turn."""
+        for each in found:
+            self.add(each)
 
     def list_lines(self) -> list[OutputLines]:
         """Return the kept lines, the oldest first."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 import heapq
 import json
 import resource
+import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
@@ -220,16 +222,14 @@ class AllHostsOutputReader:
     def _read_filtered_lines(self, line_filter: OutputFilter, max_read_bytes: int) -> list[OutputLines]:
         wanted = self._build_selection(line_filter)
         found = NewestLines(limit=wanted.limit, max_bytes=wanted.max_bytes)
+        selected: dict[str, MemberOutput] = {}
+        unselected: dict[str, MemberOutput] = {}
         for host, outputs in self._remote_outputs.items():
-            for member, output in outputs.items():
-                lines = extract_remote_lines(member, replace(output, is_cut=False), self._time_range)
-                gaps = [OutputGap(member, GapCause(cause), until) for cause, until in output.gaps]
-                if host not in self._hosts_that_have_selected:
-                    lines, gaps = _select_for_old_host(member, lines, wanted, line_filter.process, is_cut=output.is_cut)
-                for each in reversed(lines):
-                    found.add(each)
-                for gap in gaps:
-                    found.add(gap)
+            (selected if host in self._hosts_that_have_selected else unselected).update(outputs)
+        for member, output in selected.items():
+            found.extend(reversed(extract_remote_lines(member, output, self._time_range)))
+            found.extend(OutputGap(member, GapCause(cause), until) for cause, until in output.gaps)
+        found.extend(_select_for_old_hosts(unselected, self._time_range, wanted, line_filter.process))
         positions = collect_newest_output(self.local_files, wanted, line_filter.process, found)
         self._tail_readers_by_member = {
             member: LogTailReader(path, positions[member], max_read_bytes=max_read_bytes)
@@ -318,26 +318,27 @@ def select_matching_lines(process: SearchProcess | None, found: Iterable[OutputL
     return matching
 
 
-def _select_for_old_host(
-    member: str, lines: list[OutputLines], wanted: OutputSelection, process: SearchProcess | None, *, is_cut: bool
-) -> tuple[list[OutputLines], list[OutputGap]]:
-    """Return the wanted ones among a member's last lines, which a host of 0.2.0 has sent unsearched and unmasked."""
-    gaps = [OutputGap(member, GapCause.OLD_HOST, lines[0].written_at if lines else None)] if is_cut else []
-    if process is None:
-        return lines, gaps
-    masker = prepare_masker(wanted.secrets)
-    masked = [
-        replace(each, texts=mask_lines(masker, each.texts, may_be_cut_at_start=True, may_be_cut_at_end=True))
-        for each in lines
-    ]
-    matching, unsearched = process.select_matching_lines(masked)
-    newest = NewestLines(limit=wanted.count, max_bytes=wanted.max_bytes)
-    for each in reversed(matching):
-        newest.add(each)
-    kept = newest.list_lines()
-    if sum(len(each.texts) for each in kept) == wanted.count:
-        gaps = [OutputGap(member, GapCause.COUNT, each.written_at) for each in kept[:1]]
-    return kept, [*unsearched, *gaps]
+def _select_for_old_hosts(
+    outputs: Mapping[str, MemberOutput], period: Period, wanted: OutputSelection, process: SearchProcess | None
+) -> Iterator[OutputLines | OutputGap]:
+    """Yield, newest first, the wanted ones among the last lines that hosts of 0.2.0 send unsearched and unmasked."""
+    sent = {name: extract_remote_lines(name, replace(each, is_cut=False), period) for name, each in outputs.items()}
+    batches = [lines for each in sent.values() for lines in each]
+    if process is not None:
+        mask = partial(mask_lines, prepare_masker(wanted.secrets), may_be_cut_at_start=True, may_be_cut_at_end=True)
+        batches, gaps = process.select_matching_lines([replace(each, texts=mask(each.texts)) for each in batches])
+        yield from gaps
+    missing = dict.fromkeys(outputs, sys.maxsize if wanted.count is None else wanted.count)
+    for lines in reversed(batches):
+        if missing[lines.member]:
+            texts = lines.texts[-missing[lines.member] :]
+            yield replace(lines, texts=texts)
+            missing[lines.member] -= len(texts)
+            if not missing[lines.member]:
+                yield OutputGap(lines.member, GapCause.COUNT, lines.written_at)
+    for member, output in outputs.items():
+        if output.is_cut and missing[member]:
+            yield OutputGap(member, GapCause.OLD_HOST, sent[member][0].written_at if sent[member] else None)
 
 
 def _increase_open_file_limit(members: int) -> None:

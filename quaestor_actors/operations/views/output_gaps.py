@@ -11,17 +11,17 @@ from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.member.newest_lines import GapCause, OutputGap
 
 _REMARKS = {
-    GapCause.COUNT: "{members} may have older matches, {when}; ask for more lines, or for a time range",
-    GapCause.SIZE: "the lines are too many for one answer, so those {when} are missing; "
-    "narrow the pattern or the members, or search until that time",
-    GapCause.TIME: f"the time limit of {SEARCH_TIME_LIMIT_S:g} s has left lines of {{members}} unsearched, {{when}}; "
+    GapCause.COUNT: "{members} may have older matches{when}; ask for more lines, or for a time range",
+    GapCause.SIZE: "the lines are too many for one answer, so older ones are missing{when}; "
+    "narrow the pattern or the members, or the time range",
+    GapCause.TIME: f"the time limit of {SEARCH_TIME_LIMIT_S:g} s has left lines of {{members}} unsearched{{when}}; "
     "select fewer members, or a time range",
     GapCause.PATTERN: "the pattern takes too much time or memory for some lines, so lines of {members} were not "
-    "searched, {when}; avoid nested repetitions such as (a+)+, or search for a fixed string",
+    "searched{when}; avoid nested repetitions such as (a+)+, or search for a fixed string",
     GapCause.LONG_LINE: f"lines of {{members}} are longer than {MAX_SEARCHED_LINE_BYTES >> 10} KB, and were searched "
     "in parts; a match across two parts is missed",
-    GapCause.ROTATION: "lines of {members} were rotated away before they were read, {when}",
-    GapCause.OLD_HOST: "lines of {members} are missing, {when}: a host of 0.2.0 or earlier sends only its last lines; "
+    GapCause.ROTATION: "lines of {members} were rotated away before they were read{when}",
+    GapCause.OLD_HOST: "lines of {members} are missing{when}: a host of 0.2.0 or earlier sends only its last lines; "
     "select fewer members, or read the log on that host",
 }
 
@@ -42,5 +42,5 @@ def describe_gaps(gaps: Iterable[OutputGap]) -> list[str]:
 def _describe_latest_time(gaps: list[OutputGap]) -> str:
     times = [gap.until for gap in gaps if gap.until is not None]
     if len(times) < len(gaps):
-        return "of any time"
-    return f"up to {datetime.fromtimestamp(ceil(max(times)), UTC).isoformat()}"
+        return ""
+    return f", up to {datetime.fromtimestamp(ceil(max(times)), UTC).isoformat()}"

@@ -140,3 +140,7 @@ def test__host_of_the_first_release__works_with_the_others(tmp_path: Path, two: 
         assert host.run("events", member).stdout.count("Sleeper/1") >= 2
         assert "here is pid" in host.run("logs", member).stdout
         assert host.run("scale", f"Sleeper@{member[-2:]}", "2").returncode == 0
+    log = second.directory / "log" / second.name / "Sleeper-1.log"
+    log.write_text("hit 0\n" + "other\n" * 50_000 + "hit 1\nother\n")
+    answer = first.run("logs", "Sleeper/1@a2", "--grep", "hit")
+    assert (answer.stdout, "lines of Sleeper/1@a2 are missing" in answer.stderr) == ("hit 1\n", True), answer.stderr

@@ -13,6 +13,7 @@ from quaestor_actors.core.member.log_pattern import InvalidPatternError, LineMat
         (LogPattern(text="time(out)?|refused"), b"connection refused"),
         (LogPattern(text="a.b[", is_fixed_string=True), b"x a.b[0]"),
         (LogPattern(text="ärger", ignores_case=True), "ÄRGER".encode()),
+        (LogPattern(text="Fatal|Panic", ignores_case=True), b"PANIC"),
         (LogPattern(text="ERROR disk"), b"\x1b[31mERROR\x1b[0m disk"),
         (LogPattern(text="^see docs$"), b"see \x1b]8;;http://x\x1b\\docs\x1b]8;;\x07"),
         (LogPattern(text="done$"), b"done\r"),

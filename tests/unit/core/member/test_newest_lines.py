@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, OutputLines, measure_lines
+from quaestor_actors.core.member.newest_lines import (
+    GapCause,
+    NewestLines,
+    OutputGap,
+    OutputLines,
+    compute_time_share_s,
+    measure_lines,
+)
 
 BATCHES = st.lists(st.tuples(st.integers(1, 5), st.lists(st.binary(max_size=40), min_size=1, max_size=3)), max_size=4)
 
@@ -27,6 +36,11 @@ def test__kept_lines__are_the_longest_end_of_all_lines_that_fits(logs, limit: in
         del fitting[0]
     assert [(each.written_at, each.member, text) for each in found.list_lines() for text in each.texts] == fitting
     assert [gap.cause for gap in found.list_gaps()] == ([] if fitting == wanted else [GapCause.SIZE])
+
+
+def test__time_share__is_equal_behind_the_schedule_and_more_ahead_of_it() -> None:
+    share_s = partial(compute_time_share_s, 10.0, members_left=100, fraction_of_bytes=0.5)
+    assert (share_s(elapsed_s=8.0), share_s(elapsed_s=1.5)) == (0.02, 4.0)
 
 
 def test__gap__older_than_the_limit_reaches__is_not_reported() -> None:
