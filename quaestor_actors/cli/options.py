@@ -93,7 +93,7 @@ config_directory_option = declare_config_directory_option(
 )
 
 
-def config_option(command: Callable[..., Any]) -> Callable[..., Any]:
+def add_config_and_cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add `-c` and `--cluster` to a command that reads a configuration. It gets either as `config_directory`."""
 
     @wraps(command)
@@ -119,6 +119,9 @@ def config_option(command: Callable[..., Any]) -> Callable[..., Any]:
         help="Read the configuration files of this running cluster.",
     )
     return directory(cluster(call_with_directory))
+
+
+config_option = add_config_and_cluster_options
 
 
 def _find_config_directory_of_cluster(name: str) -> Path:

@@ -13,8 +13,6 @@ from pathlib import Path
 
 from quaestor_actors.adapters.output.log_parts import LineBlock, LogLineQuery, RotatedAwayError, read_lines_newest_first
 from quaestor_actors.core.member.newest_lines import GapCause, OutputGap, OutputLines, measure_lines
-from quaestor_actors.core.secrets.log_masking import mask_lines
-from quaestor_actors.core.secrets.masking import prepare_masker
 
 SEARCH_TIME_LIMIT_S = 10.0
 """The seconds for which one host searches."""
@@ -81,6 +79,10 @@ def search_log(search: MemberSearch, select: LineSelector | None = None) -> Iter
 def _mask_block(block: LineBlock, secrets: frozenset[str]) -> Sequence[bytes]:
     if not secrets:
         return block.lines
+    # A command starts faster without these.
+    from quaestor_actors.core.secrets.log_masking import mask_lines  # noqa: PLC0415
+    from quaestor_actors.core.secrets.masking import prepare_masker  # noqa: PLC0415
+
     return mask_lines(
         prepare_masker(secrets),
         block.lines,

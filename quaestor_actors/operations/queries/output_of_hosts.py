@@ -21,8 +21,6 @@ from quaestor_actors.adapters.output.newest_output import OutputSelection, colle
 from quaestor_actors.core.hosts.near_names import format_name_list, suggest_names
 from quaestor_actors.core.hosts.selector import append_host_to_member_name, select_members, split_selector
 from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, OutputLines
-from quaestor_actors.core.secrets.log_masking import mask_lines
-from quaestor_actors.core.secrets.masking import prepare_masker
 from quaestor_actors.errors import ConflictError, NotRunningError
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
@@ -324,7 +322,10 @@ def _select_for_old_hosts(
     """Yield, newest first, the wanted ones among the last lines that hosts of 0.2.0 send unsearched and unmasked."""
     sent = {name: extract_remote_lines(name, replace(each, is_cut=False), period) for name, each in outputs.items()}
     batches = [lines for each in sent.values() for lines in each]
-    if process is not None:
+    if process is not None and batches:
+        from quaestor_actors.core.secrets.log_masking import mask_lines
+        from quaestor_actors.core.secrets.masking import prepare_masker
+
         mask = partial(mask_lines, prepare_masker(wanted.secrets), may_be_cut_at_start=True, may_be_cut_at_end=True)
         batches, gaps = process.select_matching_lines([replace(each, texts=mask(each.texts)) for each in batches])
         yield from gaps

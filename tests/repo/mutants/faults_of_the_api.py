@@ -46,15 +46,15 @@ FAULTS_OF_THE_API = (
     Fault(
         name="api: new lines of a stream show secrets",
         file="web/api/streams.py",
-        old=(
-            "lines = (\n"
-            '                await run_in_threadpool("".join, _encode_output_chunks(mask.mask_secrets_i'
-            "n_lines(found)))\n"
-            "                if found\n"
-            '                else ""\n'
-            "            )"
-        ),
-        new='lines = await run_in_threadpool("".join, _encode_output_chunks(found)) if found else ""',
+        old="select_matching_lines(process, mask.mask_secrets_in_lines(found))",
+        new="select_matching_lines(process, found)",
+        tests=("tests/e2e/api/test_masked_logs.py",),
+    ),
+    Fault(
+        name="api: a search tells what a masked secret is",
+        file="web/api/streams.py",
+        old="secrets=mask.read_secrets(),",
+        new="",
         tests=("tests/e2e/api/test_masked_logs.py",),
     ),
     Fault(
