@@ -87,6 +87,10 @@ _LATE_START_REMEDIES = (
         _SLOW_START_REMEDY + "; else have it listen on its `hostName` and {{Port}}",
     ),
     (
+        r"^no answer within",
+        _SLOW_START_REMEDY + "; else it hangs: its output says what it did last",
+    ),
+    (
         r"has not sent READY=1",
         _SLOW_START_REMEDY + "; if it never sends that, choose another `probe`",
     ),
