@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews, find_host_alert_conditions
 from quaestor_actors.actors.messages.view import MemberView
@@ -27,6 +27,7 @@ from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 
 NAMES = ("A/1", "A/2", "B/1")
 MEMBERS = st.sets(st.sampled_from(NAMES), min_size=1).map(sorted)
+FAILED_STATES = st.sampled_from(["degraded", "failed"])
 RECEIVERS = (
     ReceiverSpec(name="all", program=("page",)),
     ReceiverSpec(name="of A", program=("page",), agents=("A",), unhealthy_s=20.0),
@@ -85,12 +86,34 @@ class Hearing(RuleBasedStateMachine):
         try:
             self.silences.clear()
             self.settle()
+            self.restart_notifier()
+            self.wait(40.0)
             self.repair(list(NAMES))
             self.settle()
         finally:
             shutil.rmtree(self.directory)
 
-    @rule(names=MEMBERS, state=st.sampled_from(["degraded", "failed"]))
+    @initialize(names=st.sampled_from([NAMES, NAMES[:2], ()]), state=FAILED_STATES, is_refusing=st.booleans())
+    def begin_with_an_incident(self, names: tuple[str, ...], state: str, *, is_refusing: bool) -> None:
+        """Few of the random sequences would get as far as a group."""
+        self.refuse(0, is_refusing=is_refusing)
+        self.fail(list(names), state)
+        self.wait(100.0)
+
+    @rule(name=st.sampled_from(NAMES))
+    def fail_and_recover_while_a_receiver_refuses(self, name: str) -> None:
+        self.refuse(0, is_refusing=True)
+        self.fail([name], "failed")
+        self.wait(70.0)
+        self.repair([name], 40.0)
+        self.refuse(0, is_refusing=False)
+
+    @rule(name=st.sampled_from(NAMES), state=FAILED_STATES)
+    def recover_and_fail_again(self, name: str, state: str) -> None:
+        self.repair([name], 40.0)
+        self.fail([name], state)
+
+    @rule(names=MEMBERS, state=FAILED_STATES)
     def fail(self, names: list[str], state: str) -> None:
         for member in (self.members[name] for name in names):
             if state == "failed" or (member.view.state == "serving" and not member.period_s):
