@@ -105,7 +105,7 @@ class LatestClusterViews:
     def update_crashes(self, *, at: float) -> None:
         """Add the latest crash of each member and actor to its series, and drop the series that are over."""
         # One that is missing may have a supervisor that has not reported yet.
-        latest: dict[str, float | None] = {name: series.times[-1] for name, series in self.crashes.items()}
+        latest: dict[str, float | None] = {name: series.last_at for name, series in self.crashes.items()}
         latest |= {name: None if one.state in _RESTING_STATES else one.crashed_at for name, one in self.members.items()}
         latest |= {name: None if one.state in _RESTING_STATES else one.crashed_at for name, one in self.actors.items()}
         updated = ((name, update_crash_series(self.crashes.get(name), last, at=at)) for name, last in latest.items())

@@ -36,7 +36,9 @@ if TYPE_CHECKING:
 
     class _CrashSeriesJson(TypedDict):
         since: float
-        times: Sequence[float]
+        last_at: float
+        counted_at: float
+        intervals_s: Sequence[float]
 
     class _ReceiverJson(TypedDict):
         incidents: list[_IncidentJson]
@@ -121,7 +123,7 @@ def save_alerts(directory: Path, saved_alerts: SavedAlerts) -> None:
             for name, incidents in saved_alerts.incidents.items()
         },
         "hosts": sorted(saved_alerts.hosts),
-        "crashes": {name: {"since": each.since, "times": each.times} for name, each in saved_alerts.crashes.items()},
+        "crashes": {name: _serialize_crash_series(each) for name, each in saved_alerts.crashes.items()},
     }
     bounded.write_with_timeout(
         directory / ALERT_FILE_NAME, write_atomically, directory / ALERT_FILE_NAME, json.dumps(document)
@@ -151,9 +153,22 @@ def _serialize_notification(notification: PendingNotification) -> _NotificationJ
     }
 
 
+def _serialize_crash_series(series: CrashSeries) -> _CrashSeriesJson:
+    return {
+        "since": series.since,
+        "last_at": series.last_at,
+        "counted_at": series.counted_at,
+        "intervals_s": series.intervals_s,
+    }
+
+
 def _parse_crash_series(document: _CrashSeriesJson) -> CrashSeries:
-    first, *others = map(float, document["times"])
-    return CrashSeries(since=float(document["since"]), times=(first, *others))
+    return CrashSeries(
+        since=float(document["since"]),
+        last_at=float(document["last_at"]),
+        counted_at=float(document["counted_at"]),
+        intervals_s=tuple(map(float, document["intervals_s"])),
+    )
 
 
 def _parse_incident(document: _IncidentJson) -> Incident:

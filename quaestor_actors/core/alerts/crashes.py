@@ -5,8 +5,8 @@ The time for which it must stay up to count as recovered follows from its own cr
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, replace
-from itertools import pairwise
 
 from quaestor_actors.core.duration import format_duration
 
@@ -17,7 +17,7 @@ MAX_CRASH_INTERVAL_S = 48 * 3600.0
 """The seconds after which a crash has nothing to do with the one before."""
 QUIET_FACTOR = 3.0
 """A loop is over after this many times the longest of its recent intervals."""
-_MAX_KEPT_CRASHES = 10
+_MAX_KEPT_INTERVALS = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,21 +25,22 @@ class CrashSeries:
     """The crashes of one member or actor that belong together. Times are seconds since the epoch."""
 
     since: float
-    times: tuple[float, ...]
-    """The times of the latest crashes, the oldest first."""
+    last_at: float
+    counted_at: float
+    """The time of the last crash that did not belong to the one before."""
+    intervals_s: tuple[float, ...] = ()
+    """For each of the latest counted crashes but the first, the seconds without a crash before it."""
 
     @property
     def is_loop(self) -> bool:
         """Whether there were enough crashes for an incident."""
-        return len(self.times) >= MIN_CRASHES_OF_LOOP
+        return len(self.intervals_s) + 1 >= MIN_CRASHES_OF_LOOP
 
     @property
     def ends_at(self) -> float:
         """When the series is over, unless there is another crash."""
-        if not self.is_loop:
-            return self.times[-1] + MAX_CRASH_INTERVAL_S
-        longest_s = max(later - earlier for earlier, later in pairwise(self.times))
-        return self.times[-1] + min(MAX_CRASH_INTERVAL_S, QUIET_FACTOR * longest_s)
+        quiet_s = max(MIN_CRASH_INTERVAL_S, QUIET_FACTOR * max(self.intervals_s)) if self.is_loop else math.inf
+        return self.last_at + min(MAX_CRASH_INTERVAL_S, quiet_s)
 
 
 def update_crash_series(series: CrashSeries | None, crashed_at: float | None, *, at: float) -> CrashSeries | None:
@@ -54,13 +55,16 @@ def update_crash_series(series: CrashSeries | None, crashed_at: float | None, *,
     if crashed_at is None:
         return None
     if series is None or crashed_at >= series.ends_at:
-        series = CrashSeries(since=crashed_at, times=(crashed_at,))
-    elif crashed_at >= series.times[-1] + MIN_CRASH_INTERVAL_S:
-        series = replace(series, times=(*series.times, crashed_at)[-_MAX_KEPT_CRASHES:])
+        series = CrashSeries(since=crashed_at, last_at=crashed_at, counted_at=crashed_at)
+    elif crashed_at >= series.counted_at + MIN_CRASH_INTERVAL_S:
+        intervals_s = (*series.intervals_s, crashed_at - series.last_at)[-_MAX_KEPT_INTERVALS:]
+        series = replace(series, last_at=crashed_at, counted_at=crashed_at, intervals_s=intervals_s)
+    elif crashed_at > series.last_at:
+        series = replace(series, last_at=crashed_at)
     return series if at < series.ends_at else None
 
 
 def describe_crash_loop(series: CrashSeries, last_failure: str) -> str:
     """Return the reason of the alert about a loop."""
-    within = format_duration(series.times[-1] - series.times[0], in_sentence=True)
-    return f"at least {len(series.times)} crashes within {within}; the last failure: {last_failure}"
+    within = format_duration(series.last_at - series.since, in_sentence=True)
+    return f"at least {len(series.intervals_s) + 1} crashes within {within}; the last failure: {last_failure}"

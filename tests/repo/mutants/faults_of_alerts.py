@@ -35,15 +35,15 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: a member that serves between its crashes is well",
         file="core/alerts/crashes.py",
-        old="return len(self.times) >= MIN_CRASHES_OF_LOOP",
+        old="return len(self.intervals_s) + 1 >= MIN_CRASHES_OF_LOOP",
         new="return False",
         tests=_MODEL,
     ),
     Fault(
         name="alerts: a slow crash loop ends before its next crash",
         file="core/alerts/crashes.py",
-        old="min(MAX_CRASH_INTERVAL_S, QUIET_FACTOR * longest_s)",
-        new="min(100.0, QUIET_FACTOR * longest_s)",
+        old="min(MAX_CRASH_INTERVAL_S, quiet_s)",
+        new="min(100.0 if self.is_loop else MAX_CRASH_INTERVAL_S, quiet_s)",
         tests=_MODEL,
     ),
     Fault(

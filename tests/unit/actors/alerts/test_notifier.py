@@ -239,6 +239,15 @@ def test__member_that_keeps_crashing__is_one_incident_until_it_stays_up(start: S
     assert [each.action for each in people.messages] == ["trigger", "resolve"]
 
 
+def test__fast_crash_loop__ends_half_a_minute_after_its_last_crash(start: Start) -> None:
+    quick = RestartSpec(backoff=Backoff(cap_s=1.0, jitter=0.0))
+    tree = start(agent(count=1, probe=UNPROBED, restart=quick), notify=(receiver(),))
+    people = People(tree)
+    crash(tree, 20, 5.0)
+    tree.pass_time(35.0)
+    assert [each.action for each in people.messages] == ["trigger", "resolve"]
+
+
 def test__normal_exits_and_one_burst_of_crashes__are_no_loop(start: Start) -> None:
     tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),))
     people = People(tree)

@@ -113,7 +113,7 @@ def test__file__keeps_what_was_decided_and_says_if_it_is_damaged(tmp_path: Path)
         incidents={"ops": (incident,)},
         pending_notifications={"ops": outbox("shop").notifications},
         hosts=frozenset({"a2"}),
-        crashes={"W/1": CrashSeries(since=1.0, times=(1.0, 50.0))},
+        crashes={"W/1": CrashSeries(since=1.0, last_at=52.0, counted_at=50.0, intervals_s=(49.0,))},
     )
     alert_file.save_alerts(tmp_path, remembered)
     assert alert_file.load_alerts(tmp_path) == remembered

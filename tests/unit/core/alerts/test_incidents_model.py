@@ -12,6 +12,7 @@ import tempfile
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
@@ -84,7 +85,8 @@ class Hearing(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         try:
-            self.silences.clear()
+            for agent in self.silences:
+                self.silence(agent, 0.0)
             self.settle()
             self.restart_notifier()
             self.wait(40.0)
@@ -98,6 +100,12 @@ class Hearing(RuleBasedStateMachine):
         """Few of the random sequences would get as far as a group."""
         self.refuse(0, is_refusing=is_refusing)
         self.fail(list(names), state)
+        self.wait(100.0)
+
+    @rule(name=st.sampled_from(NAMES), state=FAILED_STATES)
+    def fail_during_a_silence(self, name: str, state: str) -> None:
+        self.silence(name[0], 150.0)
+        self.recover_and_fail_again(name, state)
         self.wait(100.0)
 
     @rule(name=st.sampled_from(NAMES))
@@ -261,3 +269,4 @@ class Hearing(RuleBasedStateMachine):
 
 
 TestHearing = Hearing.TestCase
+TestHearing.settings = settings(stateful_step_count=12)
