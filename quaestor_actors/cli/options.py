@@ -121,9 +121,6 @@ def add_config_and_cluster_options(command: Callable[..., Any]) -> Callable[...,
     return directory(cluster(call_with_directory))
 
 
-config_option = add_config_and_cluster_options
-
-
 def _find_config_directory_of_cluster(name: str) -> Path:
     from quaestor_actors.adapters.records.launchers import find_config_directory
     from quaestor_actors.transport.running_clusters import find_cluster_of_user

@@ -49,6 +49,8 @@ WIRE_CLASSES = {
     "FailedChange": ("core.spec:FailedChange", ""),
     "FindActor": ("actors.messages.user_actor:FindActor", "actors.user_actor_messages"),
     "FindHere": ("actors.messages.user_actor:FindActorOnThisHost", "actors.user_actor_messages"),
+    "HistoryReply": ("actors.messages.history:HistoryReply", ""),
+    "HistoryRequest": ("actors.messages.history:HistoryRequest", ""),
     "HostListEdit": ("core.hosts.list_edit:HostListEdit", ""),
     "HostListReply": ("actors.messages.host_list:HostListReply", ""),
     "HostListRequest": ("actors.messages.host_list:HostListRequest", ""),

@@ -15,10 +15,12 @@ from quaestor_actors.operations.views.documents.listings import (
 )
 from quaestor_actors.operations.views.documents.status import (
     ConfigurationDocument,
+    JobDocument,
     OptionalHostNameField,
     ResourceUsageFields,
     SchemaVersionAndClusterFields,
     SchemaVersionField,
+    SilenceDocument,
 )
 
 
@@ -118,6 +120,7 @@ class OverviewHostEntry(TypedDict):
     cpu_percent: float | None
     memory_percent: float | None
     change: OverviewConfigChangeEntry | None
+    strategy: str
 
 
 class OverviewProblemEntry(TypedDict):
@@ -130,6 +133,8 @@ class OverviewProblemEntry(TypedDict):
     members: Sequence[str]
     is_given_up: bool
     is_host: bool
+    is_configuration: bool
+    cluster_host: str
 
 
 class OverviewGroupEntry(TypedDict):
@@ -159,6 +164,35 @@ class OverviewMemberEntry(TypedDict):
     failed_at: str | None
     last_failure: str
     is_changed: bool
+    job: JobDocument | None
+
+
+class OverviewActorEntry(TypedDict):
+    """The JSON form of one actor in `/v1/overview`."""
+
+    name: str
+    parent: str | None
+    cluster_host: str
+    state: str
+    reason: str
+    pid: int | None
+    restarts: int
+
+
+class OverviewAgentEntry(TypedDict):
+    """The JSON form of one agent in `/v1/overview`."""
+
+    agent: str
+    cluster_host: str
+    phase: str
+    reason: str
+    strategy: str
+    restart: str
+    restart_limit: int | None
+    restart_period_s: float | None
+    depends_on: Sequence[str]
+    waits_for: Sequence[str]
+    is_one_off: bool
 
 
 class OverviewUsageEntry(ResourceUsageFields, ErrorRateAndEjectionFields):
@@ -186,9 +220,12 @@ class OverviewDataSections(TypedDict):
     hosts: Sequence[OverviewHostEntry]
     problems: Sequence[OverviewProblemEntry]
     groups: Sequence[OverviewGroupEntry]
+    silences: Sequence[SilenceDocument]
     members: Mapping[str, OverviewMemberEntry]
     usage: Mapping[str, OverviewUsageEntry]
     locations: Mapping[str, OverviewLocationEntry]
+    actors: Mapping[str, OverviewActorEntry]
+    agents: Mapping[str, OverviewAgentEntry]
 
 
 class OverviewChangedSections(TypedDict, total=False):
@@ -200,9 +237,12 @@ class OverviewChangedSections(TypedDict, total=False):
     hosts: Sequence[OverviewHostEntry]
     problems: Sequence[OverviewProblemEntry]
     groups: Sequence[OverviewGroupEntry]
+    silences: Sequence[SilenceDocument]
     members: Mapping[str, OverviewMemberEntry | None]
     usage: Mapping[str, OverviewUsageEntry | None]
     locations: Mapping[str, OverviewLocationEntry | None]
+    actors: Mapping[str, OverviewActorEntry | None]
+    agents: Mapping[str, OverviewAgentEntry | None]
 
 
 class OverviewHeaderFields(SchemaVersionField):

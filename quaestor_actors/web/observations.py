@@ -126,16 +126,18 @@ def fetch_member_usage(directory: Path, member: str, host: str) -> UsageReply:
 def collect_host_facts(directory: Path) -> HostFacts:
     """Collect this host's warnings and peer groups, which the supervision tree does not report."""
     is_killed = runtime_directory.find_launcher_pid(directory) is None
-    warnings = [
+    refusals = tuple(format_config_error_lines(refused_configuration.read_configuration_refusal(directory)))
+    warnings = (
         *([format_launcher_killed_warning(format_launch_command(directory))] if is_killed else []),
-        *format_config_error_lines(refused_configuration.read_configuration_refusal(directory)),
+        *refusals,
         *describe_disk_errors(directory),
-    ]
+    )
+    facts = HostFacts(warnings=warnings, configuration_warnings=refusals)
     try:
         groups = fetch_groups()
     except QuaestorError as error:
-        return HostFacts(warnings=(*warnings, f"groups: {error}"))
-    return HostFacts(warnings=tuple(warnings), groups=tuple(map(_build_leader_view, groups)))
+        return replace(facts, warnings=(*warnings, f"groups: {error}"))
+    return replace(facts, groups=tuple(map(_build_leader_view, groups)))
 
 
 def _build_leader_view(group: GroupView) -> LeaderView:

@@ -35,7 +35,7 @@ class VersionedHostState:
     def update_tree(self, tree: TreeView) -> None:
         """Store a new supervision tree of the host, including its members."""
         # The root converts the times of actors anew for each answer, so they always differ a little.
-        actors = tuple(replace(each, since=0.0) for each in tree.actors if each.name.startswith("actor/"))
+        actors = tuple(replace(each, since=0.0) for each in tree.actors)
         rest = replace(tree, members=(), actors=actors)
         if rest != self._tree_without_members:
             self._tree_without_members, self._supervision_tree_version = rest, self._increment_state_version()

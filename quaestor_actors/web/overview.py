@@ -36,8 +36,10 @@ from quaestor_actors.operations.views.changes import (
     count_affected_and_changed_members,
     find_earliest_settle_time_end,
 )
+from quaestor_actors.operations.views.jobs import build_job_document
 from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.problems import find_member_problems
+from quaestor_actors.operations.views.silences import build_silence_documents
 from quaestor_actors.operations.views.status import (
     MemberWithHost,
     choose_summary_state,
@@ -53,10 +55,13 @@ from quaestor_actors.operations.views.text import (
     format_state,
     format_timestamp,
 )
+from quaestor_actors.web.overview_tree import build_actor_entries, build_agent_entries
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import ErrorRateAndEjectionFields
     from quaestor_actors.web.documents import (
+        OverviewActorEntry,
+        OverviewAgentEntry,
         OverviewChangedSections,
         OverviewConfigChangeEntry,
         OverviewDataSections,
@@ -106,6 +111,8 @@ class HostOverview:
     members: Mapping[str, OverviewMemberEntry]
     usage: Mapping[str, OverviewUsageEntry]
     locations: Mapping[str, OverviewLocationEntry]
+    actors: Mapping[str, OverviewActorEntry]
+    agents: Mapping[str, OverviewAgentEntry]
 
 
 def has_same_host_status(before: HostStatusSnapshot, after: HostStatusSnapshot) -> bool:
@@ -126,6 +133,7 @@ def build_host_overview(
         before: its last part. The entries of members that have not changed are taken from there.
     """
     is_measured_alike = before is not None and before.seen.usage_measurement is observation.usage_measurement
+    has_same_tree = before is not None and _have_same_actors_and_agents(before.seen.view, observation.view)
     return HostOverview(
         seen=observation,
         host_entry=_build_host_entry(observation),
@@ -135,10 +143,18 @@ def build_host_overview(
         locations=before.locations
         if before is not None and is_measured_alike
         else _build_service_location_entries(observation),
+        actors=before.actors if before is not None and has_same_tree else build_actor_entries(observation.view),
+        agents=before.agents if before is not None and has_same_tree else build_agent_entries(observation.view),
     )
 
 
-def build_overview(parts: Sequence[HostOverview]) -> OverviewDataSections:
+def _have_same_actors_and_agents(before: HostView, after: HostView) -> bool:
+    old, new = before.tree, after.tree
+    is_same = old is not None and new is not None and old.actors is new.actors and old.agents is new.agents
+    return is_same and before.is_current == after.is_current
+
+
+def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSections:
     """Combine the entries of all hosts, given in configuration order, into the cluster overview."""
     views = [part.seen.view for part in parts]
     trees = [view.tree for view in views if view.is_current and view.tree is not None]
@@ -158,9 +174,12 @@ def build_overview(parts: Sequence[HostOverview]) -> OverviewDataSections:
         "hosts": [part.host_entry for part in parts],
         "problems": sorted(problems, key=_build_problem_sort_key),
         "groups": _build_group_entries(parts),
+        "silences": build_silence_documents(views, now),
         "members": {key: entry for part in parts for key, entry in part.members.items()},
         "usage": {key: entry for part in parts for key, entry in part.usage.items()},
         "locations": {key: entry for part in parts for key, entry in part.locations.items()},
+        "actors": {key: entry for part in parts for key, entry in part.actors.items()},
+        "agents": {key: entry for part in parts for key, entry in part.agents.items()},
     }
 
 
@@ -173,12 +192,18 @@ def diff_overviews(before: OverviewDataSections, after: OverviewDataSections) ->
         found["problems"] = after["problems"]
     if after["groups"] != before["groups"]:
         found["groups"] = after["groups"]
+    if after["silences"] != before["silences"]:
+        found["silences"] = after["silences"]
     if members := _diff_tables(before["members"], after["members"]):
         found["members"] = members
     if usage := _diff_tables(before["usage"], after["usage"]):
         found["usage"] = usage
     if locations := _diff_tables(before["locations"], after["locations"]):
         found["locations"] = locations
+    if actors := _diff_tables(before["actors"], after["actors"]):
+        found["actors"] = actors
+    if agents := _diff_tables(before["agents"], after["agents"]):
+        found["agents"] = agents
     return found
 
 
@@ -201,6 +226,7 @@ def _build_host_entry(observation: HostStatusSnapshot) -> OverviewHostEntry:
         "cpu_percent": None if measurement is None else measurement.cpu_percent,
         "memory_percent": None if measurement is None else measurement.memory_percent,
         "change": None if view.tree is None else _build_config_change_entry(view.tree),
+        "strategy": "" if view.tree is None else view.tree.strategy,
     }
 
 
@@ -266,6 +292,7 @@ def _build_member_entry(
         "failed_at": format_optional_timestamp(member.failed_at),
         "last_failure": member.last_failure,
         "is_changed": member.is_changed,
+        "job": build_job_document(member.job),
     }
 
 
@@ -398,6 +425,7 @@ def _build_problem_entry(
     members: Sequence[str] = (),
     is_given_up: bool = False,
     is_host: bool = False,
+    host: str = "",
 ) -> OverviewProblemEntry:
     return {
         "severity": severity.value,
@@ -407,6 +435,8 @@ def _build_problem_entry(
         "members": list(members),
         "is_given_up": is_given_up,
         "is_host": is_host,
+        "is_configuration": False,
+        "cluster_host": host,
     }
 
 
@@ -430,14 +460,16 @@ def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[Over
             remedy="" if problem.has_recovered else problem.remedy,
             members=problem.members,
             is_given_up=problem.is_given_up,
+            host=view.name,
         )
     failure = (
         tree.change.differs if tree.change is not None and tree.change.result in _CONFIG_OUTCOMES_TO_WARN_ABOUT else ""
     )
+    facts = observation.host_facts or HostFacts()
     warnings = [
         *([failure] if failure else []),
         *list_tree_warnings(replace(tree, agents=()), now),
-        *(() if observation.host_facts is None else observation.host_facts.warnings),
+        *facts.warnings,
         *([view.reason] if view.reason else []),
     ]
     # The members of an agent that gave up are a problem already.
@@ -445,8 +477,10 @@ def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[Over
         each for each in tree.agents if each.phase not in {AgentPhase.DONE, AgentPhase.GAVE_UP}
     )
     prefix = f"{view.name}: " if view.name else ""
-    yield from (_build_problem_entry(ProblemSeverity.WARNING, prefix + line) for line in warnings)
-    yield from (_build_problem_entry(ProblemSeverity.NOTE, prefix + line) for line in remarks)
+    for line in warnings:
+        entry = _build_problem_entry(ProblemSeverity.WARNING, prefix + line, host=view.name)
+        yield {**entry, "is_configuration": line in {failure, *facts.configuration_warnings}}
+    yield from (_build_problem_entry(ProblemSeverity.NOTE, prefix + line, host=view.name) for line in remarks)
 
 
 def _build_unresponsive_host_problem(view: HostView) -> OverviewProblemEntry:
@@ -459,4 +493,6 @@ def _build_unresponsive_host_problem(view: HostView) -> OverviewProblemEntry:
     last = "" if view.tree_at is None else f"its last answer came at {format_clock_time(view.tree_at)}"
     remedy = "look at the machine and its network; `quaestor doctor` there checks the cluster"
     why = "; ".join(filter(None, (view.reason, last)))
-    return _build_problem_entry(ProblemSeverity.ERROR, f"{subject} {state}", why=why, remedy=remedy, is_host=True)
+    return _build_problem_entry(
+        ProblemSeverity.ERROR, f"{subject} {state}", why=why, remedy=remedy, is_host=True, host=view.name
+    )

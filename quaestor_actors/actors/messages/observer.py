@@ -54,6 +54,8 @@ class HostFacts(WireMessage):
     warnings: tuple[str, ...] = ()
     """The warnings about the host, such as a full disk, a killed launcher or an unusable configuration."""
     groups: tuple[LeaderView, ...] = ()
+    configuration_warnings: tuple[str, ...] = ()
+    """Those of the warnings that are about the configuration files."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,7 +83,7 @@ class ObservationReply(WireMessage):
     """The unique id of the observer process that replies, or empty if this host has no observer."""
     number: int = 0
     tree: TreeView | None = None
-    """The complete status of the host. Its list of actors contains only the user actors."""
+    """The complete status of the host. Its actors have no times, and 0.2.0 sends only the user actors."""
     members: tuple[MemberView, ...] = ()
     """The members that have changed since the tree of an earlier reply."""
     measurement: HostMeasurement | None = None

@@ -129,7 +129,7 @@ def _split_url_credentials(url: str) -> tuple[str, bytes]:
 
 def _describe_http_error(error: HTTPError, answer: str) -> str:
     if 300 <= error.code < 400:  # noqa: PLR2004 - redirects
-        return f"HTTP {error.code}: the address has moved; write the new one into the configuration"
+        return f"HTTP {error.code}: a redirect, which is not followed; the address has moved, or needs credentials"
     return f"HTTP {error.code} {error.reason}: {answer}"
 
 

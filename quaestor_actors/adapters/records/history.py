@@ -121,7 +121,7 @@ class ConfigurationHistoryStore:
             # Usually there is none. The files in the directory are a whole history without it.
             with suppress(OSError, *_DAMAGED_FILE_ERRORS):
                 document: _UnwrittenEntriesJson = json.loads(self._unwritten_entries_file.read_bytes())
-                entries = [_parse_entry(json.loads(text)) for text in document["entries"]]
+                entries = [parse_entry(json.loads(text)) for text in document["entries"]]
                 self._unwritten_entries, self._guessed_entry_numbers = (
                     {each.number: each for each in entries},
                     set(document["guessed"]),
@@ -134,7 +134,7 @@ class ConfigurationHistoryStore:
             with suppress(OSError):
                 if self._unwritten_entries:
                     document: _UnwrittenEntriesJson = {
-                        "entries": list(map(_serialize_entry, self._unwritten_entries.values())),
+                        "entries": list(map(serialize_entry, self._unwritten_entries.values())),
                         "guessed": list(self._guessed_entry_numbers),
                     }
                     write_atomically(self._unwritten_entries_file, json.dumps(document))
@@ -278,7 +278,7 @@ class ConfigurationHistoryStore:
         written = self._list_files()
         for each in entries:
             if each.number not in self._guessed_entry_numbers or each.number not in written:
-                write_atomically(self._directory / f"{each.number}.json", _serialize_entry(each), is_synced=True)
+                write_atomically(self._directory / f"{each.number}.json", serialize_entry(each), is_synced=True)
                 self._guessed_entry_numbers.discard(each.number)
         self._remove_old_entries()
 
@@ -331,7 +331,8 @@ def _mark_unfinished_trials_as_replaced(entries: list[HistoryEntry]) -> tuple[Hi
     ) + tuple(entries[-1:])
 
 
-def _serialize_entry(entry: HistoryEntry) -> str:
+def serialize_entry(entry: HistoryEntry) -> str:
+    """Return the text of an entry's file."""
     canary = entry.canary
     document: _EntryJson = {
         "version": FORMAT_VERSION,
@@ -369,10 +370,10 @@ def _serialize_step(step: ChangeStep) -> _StepJson:
 
 
 def _read_entry_file(file: Path) -> HistoryEntry:
-    return _parse_entry(json.loads(paths.read_regular_file(file)))
+    return parse_entry(json.loads(paths.read_regular_file(file)))
 
 
-def _parse_entry(document: _EntryJson) -> HistoryEntry:
+def parse_entry(document: _EntryJson) -> HistoryEntry:
     """Build a history entry from its JSON form.
 
     The file may come from another version of quaestor: unknown keys are ignored, and keys that were added later have

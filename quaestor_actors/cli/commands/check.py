@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from quaestor_actors.adapters.machine.kernel import require_system_calls
-from quaestor_actors.cli.options import config_option, host_option
+from quaestor_actors.cli.options import add_config_and_cluster_options, host_option
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
     read_cluster_or_balancer_config,
@@ -17,7 +17,7 @@ from quaestor_actors.operations.queries.configuration import (
 
 
 @click.command
-@config_option
+@add_config_and_cluster_options
 @host_option
 def check(config_directory: Path | None, host: str | None) -> None:
     """Check the configuration files of a cluster or a standalone balancer. Start nothing.

@@ -13,7 +13,7 @@ import click
 
 from quaestor_actors.adapters.machine import kernel
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.cli.options import config_option, host_option
+from quaestor_actors.cli.options import add_config_and_cluster_options, host_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.errors import ConfigError
@@ -44,7 +44,7 @@ _COLUMNS: tuple[Column[Finding], ...] = (
 
 
 @click.command
-@config_option
+@add_config_and_cluster_options
 @host_option
 @add_static_output_options
 def doctor(config_directory: Path | None, host: str | None, output: OutputOptions) -> int:

@@ -195,4 +195,4 @@ def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _ShutdownWa
             click.echo(f"down {member}: stopped")
     if living:
         named = ", ".join(f"{member} (pid {pid})" for pid, member in living.items())
-        raise OperationError(f"cannot end {named}, even with SIGKILL: the kernel waits for a disk or a device")
+        raise OperationError(f"cannot end {named}, even with SIGKILL: probably the kernel waits for a disk or a device")

@@ -19,10 +19,18 @@ from quaestor_actors.operations.views.listing import OutputListing
 @click.argument("number", type=click.IntRange(min=1), required=False)
 @click.argument("file", required=False)
 @click.option("--files", "prints_file", is_flag=True, help="Print the file of configuration NUMBER exactly as it was.")
+# The API runs this command for the difference of the files.
+@click.option("--api-host", hidden=True)
 @cluster_option
 @add_output_options
 def history(
-    number: int | None, file: str | None, name: str | None, output: OutputOptions, *, prints_file: bool
+    number: int | None,
+    file: str | None,
+    name: str | None,
+    output: OutputOptions,
+    *,
+    prints_file: bool,
+    api_host: str | None,
 ) -> None:
     """Show the configurations that were in force: when, who applied them, the result, and what they changed.
 
@@ -44,7 +52,7 @@ def history(
         return
 
     def build_listing() -> OutputListing[HistoryRow]:
-        directory, past = load_cluster_history(name)
+        directory, past = load_cluster_history(name) if api_host is None else _fetch_history(name, api_host, number)
         if number is None:
             choice = "" if name is not None else explain_default_cluster_choice(directory)
             remarks = (*_describe_changed_files(past), *([choice] if choice else []))
@@ -56,6 +64,15 @@ def history(
         )
 
     output.print_or_watch_listing(build_listing)
+
+
+def _fetch_history(name: str | None, host: str, number: int | None) -> tuple[Path, ConfigurationHistory]:
+    # Only this needs the transport.
+    from quaestor_actors.operations.queries.history_of_hosts import fetch_history_of_host
+    from quaestor_actors.operations.queries.hosts import find_running_cluster
+
+    directory = find_running_cluster(name)
+    return directory, fetch_history_of_host(directory, host, number)
 
 
 def _select_file_content(entry: HistoryEntry, name: str | None) -> bytes:

@@ -69,7 +69,7 @@ def _find_own_program() -> Path:
         if found.name == PROGRAM_NAME and found.is_file() and os.access(found, os.X_OK):
             return _require_printable_path(Path(os.path.abspath(found)))  # noqa: PTH100 - resolve() would follow links
     raise OperationError(
-        f"there is no {PROGRAM_NAME} command at {called} or in {scripts}: install quaestor-actors with pip"
+        f"there is no {PROGRAM_NAME} command at {called} or in {scripts}: install quaestor into this environment"
     )
 
 

@@ -16,7 +16,7 @@ import click
 
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.records import alert_file, runtime_directory, silence_file
-from quaestor_actors.cli.options import config_option, host_option
+from quaestor_actors.cli.options import add_config_and_cluster_options, host_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.core.alerts.silences import SilenceView, list_silences_in_force
 from quaestor_actors.core.hosts.selector import format_member_list
@@ -91,7 +91,7 @@ _COLUMNS: tuple[Column[NotifyRow], ...] = (
 
 @click.command
 @click.option("--test", "is_test", is_flag=True, help="Send a test message to each receiver.")
-@config_option
+@add_config_and_cluster_options
 @host_option
 @add_static_output_options
 def notify(config_directory: Path | None, host: str | None, output: OutputOptions, *, is_test: bool) -> int:

@@ -71,7 +71,7 @@ class TokenResponseFilter:
         self._allowed_agents = frozenset(each.lower() for each in agents)
         self._list_agent_names = names
         self._agent_names_pattern: re.Pattern[str] | None = None
-        self._location_ids_sent_to_client: set[str] = set()
+        self._keys_sent_by_table: dict[str, set[str]] = {}
 
     def apply(self, schema: str, documents: Iterable[JsonDocument]) -> list[JsonDocument]:
         """Return the given response documents without the parts that the token may not see.
@@ -99,6 +99,7 @@ class TokenResponseFilter:
             change=self._filter_configuration_change,
             members=self._build_filter_for_allowed_items("member", self._is_allowed_member),
             agents=self._build_filter_for_allowed_items("agent", self._is_allowed_agent),
+            silences=self._select_allowed_silences,
             canary=self._build_filter_for_allowed_items("agent", self._is_allowed_agent),
             actors=self._build_filter_for_allowed_items("name", self._is_allowed_actor),
         )
@@ -136,11 +137,14 @@ class TokenResponseFilter:
         return self._filter_response(
             document,
             *("now", "token"),
-            hosts=_build_list_filter(lambda host: _keep_only_allowed_json_fields(host, "name", "state")),
+            hosts=_build_list_filter(lambda host: _keep_only_allowed_json_fields(host, "name", "state", "strategy")),
             problems=self._filter_problems,
+            silences=self._select_allowed_silences,
             members=self._filter_member_table,
             usage=self._filter_member_table,
-            locations=self._filter_locations,
+            locations=self._build_table_filter("member", self._is_allowed_member),
+            actors=self._build_table_filter("name", self._is_allowed_actor),
+            agents=self._build_table_filter("agent", self._is_allowed_agent),
         )
 
     def _filter_usage(self, document: JsonDocument) -> JsonDocument:
@@ -155,6 +159,9 @@ class TokenResponseFilter:
         return self._filter_response(
             document, "signal", members=self._build_filter_for_allowed_items("member", self._is_allowed_member)
         )
+
+    def _filter_silences(self, document: JsonDocument) -> JsonDocument:
+        return self._filter_response(document, silences=self._select_allowed_silences)
 
     def _filter_response(
         self, document: JsonDocument, *kept_fields: str, **rules: JsonFieldFilterFunction
@@ -176,6 +183,7 @@ class TokenResponseFilter:
         "logs": _filter_log_line,
         "overview": _filter_overview,
         "signal": _filter_signal_results,
+        "silence": _filter_silences,
         "status": _filter_status,
         "top": _filter_status,
         "usage": _filter_usage,
@@ -231,6 +239,12 @@ class TokenResponseFilter:
             if is_own(_get_text_field(each, field))
         ]
 
+    def _select_allowed_silences(self, silences: object) -> object:
+        # That of a whole host holds back the alerts of the token's agents, too.
+        return self._build_filter_for_allowed_items("agent", lambda name: not name or self._is_allowed_agent(name))(
+            silences
+        )
+
     def _select_allowed_events(self, events: object) -> list[JsonDocument]:
         return [
             self._hide_other_agents_in_json_object(each)
@@ -245,21 +259,25 @@ class TokenResponseFilter:
             if self._is_allowed_member(member)
         }
 
-    def _filter_locations(self, locations: object) -> JsonDocument:
-        """Filter an update of the locations, keeping only those of the token's agents.
+    def _build_table_filter(self, field: str, is_own: Callable[[str], bool]) -> JsonFieldFilterFunction:
+        """Return the filter for the updates of a table, whose entries name their owner in `field`.
 
-        A removed location is sent as None, which does not show its agent. So the filter remembers the locations that it
-        has sent to this client, and passes on only their removals.
+        A removed entry is sent as None, which does not show its owner. So the filter remembers the keys that it has
+        sent to this client, and passes on only their removals. No two tables may have the same `field`.
         """
-        table = _require_json_object(locations)
-        own = {
-            key: self._redact_other_agents(each)
-            for key, each in table.items()
-            if each and self._is_allowed_member(_get_text_field(each, "member"))
-        }
-        gone = self._location_ids_sent_to_client & (table.keys() - own.keys())
-        self._location_ids_sent_to_client = (self._location_ids_sent_to_client | own.keys()) - gone
-        return {**own, **dict.fromkeys(gone)}
+
+        def filter_table(update: object) -> JsonDocument:
+            table, sent = _require_json_object(update), self._keys_sent_by_table.get(field, set())
+            own = {
+                key: self._redact_other_agents(each)
+                for key, each in table.items()
+                if each and is_own(_get_text_field(each, field))
+            }
+            gone = sent & (table.keys() - own.keys())
+            self._keys_sent_by_table[field] = (sent | own.keys()) - gone
+            return {**own, **dict.fromkeys(gone)}
+
+        return filter_table
 
     def _redact_other_agents(self, value: object) -> object:
         """Return a JSON value with each text in it cut off where it names an agent that the token may not see."""

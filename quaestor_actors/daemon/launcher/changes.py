@@ -121,6 +121,10 @@ class ConfigurationTracker(EventSource):
         self.why_config_files_are_not_applied = ""
         """The reason why the configuration files are not in force, or empty if they are."""
 
+    def read_history(self) -> ConfigurationHistory:
+        """Return the history, with the entries that could not be written yet."""
+        return self._history.read()
+
     @property
     def _entry_in_force(self) -> HistoryEntry | None:
         """The history entry of the configuration in force, or None if there is none.

@@ -31,6 +31,7 @@ from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.daemon.launcher.history_replies import HistoryServer
 from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
 from quaestor_actors.daemon.launcher.host_list_sync import HostListSync
 from quaestor_actors.daemon.launcher.host_setup import HostSetup
@@ -111,6 +112,7 @@ class LauncherLoop:
             JoinService(places.logs, lambda: deploys.spec, callbacks.print_line),
             LeaveHandler(lambda: deploys.running_spec, trees.send_to_root, callbacks.print_line),
             PortProbeServer(lambda: deploys.running_spec),
+            HistoryServer(changes.read_history),
             *(changes, trees, manager, deploys, self._stop_state),
             *(editor, HostListSync(deploys, editor, places.logs, trees.send_to_root, callbacks.print_line)),
         )

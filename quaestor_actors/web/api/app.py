@@ -32,6 +32,7 @@ from quaestor_actors.web.api.page_operations import OPERATIONS as OVERVIEW
 from quaestor_actors.web.api.read_operations import OPERATIONS as READING
 from quaestor_actors.web.api.responses import build_json_response
 from quaestor_actors.web.api.rights import check_token_rights, filter_response, limit_member_selectors_to_token
+from quaestor_actors.web.api.silence_operations import OPERATIONS as SILENCES
 from quaestor_actors.web.api.streams import OPERATIONS as STREAMS
 from quaestor_actors.web.api.streams import send_stream
 from quaestor_actors.web.api.write_operations import OPERATIONS as OPERATING
@@ -40,7 +41,15 @@ if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json
     from quaestor_actors.web.documents import ErrorDocument
 
-OPERATIONS: tuple[ApiOperation, ...] = (*READING, *OPERATING, *MAINTENANCE, *STREAMS, *OVERVIEW, *DESCRIPTION)
+OPERATIONS: tuple[ApiOperation, ...] = (
+    *READING,
+    *OPERATING,
+    *MAINTENANCE,
+    *SILENCES,
+    *STREAMS,
+    *OVERVIEW,
+    *DESCRIPTION,
+)
 
 T = TypeVar("T")
 ValidTokensGetter = Callable[[], Iterable[ApiToken]]
@@ -60,7 +69,7 @@ def build_application(start: StartApi, *, tokens: ValidTokensGetter, host_names:
     ]
     application = Starlette(
         routes=[*routes, *build_page_routes(), Mount("/", _reject_unknown_route)],
-        middleware=[Middleware(RequestGuard, host_names=host_names)],
+        middleware=[Middleware(RequestGuard, host_names=host_names, page_url=start.spec.public_url)],
         exception_handlers={
             HTTPException: _handle_http_error,
             ClientDisconnect: _handle_client_disconnect,

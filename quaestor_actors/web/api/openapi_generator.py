@@ -15,6 +15,7 @@ from pathlib import Path
 from quaestor_actors.core.access.api_access import ApiPermission
 from quaestor_actors.util.json_types import Json, JsonObject
 from quaestor_actors.web.api.app import OPERATIONS
+from quaestor_actors.web.api.guards import TOKEN_HEADER
 from quaestor_actors.web.api.openapi import OPENAPI_DOCUMENT_PATH
 from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiOperation, ApiParameter
 
@@ -73,11 +74,17 @@ def _build_openapi_document(schema_directory: Path) -> JsonObject:
             "version": "1",
             "description": "Read and control a cluster. A version only gains fields and operations.",
         },
-        "security": [{"token": []}],
+        "security": [{"token": []}, {"tokenBehindProxy": []}],
         "paths": paths,
         "components": {
             "securitySchemes": {
-                "token": {"type": "http", "scheme": "bearer", "description": "`quaestor api --token` prints one."}
+                "token": {"type": "http", "scheme": "bearer", "description": "`quaestor api --token` prints one."},
+                "tokenBehindProxy": {
+                    "type": "apiKey",
+                    "in": "header",
+                    "name": TOKEN_HEADER,
+                    "description": "The same token, where a proxy needs Authorization for its own login.",
+                },
             },
             "responses": {
                 code: {"description": text, "content": {JSON_MEDIA_TYPE: {"schema": _build_schema_reference("error")}}}

@@ -50,8 +50,10 @@ class ParameterValues(TypedDict, total=False):
 
     agent: str
     canary: str
+    comment: str
     count: int
     digest: str
+    duration: float
     fixed_strings: bool
     follow: bool
     force: bool

@@ -145,7 +145,7 @@ class OverviewFeed:
         may_wait = name != self._local_host_name and before is not None and has_same_host_status(before.seen, part.seen)
         if len(self._overview_by_host) == len(self._host_names) and not may_wait:
             self._snapshot = OverviewSnapshot(
-                build_overview([self._overview_by_host[each] for each in self._host_names])
+                build_overview([self._overview_by_host[each] for each in self._host_names], time.time())
             )
             self._new_snapshot_event.set()
             self._new_snapshot_event = asyncio.Event()

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
+from quaestor_actors.core.hosts.selector import match_name_ignoring_case
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.queries.history import read_history
-from quaestor_actors.operations.queries.hosts import fetch_cluster_status
+from quaestor_actors.operations.queries.history_of_hosts import fetch_history_of_host
+from quaestor_actors.operations.queries.hosts import fetch_cluster_status, read_own_host_name
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.queries.registry import fetch_registry_contents
@@ -72,14 +74,21 @@ def handle_hosts(api_request: ApiRequest) -> Mapping[str, object]:
 
 def handle_history(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/history` by returning the configuration history, or one entry with its diff."""
-    number = api_request.values["number"]
+    directory, number = api_request.directory, api_request.values["number"]
+    host = _find_other_host(api_request)
     if number is not None:
-        return run_json_command(api_request.directory, "history", str(number))
-    return resolve_listing_document(
-        build_history_listing(
-            read_history(require_log_directory(api_request.directory)), cluster=api_request.directory.name
-        )
-    )
+        return run_json_command(directory, "history", str(number), *([f"--api-host={host}"] if host else []))
+    history = fetch_history_of_host(directory, host) if host else read_history(require_log_directory(directory))
+    return resolve_listing_document(build_history_listing(history, cluster=directory.name))
+
+
+def _find_other_host(api_request: ApiRequest) -> str:
+    """Return the host that the parameter `host` names, or "" if it names this host or none."""
+    host = match_name_ignoring_case(api_request.values["host"], api_request.hosts)
+    if host and host not in api_request.hosts:
+        there = f"there are {', '.join(api_request.hosts)}" if any(api_request.hosts) else "leave out host"
+        raise ConflictError(f"there is no host {host!r}; {there}")
+    return "" if host == read_own_host_name(api_request.directory) else host
 
 
 def handle_registry(api_request: ApiRequest) -> Mapping[str, object]:
@@ -153,6 +162,13 @@ OPERATIONS = (
                 description="Show only this configuration, and how it differs from the last good one before it.",
                 schema={"type": "integer", "minimum": 1},
                 parse=_parse_configuration_number,
+            ),
+            ApiParameter(
+                name="host",
+                description="The host whose history it is. Default: this one.",
+                schema={"type": "string"},
+                parse=parse_text,
+                default="",
             ),
         ),
         schema_name="history",

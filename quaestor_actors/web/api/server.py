@@ -60,7 +60,7 @@ class ApiServer:
             ask: sends requests to the root.
         """
         spec = self._api_settings = start.spec
-        self.url = spec.url
+        self.url = spec.own_url
         self._runtime_directory = start.directory
         self._user_name = find_user_name()
         self._tokens_from_file: tuple[ApiToken, ...] = ()

@@ -70,6 +70,31 @@ def test__own_page__is_answered(api: ApiClient) -> None:
     assert status(api, own) == (200, "")
 
 
+@pytest.mark.parametrize(
+    ("origin", "site", "code"),
+    [
+        ("https://localhost:8443", "same-origin", 200),
+        # Another port of the same name is another site.
+        ("https://localhost:8443", "same-site", 403),
+        ("http://localhost:8080", None, 403),
+        # A foreign page has pointed its own name at the proxy.
+        ("https://rebound.example", "same-origin", 403),
+    ],
+)
+def test__proxy_that_sends_another_host__only_the_own_page_is_answered(
+    api: ApiClient, origin: str, site: str | None, code: int
+) -> None:
+    assert status(api, {"Origin": origin} | ({"Sec-Fetch-Site": site} if site else {}))[0] == code
+
+
+def test__login_of_a_proxy__leaves_another_header_for_the_token(api: ApiClient) -> None:
+    login = {"Authorization": "Basic b3BzOnNlY3JldA=="}
+    assert status(api, login | {"Quaestor-Token": TOKEN}) == (200, "")
+    assert status(api, {"Quaestor-Token": "wrong-token-that-is-long"})[0] == 401
+    code, why = status(api, login)
+    assert (code, why.partition(";")[0]) == (401, "send a token: Quaestor-Token: TOKEN")
+
+
 def test__body_that_is_too_large__is_refused(api: ApiClient) -> None:
     assert status(api, {"Content-Length": "9" * 12})[0] == 413
 

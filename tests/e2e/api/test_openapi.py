@@ -19,8 +19,10 @@ VALUES: dict[str, dict[str, Any]] = {
     "/v1/run-now": {"select": "Sleeper"},
     "/v1/scale": {"agent": "Sleeper", "count": 3, "wait": 30},
     "/v1/signal": {"select": "Sleeper/3", "signal": "CONT"},
+    "/v1/silence": {"select": "Sleeper", "duration": "1h"},
     "/v1/start": {"select": "all", "wait": 30},
     "/v1/stop": {"select": "Sleeper/2"},
+    "/v1/unsilence": {"select": "all"},
     "/v1/usage": {"select": "Sleeper/2"},
 }
 """The values that an operation needs, by its path."""

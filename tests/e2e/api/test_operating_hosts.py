@@ -69,3 +69,10 @@ def test__configuration__goes_from_host_to_host(two: tuple[list[HostCluster], Ap
     assert [each["cluster_host"] for each in answer.document["members"]] == ["a1", "a2"]
     answer = api.post("/v1/rollback", hosts=["a2"], wait=60)
     assert [each["how"] for each in answer.document["configurations"]] == ["rollback to 1"]
+    history = api.get("/v1/history", host="A2").document["entries"]
+    assert [(each["number"], each["in_force"]) for each in history] == [(1, False), (2, False), (3, True)]
+    difference = api.get("/v1/history", host="a2", number=3).document["difference"]
+    assert [each for each in difference if each.startswith("+ ")] == ['+  commandLineArguments: "1000"']
+    assert api.get("/v1/history", host="a9").document == {"error": "there is no host 'a9'; there are a1, a2"}
+    hosts[1].cut_power()
+    assert api.get("/v1/history", host="a2").document["error"].startswith("host a2 sends no history: ")

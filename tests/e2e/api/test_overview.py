@@ -40,7 +40,7 @@ def test__page__needs_no_token_and_may_load_only_from_its_server(api: ApiClient)
     assert "default-src 'none'" in page.headers["Content-Security-Policy"]
     assert "frame-ancestors 'none'" in page.headers["Content-Security-Policy"]
     assert without_token(api, "/", If_None_Match=page.headers["ETag"]).status == 304
-    for path in re.findall(r'(?:src|href)="([^"]+)"', page.document.decode()):
+    for path in re.findall(r'(?:src|href)="([^"#][^"]*)"', page.document.decode()):
         assert (
             without_token(api, f"/{path}").document
             == (Path(PACKAGE_DIRECTORY, "web", "page").parent / path).read_bytes()

@@ -107,7 +107,7 @@ def list_requests(method: str, path: str, *names: str) -> Iterator[dict[str, Any
     described = DESCRIBED["paths"][path][method]
     body = described.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
     known = {*body.get("properties", ()), *(each["name"] for each in described.get("parameters", ()))}
-    usual = {"count": 2, "signal": "CONT", "since": "1h", "wait": 0.01}
+    usual = {"count": 2, "duration": "1m", "signal": "CONT", "since": "1h", "wait": 0.01}
     choices = {"select": [None, *names], "agent": names, "follow": [False, True]}
     for chosen in product(*([(name, each) for each in values] for name, values in choices.items() if name in known)):
         yield {name: value for name, value in (*usual.items(), *chosen) if name in known and value is not None}
@@ -177,6 +177,21 @@ def test__limited_token__finds_and_changes_nothing_of_others(
     before = others()
     assert find_leaks(team, method, path, "all", "Sleeper/1", "Waiter", "Absent", "Sleeper/9", "Sleep") == {}
     assert others() == before
+
+
+def test__silences__of_others_are_neither_seen_nor_ended(api: ApiClient, team: ApiClient) -> None:
+    def targets(client: ApiClient, path: str) -> set[str]:
+        return {each["target"] for each in client.get(path).document["silences"]}
+
+    api.post("/v1/unsilence", select="all")
+    assert api.post("/v1/silence", select="OtherJob", duration="1h").status == 200
+    assert team.post("/v1/silence", select="all", duration="1h").status == 200
+    assert targets(team, "/v1/status") == {"Sleeper", "Waiter", "Squatted"}
+    wait_until(lambda: "OtherJob" in targets(api, "/v1/overview"), what="the silence in the overview")
+    assert "OtherJob" not in targets(team, "/v1/overview")
+    assert team.post("/v1/unsilence", select="OtherJob").status == 403
+    assert team.post("/v1/unsilence", select="all").status == 200
+    assert targets(api, "/v1/status") == {"OtherJob"}
 
 
 def test__signal_to_all__reaches_the_own_agents_and_names_the_token(team: ApiClient) -> None:

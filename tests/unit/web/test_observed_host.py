@@ -52,6 +52,8 @@ def test__the_same_again__is_no_news() -> None:
     host, request = observed(member(1))
     supervisor = ActorView(name="agent/Worker", parent="root", state="running", reason="", since=1, pid=2, restarts=0)
     host.update_tree(tree(member(1), actors=(supervisor,)))
+    request = after(host.build_update_for_subscriber(request))
+    host.update_tree(tree(member(1), actors=(replace(supervisor, since=1.001),)))
     host.update_members([member(1)], removed_names=["Worker/7"])
     host.update_host_facts(HostFacts())
     assert host.build_update_for_subscriber(request) is None

@@ -10,13 +10,17 @@ import jsonschema
 from testbed.cluster import ROOT
 
 from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, LeaderView
-from quaestor_actors.actors.messages.view import AgentView, HostView, LoadView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import ActorView, AgentView, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.core.access.limited_answers import TokenResponseFilter
 from quaestor_actors.web.overview import HostStatusSnapshot, build_host_overview, build_overview, diff_overviews
 
 NOW = 1_800_000_000.0
 SCHEMA = json.loads((ROOT / "docs" / "schemas" / "overview.json").read_text())
 AGENTS = tuple(AgentView(agent=name, phase="running", reason="", waits_for=()) for name in ("Worker", "Mailer"))
+ACTORS = tuple(
+    ActorView(name=name, parent="root", state="running", reason="", since=0, pid=7, restarts=0)
+    for name in ("prober", "agent/Worker", "agent/Mailer")
+)
 
 
 def member(name: str, port: int, **fields: Any) -> MemberView:
@@ -32,7 +36,7 @@ FAILED = replace(MAILER, state="failed", pid=None, failures=1, failed_at=NOW, la
 
 
 def seen(name: str, *members: MemberView, is_current: bool = True, **parts: Any) -> HostStatusSnapshot:
-    tree = TreeView(cluster="shop", actors=(), agents=AGENTS, members=members, balancer_address=None)
+    tree = TreeView(cluster="shop", actors=ACTORS, agents=AGENTS, members=members, balancer_address=None)
     state, reason = ("joined", "") if is_current else ("lost", "not heard any more")
     view = HostView(
         name=name, address="", state=state, since=NOW, reason=reason, tree=tree, tree_at=NOW, is_current=is_current
@@ -55,7 +59,7 @@ def measured(at: float, started: int | None) -> HostMeasurement:
 
 
 def overview(*hosts: HostStatusSnapshot) -> Any:
-    found = build_overview([build_host_overview(each, NOW) for each in hosts])
+    found = build_overview([build_host_overview(each, NOW) for each in hosts], NOW)
     jsonschema.validate({"schemaVersion": 1, "is_whole": True, "now": "", "utc_offset_s": 0, **found}, SCHEMA)
     return found
 
@@ -81,6 +85,7 @@ def test__problems__have_a_lost_host_first_and_warnings_last() -> None:
     assert (failed["members"], failed["why"], failed["is_given_up"]) == (["Mailer/1@a1"], "KeyError: 'EUR'", True)
     assert (disk["severity"], disk["title"]) == ("warning", "a1: the disk is full")
     assert [each["state"] for each in found["members"].values()] == ["serving", "failed", "unknown", "unknown"]
+    assert (found["actors"]["prober@a2"]["state"], found["agents"]["Worker@a2"]["phase"]) == ("unknown", "unknown")
 
 
 def test__requests_a_second__follow_from_two_measurements_of_one_process() -> None:
@@ -122,6 +127,7 @@ def test__token_for_an_agent__sees_nothing_of_others() -> None:
     assert emptied["locations"] == dict.fromkeys(found["locations"])
     assert [list(found[table]) for table in ("members", "usage")] == [["Worker/1@a1"]] * 2
     assert len(found["locations"]) == 1
+    assert (list(found["actors"]), list(found["agents"])) == (["agent/Worker@a1"], ["Worker@a1"])
     assert "Mailer" not in json.dumps(found)
 
 

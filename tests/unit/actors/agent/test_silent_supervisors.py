@@ -81,7 +81,7 @@ def test__status_wait_doctor_metrics_and_page__agree(silent, tmp_path):
     )
     assert 'quaestor_members{agent="Worker",state="unknown"} 2' in metrics
     assert 'quaestor_members{agent="Worker",state="serving"} 0' in metrics
-    page = build_overview([build_host_overview(HostStatusSnapshot(view=host), now)])
+    page = build_overview([build_host_overview(HostStatusSnapshot(view=host), now)], now)
     assert {each["state"] for each in page["members"].values()} == {"unknown"}
     assert {(each["severity"], each["why"]) for each in page["problems"]} == {
         ("error", "its supervisor does not answer")

@@ -102,7 +102,9 @@ def test__webhook__gets_the_own_document_or_the_filled_body(tmp_path: Path) -> N
         ((404, {}, "no_service at /hook"), DeliveryOutcome(problem="HTTP 404 Not Found: no_service at /***")),
         (
             (302, {"Location": "http://127.0.0.1:1/"}, ""),
-            DeliveryOutcome(problem="HTTP 302: the address has moved; write the new one into the configuration"),
+            DeliveryOutcome(
+                problem="HTTP 302: a redirect, which is not followed; the address has moved, or needs credentials"
+            ),
         ),
         (
             (429, {"Retry-After": "30"}, "slow"),

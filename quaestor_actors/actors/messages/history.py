@@ -1,0 +1,24 @@
+"""The messages for reading the configuration history of another host."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceReply
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HistoryRequest(LauncherRequest):
+    """A request for a host's configuration history."""
+
+    number: int | None = None
+    """The entry that comes with the content of its files, as does the last good one before it. Others have none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HistoryReply(MaintenanceReply):
+    """A host's configuration history."""
+
+    entries: tuple[str, ...] = ()
+    """The entries in the format of the history's files, the oldest first."""
+    unreadable_files: tuple[str, ...] = ()
