@@ -15,7 +15,8 @@ from testbed.api_cluster import TOKENS
 from testbed.waiting import PATIENCE_S, wait_until
 
 SIZES: dict[str, dict[str, Any]] = {
-    "desktop": {"viewport": {"width": 1440, "height": 900}},
+    "laptop": {"viewport": {"width": 1366, "height": 768}},
+    "desktop": {"viewport": {"width": 1920, "height": 1080}},
     "tablet": {"viewport": {"width": 820, "height": 1180}, "has_touch": True},
     "phone": {"viewport": {"width": 375, "height": 812}, "has_touch": True, "is_mobile": True},
 }
@@ -23,7 +24,7 @@ SIZES: dict[str, dict[str, Any]] = {
 MISFITS = """() => {
   const root = document.documentElement;
   const isCut = (cell) => cell.checkVisibility() && cell.scrollWidth > cell.clientWidth;
-  const boxes = document.querySelectorAll(".panel, #member, .scroll, .number, td.state, #verdict, .line");
+  const boxes = document.querySelectorAll(".panel, .scroll, th, td, .name, .node > *, #verdict, #views, .line");
   return [
     ...(root.scrollWidth > root.clientWidth ? ["the page scrolls sideways"] : []),
     ...(innerWidth >= 1200 && root.scrollHeight > innerHeight ? ["the page is higher than the screen"] : []),
@@ -64,7 +65,7 @@ def chromium(*switches: str) -> Iterator[Browser]:
 
 @contextmanager
 def opened(
-    browser: Browser, url: str, *, user: str | None = "deploy-bot", size: str = "desktop", **options: Any
+    browser: Browser, url: str, *, user: str | None = "deploy-bot", size: str = "laptop", **options: Any
 ) -> Iterator[Page]:
     """Yield the page when it shows the cluster.
 
@@ -124,10 +125,19 @@ def row(page: Page, member: str) -> Locator:
 
 
 def open_member(page: Page, member: str) -> Locator:
-    """Click on a member, and return its panel."""
+    """Click on a member of the overview, and return its view."""
+    if not page.locator("#overview-view").is_visible():
+        open_view(page, "Overview")
     row(page, member).get_by_role("link").click()
     expect(page.locator("#member-name")).to_have_text(member)
-    return page.locator("#member")
+    return page.locator("#member-view")
+
+
+def open_view(page: Page, title: str) -> Locator:
+    """Click on a link at the top, and return its view."""
+    page.get_by_role("navigation").get_by_role("link", name=title).click()
+    expect(view := page.get_by_role("group", name=title, exact=True)).to_be_visible()
+    return view
 
 
 def press(within: Page | Locator, label: str) -> None:

@@ -54,6 +54,17 @@ def program(name: str, count: int, directory: Path, *, keys: str = "") -> str:
 """
 
 
+def job(name: str, directory: Path, *, schedule: str = "manual") -> str:
+    """Return a job whose runs fail with the text of NAME.fails."""
+    return f"""
+- agentType: {name}
+  executablePath: /bin/sh
+  commandLineArguments: -c 'echo "reading the orders"; test -e "$FAILS" && cat "$FAILS" && exit 1; echo "saved"'
+  environmentVariables: {{FAILS: "{directory / f"{name}.fails"}"}}
+  schedule: "{schedule}"
+"""
+
+
 def sleepers(count: int, names: Sequence[str] = PLAIN) -> str:
     """Return agents that have so many idle members together."""
     shares = {name: len(range(place, count, len(names))) for place, name in enumerate(names[:count])}
@@ -65,8 +76,9 @@ def sleepers(count: int, names: Sequence[str] = PLAIN) -> str:
 
 
 def usual_agents(members: int, directory: Path) -> str:
-    """Return the agents of one host with so many members: 4, or at least 7."""
-    few = service("Checkout", 3, 120) + program("Mailer", 1, directory)
+    """Return the agents of one host with a job, and so many members: 4, or at least 7."""
+    few = service("Checkout", 3, 120) + program("Mailer", 1, directory, keys="dependsOn: [Checkout]")
+    few += job("NightlyDatabaseBackup", directory, schedule="30 2 29 2 *")
     if members == 4:
         return few
     invoices = program("Invoices", 1, directory, keys="intensity: 1")
@@ -121,7 +133,14 @@ class Shop:
 
 @contextmanager
 def running_shop(
-    directory: Path, agents: str, *, hosts: int = 1, without_api: int | None = None, balancer: str = ""
+    directory: Path,
+    agents: str,
+    *,
+    hosts: int = 1,
+    without_api: int | None = None,
+    balancer: str = "",
+    api: str = "",
+    others: Sequence[str] = (),
 ) -> Iterator[Shop]:
     """Run the agents and a balancer on each host; yield when all members serve.
 
@@ -131,9 +150,12 @@ def running_shop(
         hosts: their number.
         without_api: the place of a host that has no API.
         balancer: further keys of `loadBalancerConfig`.
+        api: further keys of `api`, in which `FIRST_PORT` is the port of the first host's API.
+        others: further lines of `clusterConfig`.
     """
     agents += "- agentType: LoadBalancer\n"
-    keys = "applyChanges: manual"
+    last_key = "applyChanges: manual"
+    keys = "\n".join([*others, last_key])
     made = [Cluster(directory=directory, worker_ports=(), balancer_port=0, name="shop")]
     if hosts == 1:
         made[0].write(agents, cluster_extra=keys)
@@ -149,7 +171,8 @@ def running_shop(
             file.write_text(f"loadBalancerConfig: {{port: {balancer_port}, {balancer}}}\n")
             file = host.directory / "quaestor.cluster.config.yml"
             if place != without_api:
-                file.write_text(file.read_text().replace(keys, f"{keys}\n  {api_keys(directory, port)}"))
+                section = api_keys(directory, port, tls=api.replace("FIRST_PORT", str(ports[0])))
+                file.write_text(file.read_text().replace(last_key, f"{last_key}\n  {section}"))
         try:
             if hosts == 1:
                 made[0].launch()

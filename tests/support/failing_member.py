@@ -63,6 +63,7 @@ def main() -> None:
 
     def call(_request: bytes, context: grpc.ServicerContext) -> bytes:
         if (Path(folder) / f"{port}.fails").exists():
+            sys.stderr.write("ERROR the database is gone\n")
             context.abort(grpc.StatusCode.INTERNAL, "the database is gone")
         return b""
 

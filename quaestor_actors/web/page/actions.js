@@ -85,7 +85,7 @@ export function askUser(title, body, ...buttons) {
  */
 export async function sendChange(title, path, values, askAgain) {
   try {
-    const { progress, remarks = [] } = await post(path, values);
+    const { progress = "reached", remarks = [] } = await post(path, values);
     notify([`${title}: ${progress === "reached" ? "done" : "under way"}`, ...remarks].join("; "), remarks.length > 0);
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;

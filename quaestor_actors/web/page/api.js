@@ -1,8 +1,11 @@
 // Requests to the API. All addresses are relative, so the page works below any path of a proxy.
 
-const TOKEN_KEY = "quaestor.token";
+// One proxy may serve several clusters, and none must get the token of another.
+const TOKEN_KEY = location.pathname === "/" ? "quaestor.token" : `quaestor.token ${location.pathname}`;
 const REQUEST_TIMEOUT_MS = 45_000;
 const RETRY_DELAY_MS = 1000;
+
+/** @typedef {Record<string, string | string[] | number | boolean | null>} Values Empty and false ones are not sent. */
 
 /** A request that the API has refused. The status is 0 if the API has not answered. */
 export class ApiError extends Error {
@@ -15,6 +18,11 @@ export class ApiError extends Error {
     super(message);
     this.status = status;
     this.isOutdated = isOutdated;
+  }
+
+  /** Whether the same request can never succeed. */
+  get isFinal() {
+    return this.status === 400;
   }
 }
 
@@ -45,26 +53,51 @@ export function forgetToken() {
 async function sendRequest(path, options) {
   // A header has only the characters of Latin-1, and the server compares the bytes of UTF-8.
   const bytes = String.fromCharCode(...new TextEncoder().encode(getToken() ?? ""));
-  const headers = { ...options.headers, Authorization: `Bearer ${bytes}` };
-  const response = await fetch(`v1/${path}`, { ...options, headers, cache: "no-store" }).catch(() => {
+  // `Authorization` is left to a proxy's own login.
+  const headers = { ...options.headers, "Quaestor-Token": bytes };
+  // `fetch` refuses a URL that is relative to one with a user and a password.
+  const url = new URL(`v1/${path}`, location.origin + location.pathname);
+  const response = await fetch(url, { ...options, headers, cache: "no-store" }).catch(() => {
     throw new ApiError(0, "the API does not answer");
   });
   if (response.ok) return response;
   // The error page of a proxy is no JSON.
   const document = await response.json().catch(() => ({}));
-  const message = document.error ?? `the API answers with the code ${response.status}`;
-  throw new ApiError(response.status, message, document.is_outdated);
+  if (!document.error) throw new ApiError(0, `a proxy answers with the code ${response.status} in place of the API`);
+  throw new ApiError(response.status, document.error, document.is_outdated);
+}
+
+/**
+ * @param {string} path
+ * @param {Values} values
+ */
+function appendQuery(path, values) {
+  const pairs = Object.entries(values).flatMap(([name, value]) =>
+    [value].flat().flatMap((each) => (each ? [[name, String(each)]] : [])),
+  );
+  return `${path}?${new URLSearchParams(pairs)}`;
 }
 
 /**
  * Fetch a JSON document.
  * @param {string} path
- * @param {Record<string, string>} values
+ * @param {Values} values
  */
 export async function get(path, values = {}) {
-  return (
-    await sendRequest(`${path}?${new URLSearchParams(values)}`, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
-  ).json();
+  return (await sendRequest(appendQuery(path, values), { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })).json();
+}
+
+/**
+ * Fetch lines of JSON.
+ * @param {string} path
+ * @param {Values} values
+ * @param {AbortSignal} [signal]
+ */
+export async function getLines(path, values, signal) {
+  const text = await (await sendRequest(appendQuery(path, values), { signal })).text().catch(() => {
+    throw new ApiError(0, "the connection has ended in the middle of the answer");
+  });
+  return text.split("\n").filter((each) => each.trim());
 }
 
 /**
@@ -81,7 +114,7 @@ export async function post(path, values) {
  * Follow a stream until the signal aborts. After a lost connection, continue behind the last message.
  * `EventSource` would do that, but cannot send a token.
  * @param {string} path
- * @param {Record<string, string>} values
+ * @param {Values} values
  * @param {object} options
  * @param {AbortSignal} options.signal
  * @param {number} options.idleTimeoutMs The time without data after which a connection counts as lost.
@@ -89,7 +122,7 @@ export async function post(path, values) {
  * @param {(error: ApiError) => void} options.onDisconnect
  */
 export async function followStream(path, values, { signal, idleTimeoutMs, onLines, onDisconnect }) {
-  const url = `${path}?${new URLSearchParams({ ...values, follow: "true" })}`;
+  const url = appendQuery(path, { ...values, follow: true });
   let lastEventId = "";
   while (!signal.aborted) {
     let reason = new ApiError(0, "the API does not answer");
@@ -103,6 +136,7 @@ export async function followStream(path, values, { signal, idleTimeoutMs, onLine
       reason = error;
     }
     if (!signal.aborted) onDisconnect(reason);
+    if (reason.isFinal) return;
     await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS));
   }
 }

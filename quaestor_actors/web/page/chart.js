@@ -1,6 +1,6 @@
 // A chart of one of a member's measurements over the last hour.
 
-import { h } from "./dom.js";
+import { h, requestDraw } from "./dom.js";
 import { formatTime, getServerTime } from "./text.js";
 
 /** @typedef {[at: number, value: number]} Point */
@@ -8,6 +8,8 @@ import { formatTime, getServerTime } from "./text.js";
 const SPAN_MS = 3600_000;
 /** The longest time between two points that a line connects. In a longer gap, nothing ran or nothing was measured. */
 const MAX_GAP_MS = 150_000;
+/** With fewer points in the last hour, a chart would be empty. */
+const MIN_POINTS = 3;
 const WIDTH = 240;
 const HEIGHT = 56;
 
@@ -15,22 +17,24 @@ const HEIGHT = 56;
 let pointerTime = /** @type {number | null} */ (null);
 
 /**
+ * Return a chart that begins with its first point, or nothing if it has too few.
  * @param {object} figure
  * @param {string} figure.title
  * @param {Point[]} figure.history
  * @param {number | null | undefined} figure.current
  * @param {(value: number | null | undefined) => string} figure.format
  * @param {number} figure.minTop The top of the chart is at least this, so that noise stays small.
- * @param {() => void} redraw
  */
-export function buildChart({ title, history, current, format, minTop }, redraw) {
+export function buildChart({ title, history, current, format, minTop }) {
   const end = getServerTime();
   /** @type {Point[]} */
   const points = history.filter(([at]) => end - SPAN_MS <= at && at < end);
+  if (points.length < MIN_POINTS) return null;
   if (typeof current === "number") points.push([end, current]);
-  const peak = points.length ? Math.max(...points.map(([, value]) => value)) : null;
-  const top = Math.max(minTop, 1.1 * (peak ?? 0));
-  const toX = (/** @type {number} */ at) => (WIDTH * (1 - (end - at) / SPAN_MS)).toFixed(1);
+  const spanMs = end - points[0][0];
+  const peak = Math.max(...points.map(([, value]) => value));
+  const top = Math.max(minTop, 1.1 * peak);
+  const toX = (/** @type {number} */ at) => (WIDTH * (1 - (end - at) / spanMs)).toFixed(1);
   const toY = (/** @type {number} */ value) => (HEIGHT * (1 - value / top)).toFixed(1);
   const segments = splitAtGaps(points).map((segment) => ({
     line: `M${segment.map(([at, value]) => `${toX(at)} ${toY(value)}`).join("L")}h0`,
@@ -41,15 +45,13 @@ export function buildChart({ title, history, current, format, minTop }, redraw) 
   const onPointer = (event) => {
     const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
     pointerTime =
-      event.type === "pointerleave" ? null : getServerTime() - (SPAN_MS * (box.right - event.clientX)) / box.width;
-    redraw();
+      event.type === "pointerleave" ? null : getServerTime() - (spanMs * (box.right - event.clientX)) / box.width;
+    requestDraw();
   };
-  const label = points.length
-    ? `${title} in the last hour: ${format(points[0][1])} at ${formatTime(points[0][0])}, peak ${format(peak)}, now ${format(current)}`
-    : `${title} was not measured in the last hour`;
+  const label = `${title}: ${format(points[0][1])} at ${formatTime(points[0][0])}, peak ${format(peak)}, now ${format(current)}`;
   return h(
     "figure",
-    { class: "chart" },
+    { key: title, class: "chart" },
     h(
       "figcaption",
       { class: "line" },
@@ -73,8 +75,8 @@ export function buildChart({ title, history, current, format, minTop }, redraw) 
     h(
       "p",
       { class: "line muted axis", "aria-hidden": "true" },
-      h("span", {}, hoveredPoint ? formatTime(hoveredPoint[0]) : "last hour"),
-      h("span", {}, peak !== null && `peak ${format(peak)}`),
+      h("span", {}, hoveredPoint ? formatTime(hoveredPoint[0]) : `last ${Math.round(spanMs / 60_000)} min`),
+      h("span", {}, `peak ${format(peak)}`),
     ),
   );
 }

@@ -5,7 +5,17 @@ import { compareNames, getServerTime, setClock } from "./text.js";
 /**
  * @typedef {{member: string, agent: string, cluster_host: string, state: string, since: string, reason: string,
  *   next: string, pid: number | null, address: string | null, restarts: number, failed_at: string | null,
- *   last_failure: string, is_changed: boolean}} Member
+ *   last_failure: string, is_changed: boolean, job: Job | null}} Member
+ * @typedef {{number: number, outcome: string, at: string, cluster_host: string | null, duration_s: number | null,
+ *   reason: string}} JobRun
+ * @typedef {{schedule: string | null, time_zone: string, next_run: string | null, paused: boolean,
+ *   last_success: string | null, totals: Record<string, number>, runs: JobRun[]}} Job
+ * @typedef {{name: string, parent: string | null, cluster_host: string, state: string, reason: string,
+ *   pid: number | null, restarts: number}} Actor
+ * @typedef {{agent: string, cluster_host: string, phase: string, reason: string, strategy: string, restart: string,
+ *   restart_limit: number | null, restart_period_s: number | null, depends_on: string[], waits_for: string[],
+ *   is_one_off: boolean}} Agent
+ * @typedef {{target: string, agent: string, host: string, until: string, by: string, comment: string}} Silence
  * @typedef {{cpu_percent: number | null, memory_bytes: number | null, load: number | null}} Usage
  * @typedef {{error_rate: number | null, ejected_at: string | null, ejection: string}} Errors
  * @typedef {Errors & {service: string, address: string, member: string, standing: string, reason: string,
@@ -15,9 +25,9 @@ import { compareNames, getServerTime, setClock } from "./text.js";
  *   former: number | null, canary: string, differs: string, step: string, agents: string[], affected: number,
  *   changed: number, settles_at: string | null}} Change
  * @typedef {{name: string, state: string, is_current: boolean, is_measured: boolean, cpu_percent: number | null,
- *   memory_percent: number | null, change: Change | null}} Host
+ *   memory_percent: number | null, change: Change | null, strategy: string}} Host
  * @typedef {{severity: "error" | "warning" | "note", title: string, why: string, remedy: string, members: string[],
- *   is_given_up: boolean, is_host: boolean}} Problem
+ *   is_given_up: boolean, is_host: boolean, is_configuration: boolean, cluster_host: string}} Problem
  * @typedef {{group: string, leader: string | null, member: string | null, since: string | null, why: string,
  *   members: string[]}} Group
  * @typedef {"bad" | "unknown" | "warn" | "busy" | "idle" | "ok"} Tone
@@ -25,8 +35,6 @@ import { compareNames, getServerTime, setClock } from "./text.js";
 
 const RECENT_FAILURE_MS = 3600_000;
 const IDLE_STATES = new Set(["stopped", "drained", "done", "idle", "paused"]);
-/** The states that only a job has. */
-export const JOB_STATES = new Set(["running", "idle", "paused"]);
 
 export const cluster = {
   name: "",
@@ -41,6 +49,9 @@ export const cluster = {
   members: /** @type {Map<string, Member>} */ (new Map()),
   usage: /** @type {Map<string, Usage & Errors>} */ (new Map()),
   locations: /** @type {Map<string, Location>} */ (new Map()),
+  actors: /** @type {Map<string, Actor>} */ (new Map()),
+  agents: /** @type {Map<string, Agent>} */ (new Map()),
+  silences: /** @type {Silence[]} */ ([]),
   /** The names of all members, in order. */
   names: /** @type {string[]} */ ([]),
   /** The problem of each member that has one. */
@@ -55,9 +66,9 @@ export function applyOverview(document) {
   setClock(document.now, document.utc_offset_s);
   cluster.disconnectedSince = null;
   if (document.is_whole) Object.assign(cluster, { name: document.cluster, host: document.host, token: document.token });
-  for (const list of /** @type {const} */ (["hosts", "problems", "groups"]))
+  for (const list of /** @type {const} */ (["hosts", "problems", "groups", "silences"]))
     cluster[list] = document[list] ?? cluster[list];
-  for (const table of /** @type {const} */ (["members", "usage", "locations"])) {
+  for (const table of /** @type {const} */ (["members", "usage", "locations", "actors", "agents"])) {
     if (document.is_whole) cluster[table].clear();
     for (const [key, entry] of Object.entries(document[table] ?? {})) {
       if (entry === null) cluster[table].delete(key);
@@ -104,12 +115,19 @@ export function getUsage(name) {
 
 /**
  * Return the state to display for a member, and when it began. An ejected member serves, but gets few calls.
+ * A job is idle after a failed run, too.
  * @param {string} name
  * @param {Member} member
  */
 export function getDisplayState(name, member) {
+  if (member.state === "idle" && member.failed_at) return { state: "failed", since: member.failed_at };
   const since = member.state === "serving" && getUsage(name)?.ejected_at;
   return since ? { state: "ejected", since } : member;
+}
+
+/** @param {Member} member */
+export function getAgent(member) {
+  return cluster.agents.get(qualifyAgent(member.agent, member.cluster_host));
 }
 
 /** Return whether the token may change the cluster. */

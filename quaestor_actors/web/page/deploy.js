@@ -1,11 +1,12 @@
-// The panel of the configuration: a deploy in progress, the review of changed files, rollbacks and the history.
+// The panel of the configuration, and the actions on deploys: the review of changed files, promotion and rollbacks.
 
 import { askUser, buildActionButton, buildAnswerButton, notify, sendChange } from "./actions.js";
+import { buildDeployUrl } from "./address.js";
 import { get } from "./api.js";
 import { average, cluster, getUsage, mayOperate, selectMembers } from "./cluster.js";
 import { getElement, h, render } from "./dom.js";
 import { buildToneIcon } from "./parts.js";
-import { formatAge, formatNumber, formatPercent, formatState, formatTime, getServerTime } from "./text.js";
+import { formatAge, formatNumber, formatPercent, getServerTime } from "./text.js";
 
 /**
  * @typedef {import("./cluster.js").Change} Change
@@ -18,9 +19,12 @@ import { formatAge, formatNumber, formatPercent, formatState, formatTime, getSer
 /** The seconds that the API waits for each host, when it changes one after the other. */
 const HOST_WAIT_S = 600;
 const MAX_ACTIONS = 200;
+const MAX_DIFFERENCE_LINES = 3000;
+/** @type {Record<string, string>} */
+const CLASSES_BY_SIGN = { "+": "added", "-": "removed", "@": "muted" };
 const ROLLBACK_EFFECT = "Members change one after the other. The files stay as they are.";
 /** @type {Record<string, import("./cluster.js").Tone>} */
-const TONES = { good: "ok", on_trial: "busy", canary: "busy", rolled_back: "warn", paused: "bad" };
+export const TONES = { good: "ok", on_trial: "busy", canary: "busy", rolled_back: "warn", paused: "bad" };
 
 /** @returns {HostChange[]} */
 function listChanges() {
@@ -34,11 +38,19 @@ function isUndecided({ change }) {
   return change.former !== null && ["on_trial", "canary", "paused"].includes(change.result);
 }
 
+/**
+ * Return a host's deploy that is under way or paused, if it has one.
+ * @param {string} [name] Without it, that of any host.
+ */
+export function findUndecidedChange(name) {
+  return listChanges().find((each) => each.host === (name ?? each.host) && isUndecided(each));
+}
+
 export function showConfiguration() {
   const all = listChanges();
   const own = all.find(({ host }) => host === cluster.host);
   const deploys = all.filter(isUndecided);
-  const history = h("button", { key: "history", type: "button", class: "quiet", onclick: showHistory }, "History");
+  const history = h("a", { class: "link", href: buildDeployUrl(cluster.host) }, "History");
   getElement("configuration").hidden = !all.length;
   render(
     getElement("configuration"),
@@ -61,7 +73,7 @@ function buildInForceCard(change) {
     "div",
     { key: "in force", class: "change" },
     h("p", { class: "title" }, `Configuration ${isRolledBack ? change.former : change.number} is in force`),
-    h("p", { class: "muted reason" }, change.differs || (isRolledBack ? `${change.number}: ${change.reason}` : origin)),
+    h("p", { class: "muted" }, change.differs || (isRolledBack ? `${change.number}: ${change.reason}` : origin)),
     h(
       "p",
       { class: "buttons" },
@@ -74,12 +86,8 @@ function buildInForceCard(change) {
 /** @param {HostChange} each */
 function buildDeployCard(each) {
   const { host, change } = each;
-  const isOwn = host === cluster.host;
   const state =
     change.result === "paused" ? "has failed, and is paused" : change.canary ? "is a canary" : "is on trial";
-  const leftS = change.settles_at ? Math.ceil((Date.parse(change.settles_at) - getServerTime()) / 1000) : 0;
-  const progress = `${change.changed} of ${change.affected} members ${change.changed === 1 ? "has" : "have"} it`;
-  const mayPromote = change.canary !== "" && change.result !== "paused";
   return h(
     "div",
     { key: host, class: "change" },
@@ -91,21 +99,49 @@ function buildDeployCard(each) {
     ),
     h(
       "p",
-      { class: "muted reason" },
+      { class: "muted" },
       change.result === "paused" ? change.reason : `${change.how} by ${change.by}, ${formatAge(change.at)} ago`,
     ),
-    change.step !== "" && h("p", { key: "step" }, change.step),
-    h("span", { class: "bar busy", part: change.affected && change.changed / change.affected }),
-    h("p", {}, leftS > 0 ? `${progress}; the first must serve for ${leftS} s more` : progress),
-    buildComparison(each),
-    mayPromote && !isOwn && h("p", { class: "muted" }, `To promote it, open the web page of ${host}.`),
+    buildProgress(each),
     h(
       "p",
-      { key: "buttons", class: "buttons" },
-      mayPromote && isOwn && buildActionButton("Promote", () => promote(each), { kind: "primary" }),
-      buildActionButton(`Go back to ${change.former}`, () => revertDeploy(each)),
+      { key: "link" },
+      h("a", { class: "link", href: buildDeployUrl(host, change.number) }, "Steps and difference"),
     ),
+    h("p", { key: "buttons", class: "buttons" }, buildDecisionButtons(each)),
   );
+}
+
+/**
+ * Return how far a deploy has come, and how its members are doing.
+ * @param {HostChange} each
+ */
+export function buildProgress(each) {
+  const { host, change } = each;
+  const leftS = change.settles_at ? Math.ceil((Date.parse(change.settles_at) - getServerTime()) / 1000) : 0;
+  const progress = `${change.changed} of ${change.affected} members ${change.changed === 1 ? "has" : "have"} it`;
+  const isElsewhere = mayPromote(change) && host !== cluster.host;
+  return [
+    change.step !== "" && h("p", { key: "step" }, change.step),
+    h("span", { key: "bar", class: "bar busy", part: change.affected && change.changed / change.affected }),
+    h("p", { key: "count" }, leftS > 0 ? `${progress}; the first must serve for ${leftS} s more` : progress),
+    buildComparison(each),
+    isElsewhere && h("p", { class: "muted" }, `To promote it, open the web page of ${host}.`),
+  ];
+}
+
+/** @param {Change} change */
+function mayPromote({ canary, result }) {
+  return canary !== "" && result !== "paused";
+}
+
+/** @param {HostChange} each */
+export function buildDecisionButtons(each) {
+  const isHere = mayPromote(each.change) && each.host === cluster.host;
+  return [
+    isHere && buildActionButton("Promote", () => promote(each), { kind: "primary" }),
+    buildActionButton(`Go back to ${each.change.former}`, () => revertDeploy(each)),
+  ];
 }
 
 /**
@@ -159,8 +195,19 @@ function sendIfUnchanged(known, ...request) {
 /** @param {HostChange} each */
 async function promote(each) {
   const title = `Promote configuration ${each.change.number}`;
-  const effect = h("p", {}, "All other members get it, one after the other.");
-  if (await askUser(`${title}?`, effect, buildAnswerButton("Promote", "yes"))) {
+  const fetched = await get("history", { number: each.change.number }).then(
+    (document) => ({ document, error: "" }),
+    (error) => ({ document: null, error: `The difference of the files is not known: ${error.message}` }),
+  );
+  const body = [
+    h("p", {}, "All other members get it, one after the other."),
+    h(
+      "div",
+      { class: "difference list scroll", tabindex: 0, role: "group", "aria-label": "Difference" },
+      buildDifference(fetched),
+    ),
+  ];
+  if (await askUser(`${title}?`, body, buildAnswerButton("Promote", "yes"))) {
     sendIfUnchanged([each], title, "promote", { number: each.change.number });
   }
 }
@@ -262,7 +309,7 @@ function buildRefusal(refusal) {
 }
 
 /** @param {string} refusal Why the API has refused the previous attempt. */
-async function reviewChanges(refusal = "") {
+export async function reviewChanges(refusal = "") {
   /** @type {Plan | undefined} */
   const plan = await fetchOrNotify("Review changes", "plan", cluster.host ? { hosts: "all" } : {});
   if (!plan) return;
@@ -289,47 +336,28 @@ async function reviewChanges(refusal = "") {
 }
 
 /**
- * @param {string} step
- * @param {number} index
+ * Ask whether to restore a configuration of this host, and do it.
+ * @param {number} number
  */
-function formatStep(step, index) {
-  return `${index + 1}. ${step}`;
+export function rollBackTo(number) {
+  confirmRollback(`Roll back to configuration ${number}`, ROLLBACK_EFFECT, "Roll back", { number: `${number}` });
 }
 
-async function showHistory() {
-  const history = await fetchOrNotify("History", "history");
-  if (!history) return;
-  const items = history.entries
-    .reverse()
-    .map((/** @type {any} */ each) =>
-      h(
-        "li",
-        { class: "problem" },
-        buildToneIcon(TONES[each.result] ?? "idle"),
-        h(
-          "div",
-          {},
-          h(
-            "p",
-            { class: "line" },
-            h(
-              "b",
-              {},
-              `${each.number}: ${each.in_force && each.result === "good" ? "in force" : formatState(each.result)}`,
-            ),
-            mayOperate() &&
-              each.result === "good" &&
-              !each.in_force &&
-              buildAnswerButton(`Roll back to ${each.number}`, each.number, ""),
-          ),
-          h("p", { class: "muted" }, `${formatTime(each.at)}, ${each.how} by ${each.by}`),
-          h("p", { class: "reason" }, each.reason || each.actions.join("; ")),
-          each.steps.length > 0 && h("p", { class: "muted" }, `Steps: ${each.steps.map(formatStep).join("; ")}`),
-        ),
-      ),
-    );
-  const title = cluster.host ? `Configurations of ${cluster.host}` : "Configurations";
-  const number = (await askUser(title, h("ul", { class: "list scroll", tabindex: 0 }, items)))?.get("answer");
-  if (number)
-    confirmRollback(`Roll back to configuration ${number}`, ROLLBACK_EFFECT, "Roll back", { number: `${number}` });
+/**
+ * Return the difference of the files, from an entry of the history.
+ * @param {{document: {difference: string[]} | null, error: string}} fetched
+ * @param {boolean} isPreviousKept Whether the history still has the configuration that it is compared with.
+ */
+export function buildDifference({ document, error }, isPreviousKept = true) {
+  const equal = isPreviousKept ? "No line of the files differs." : "The history no longer has that configuration.";
+  if (!document?.difference.length) return h("p", { class: "empty" }, document ? equal : error || "Reading…");
+  const lines = document.difference.slice(0, MAX_DIFFERENCE_LINES).flatMap((line, index, all) => {
+    const isHeader = (/** @type {number} */ at) => all[at]?.startsWith("--- ") && all[at + 2]?.startsWith("@@");
+    if (isHeader(index)) return [];
+    if (isHeader(index - 1))
+      return h("p", { class: "file" }, (line === "+++ /dev/null" ? all[index - 1] : line).slice(4));
+    return h("p", { class: CLASSES_BY_SIGN[line[0]] }, line);
+  });
+  const more = document.difference.length - MAX_DIFFERENCE_LINES;
+  return [...lines, more > 0 && h("p", { class: "empty" }, `and ${formatNumber(more)} more lines`)];
 }

@@ -12,6 +12,7 @@ import { escapeUnprintable } from "./text.js";
  */
 
 const SVG = "http://www.w3.org/2000/svg";
+const DOWNLOAD_START_MS = 60_000;
 
 /** @type {WeakMap<Node, View | string>} The view that each node was last rendered from. */
 const viewsByNode = new WeakMap();
@@ -42,6 +43,34 @@ export function getElement(id) {
  */
 export function render(parent, ...children) {
   updateChildren(parent, flattenChildren(children));
+}
+
+/** Have the page drawn again soon. */
+export function requestDraw() {
+  dispatchEvent(new Event("drawrequest"));
+}
+
+/**
+ * Have the browser save a text as a file.
+ * @param {string} name
+ * @param {string[]} parts
+ */
+export function saveFile(name, parts) {
+  const href = URL.createObjectURL(new Blob(parts, { type: "text/plain" }));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), DOWNLOAD_START_MS);
+}
+
+/**
+ * Return the width of the widest of some texts in an element's font, in pixels.
+ * @param {Element} element
+ * @param {Iterable<string>} texts
+ */
+export function measureWidestText(element, texts) {
+  const context = /** @type {OffscreenCanvasRenderingContext2D} */ (new OffscreenCanvas(1, 1).getContext("2d"));
+  const { fontSize, fontFamily } = getComputedStyle(element);
+  context.font = `600 ${fontSize} ${fontFamily}`;
+  return Math.ceil(Math.max(0, ...Array.from(texts, (each) => context.measureText(each).width)));
 }
 
 /** @param {Child[]} children */

@@ -1,14 +1,12 @@
-// Signs in, follows the overview, and draws the panels when it changes.
+// Signs in, follows the overview, and draws the page when it changes.
 
+import { getAddress } from "./address.js";
 import { followStream, forgetToken, get, getToken, setToken } from "./api.js";
 import { applyOverview, cluster } from "./cluster.js";
-import { showConfiguration } from "./deploy.js";
 import { getElement, h, render } from "./dom.js";
-import { closeMember, showMember } from "./member.js";
-import { showMembers } from "./members.js";
-import { showGroups, showServices } from "./services.js";
-import { showHosts, showProblems, showVerdict } from "./summary.js";
+import { showVerdict } from "./summary.js";
 import { formatTime, formatZone, getServerTime } from "./text.js";
+import { closeView, describeView, focusSearchField, leaveMember, showView } from "./views.js";
 
 /** The time without data after which the stream counts as lost. The server sends every 3 s; 8 s if its root hangs. */
 const IDLE_TIMEOUT_MS = 9000;
@@ -22,14 +20,12 @@ let isDrawDue = false;
 function draw() {
   isDrawDue = false;
   if (getElement("cluster").hidden) return;
-  showVerdict();
+  showVerdict(describeView());
   getElement("cluster").classList.toggle("away", cluster.disconnectedSince !== null);
   render(getElement("clock"), `${formatTime(cluster.disconnectedSince ?? getServerTime())} ${formatZone()}`);
   getElement("sign-out").title = `Signed in as ${cluster.token.name}`;
-  if (!document.hidden) {
-    for (const show of [showProblems, showConfiguration, showGroups, showHosts, showMembers, showServices]) show();
-  }
-  showMember();
+  if (document.hidden) closeView();
+  else showView();
 }
 
 function drawSoon() {
@@ -47,7 +43,7 @@ function onOverview(overview) {
   applyOverview(overview);
   answeredAt = getServerTime();
   getElement("sign-in").hidden = true;
-  getElement("cluster").hidden = getElement("sign-out").hidden = false;
+  getElement("cluster").hidden = getElement("views").hidden = getElement("sign-out").hidden = false;
   drawSoon();
 }
 
@@ -91,11 +87,11 @@ function connect() {
 function askForToken(refusal) {
   connection.abort();
   forgetToken();
-  getElement("cluster").hidden = getElement("sign-out").hidden = true;
+  getElement("cluster").hidden = getElement("views").hidden = getElement("sign-out").hidden = true;
   getElement("sign-in").hidden = false;
   getElement("top").className = "";
   document.title = "quaestor";
-  showMember();
+  closeView();
   render(getElement("verdict"));
   render(getElement("clock"));
   render(getElement("refusal"), refusal);
@@ -104,7 +100,7 @@ function askForToken(refusal) {
 
 /** Store the token of a URL from `quaestor api --page`, and remove it from the URL; return whether there was one. */
 function moveLinkedTokenToStorage() {
-  const values = new URLSearchParams(location.hash.slice(1));
+  const values = getAddress();
   const linkedToken = values.get("token");
   if (linkedToken === null) return false;
   setToken(linkedToken, false);
@@ -148,18 +144,17 @@ getElement("sign-out").addEventListener("click", () => {
 });
 
 document.addEventListener("keydown", (event) => {
-  const isTyping = event.target instanceof HTMLInputElement;
+  const isTyping = event.target instanceof HTMLInputElement || event.target instanceof HTMLSelectElement;
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey || getElement("question").hasAttribute("open")) return;
-  if (event.key === "Escape") closeMember();
+  if (event.key === "Escape") leaveMember();
   if (event.key === "/") {
     event.preventDefault();
-    closeMember();
-    draw();
-    getElement("filter").focus();
+    focusSearchField();
   }
 });
 document.addEventListener("visibilitychange", connect);
 addEventListener("hashchange", () => (moveLinkedTokenToStorage() ? connect() : draw()));
+addEventListener("drawrequest", drawSoon);
 setInterval(drawSoon, 1000);
 
 showTheme();

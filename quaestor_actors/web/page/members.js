@@ -1,23 +1,18 @@
 // The table of members: those with a problem first. The arrow keys move within it.
 
+import { buildMemberUrl } from "./address.js";
 import { chooseTone, cluster, getDisplayState, getUsage, selectMembers } from "./cluster.js";
-import { getElement, h, render } from "./dom.js";
-import {
-  buildErrorsCell,
-  buildLoadBar,
-  buildMemberLink,
-  buildMemberUrl,
-  buildToneIcon,
-  getOpenMember,
-} from "./parts.js";
+import { countMembers, formatAllCounts } from "./counts.js";
+import { getElement, h, measureWidestText, render } from "./dom.js";
+import { buildErrorsCell, buildLoadBar, buildMemberLink, buildToneIcon, explainState } from "./parts.js";
 import { compareNames, formatAge, formatMebibytes, formatNumber, formatState, MISSING_VALUE } from "./text.js";
 
 /**
  * @typedef {{name: string, member: import("./cluster.js").Member}} Row
  * @typedef {{id: string, title: string, isNumber?: boolean, value?: (row: Row) => number | string}} Column
  * @typedef {[name: string, member: Row["member"], usage: ReturnType<typeof getUsage>,
- *   tone: ReturnType<typeof chooseTone>, since: string, reason: string, hasHosts: boolean, hasErrors: boolean,
- *   isOpen: boolean, isCurrent: boolean]} Facts All values that a row shows.
+ *   tone: ReturnType<typeof chooseTone>, since: string, reason: string, columnIds: string,
+ *   isCurrent: boolean]} Facts All values that a row shows.
  */
 
 /** The time for which the rows keep their order after a move of the pointer or an arrow key. */
@@ -63,20 +58,28 @@ let orderFrozenUntil = 0;
 let indexesByName = /** @type {Map<string, number>} */ (new Map());
 /** The member of the only row that Tab reaches. */
 let tabStopName = "";
+let measuredNames = /** @type {string[]} */ ([]);
 /** @type {WeakMap<Row["member"], {facts: Facts, view: import("./dom.js").View}>} */
 const rowCache = new WeakMap();
 
 export function showMembers() {
   const rows = sortRows(filterRows());
   indexesByName = new Map(rows.map(({ name }, index) => [name, index]));
-  if (!indexesByName.has(tabStopName) || !pane.contains(document.activeElement)) {
-    tabStopName = indexesByName.has(getOpenMember() ?? "") ? (getOpenMember() ?? "") : (rows[0]?.name ?? "");
-  }
-  const hasHosts = cluster.hosts.length > 1;
-  const hasErrors = cluster.names.some((name) => getUsage(name)?.error_rate);
-  const columns = COLUMNS.filter(({ id }) => (hasHosts || id !== "host") && (hasErrors || id !== "errors"));
-  const open = getOpenMember();
-  render(getElement("counts"), formatStateCounts(rows));
+  if (!indexesByName.has(tabStopName) || !pane.contains(document.activeElement)) tabStopName = rows[0]?.name ?? "";
+  const emptyColumns = [
+    cluster.hosts.length < 2 && "host",
+    !cluster.locations.size && "load",
+    !cluster.names.some((name) => getUsage(name)?.error_rate) && "errors",
+  ];
+  const columns = COLUMNS.filter(({ id }) => !emptyColumns.includes(id));
+  const columnIds = columns.map(({ id }) => id).join(" ");
+  fitColumnsToNames();
+  // A failing member may need a second row for its reason.
+  getElement("members-panel").style.setProperty(
+    "--rows",
+    String(cluster.members.size + cluster.problemsByMember.size + 1),
+  );
+  render(getElement("counts"), formatAllCounts(countMembers(rows)));
   render(
     pane,
     h(
@@ -86,11 +89,21 @@ export function showMembers() {
       h(
         "tbody",
         {},
-        rows.map((each) => getRowView(each, hasHosts, hasErrors, each.name === open)),
+        rows.map((each) => getRowView(each, columnIds)),
       ),
     ),
     !rows.length && h("p", { class: "empty" }, filter.value ? "No member matches the filter." : "There is no member."),
   );
+}
+
+/** Make the columns for members and hosts as wide as their longest names. */
+function fitColumnsToNames() {
+  if (measuredNames === cluster.names) return;
+  measuredNames = cluster.names;
+  const members = new Set(Array.from(cluster.members.values(), (each) => each.member));
+  const hosts = cluster.hosts.map((each) => each.name);
+  pane.style.setProperty("--member", `${measureWidestText(pane, members)}px`);
+  pane.style.setProperty("--host", `${measureWidestText(pane, hosts)}px`);
 }
 
 /**
@@ -124,20 +137,6 @@ function sortRows(rows) {
     .map(({ each }) => each);
 }
 
-/** @param {Row[]} rows */
-function formatStateCounts(rows) {
-  /** @type {Map<string, number>} */
-  const countsByState = new Map();
-  for (const { name, member } of rows) {
-    const { state } = getDisplayState(name, member);
-    countsByState.set(state, (countsByState.get(state) ?? 0) + 1);
-  }
-  const inOrder = [...countsByState].sort(
-    ([one], [other]) => Number(other === "serving") - Number(one === "serving") || compareNames(one, other),
-  );
-  return inOrder.map(([state, count]) => `${formatNumber(count)} ${formatState(state)}`).join(", ");
-}
-
 /** @param {Column} column */
 function buildHeading(column) {
   const onclick = () => {
@@ -145,8 +144,6 @@ function buildHeading(column) {
     showMembers();
   };
   const order = column.isNumber && column.id !== "since" ? "descending" : "ascending";
-  // The open member covers these columns, so the focus must not go there.
-  const tabindex = column.isNumber && getOpenMember() !== null && -1;
   return h(
     "th",
     {
@@ -154,29 +151,16 @@ function buildHeading(column) {
       class: `${column.id}${column.isNumber ? " number" : ""}`,
       "aria-sort": column === sortColumn && order,
     },
-    column.value ? h("button", { type: "button", onclick, tabindex }, column.title) : column.title,
+    column.value ? h("button", { type: "button", onclick }, column.title) : column.title,
   );
-}
-
-/**
- * Return the reason that is worth reading; a healthy member has none.
- * @param {string} name
- * @param {import("./cluster.js").Member} member
- */
-function explainState(name, member) {
-  const tone = chooseTone(name);
-  if (tone === "ok") return "";
-  return cluster.problemsByMember.get(name)?.why ?? (tone === "warn" ? member.last_failure : member.reason);
 }
 
 /**
  * Return a row; the same view as last time if nothing in it has changed, which `render` then skips.
  * @param {Row} entry
- * @param {boolean} hasHosts
- * @param {boolean} hasErrors
- * @param {boolean} isOpen
+ * @param {string} columnIds
  */
-function getRowView({ name, member }, hasHosts, hasErrors, isOpen) {
+function getRowView({ name, member }, columnIds) {
   const tone = chooseTone(name);
   const duration = formatAge(getDisplayState(name, member).since);
   // Hundreds of members start together, and their seconds would make the table flicker.
@@ -189,9 +173,7 @@ function getRowView({ name, member }, hasHosts, hasErrors, isOpen) {
     tone,
     since,
     explainState(name, member),
-    hasHosts,
-    hasErrors,
-    isOpen,
+    columnIds,
     name === tabStopName,
   ];
   const last = rowCache.get(member);
@@ -202,27 +184,27 @@ function getRowView({ name, member }, hasHosts, hasErrors, isOpen) {
 }
 
 /** @param {Facts} facts */
-function buildRow([name, member, usage, tone, since, reason, hasHosts, hasErrors, isOpen, isCurrent]) {
+function buildRow([name, member, usage, tone, since, reason, columnIds, isCurrent]) {
   const onclick = () => getSelection()?.isCollapsed && location.assign(buildMemberUrl(name));
   const onfocus = () => {
     tabStopName = name;
   };
   const tag = member.is_changed && h("span", { class: "tag", title: "It has the new configuration" }, "new");
   const memory = usage && [formatMebibytes(usage.memory_bytes), h("span", { class: "muted" }, " MiB")];
-  const link = { tabindex: isCurrent ? 0 : -1, "aria-current": isOpen && "true", onfocus };
+  const link = { tabindex: isCurrent ? 0 : -1, onfocus };
   return h(
     "tr",
-    { key: name, class: isOpen ? `${tone} open` : tone, onclick },
+    { key: name, class: tone, onclick },
     h("th", { scope: "row", class: "member" }, buildMemberLink(name, link, member.member), tag),
-    hasHosts && h("td", { class: "host" }, member.cluster_host),
+    columnIds.includes("host") && h("td", { class: "host" }, member.cluster_host),
     h("td", { class: "state" }, buildToneIcon(tone), formatState(getDisplayState(name, member).state)),
     h("td", { class: "since number" }, since),
     h("td", { class: member.restarts ? "restarts number" : "restarts number muted" }, formatNumber(member.restarts)),
     h("td", { class: "cpu number" }, formatNumber(usage?.cpu_percent, 1)),
     h("td", { class: "memory number" }, memory ?? MISSING_VALUE),
-    h("td", { class: "load number" }, buildLoadBar(usage?.load)),
-    hasErrors && buildErrorsCell(usage?.error_rate),
-    h("td", { class: "why", title: reason || null }, reason),
+    columnIds.includes("load") && h("td", { class: "load number" }, buildLoadBar(usage?.load)),
+    columnIds.includes("errors") && buildErrorsCell(usage?.error_rate),
+    h("td", { class: "why" }, reason),
   );
 }
 

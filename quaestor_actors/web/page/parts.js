@@ -1,5 +1,7 @@
 // Small views that several panels use.
 
+import { buildMemberUrl } from "./address.js";
+import { chooseTone, cluster } from "./cluster.js";
 import { h } from "./dom.js";
 import { formatNumber, formatPercent } from "./text.js";
 
@@ -12,30 +14,35 @@ export function buildToneIcon(tone) {
 }
 
 /**
- * Return the URL that opens a member.
- * @param {string} name
- */
-export function buildMemberUrl(name) {
-  return `#${new URLSearchParams({ member: name })}`;
-}
-
-/** Return the name of the member that the page's URL opens, or null. */
-export function getOpenMember() {
-  return new URLSearchParams(location.hash.slice(1)).get("member");
-}
-
-/**
- * Return a link to a member. If the name is too long, its number stays in sight.
+ * Return a link to a member.
  * @param {string} name
  * @param {import("./dom.js").Props} props
  */
 export function buildMemberLink(name, props = {}, text = name) {
-  const slash = text.lastIndexOf("/");
+  return h("a", { class: "name", href: buildMemberUrl(name), title: name, "aria-label": name, ...props }, text);
+}
+
+/**
+ * Return the reason that is worth reading; a healthy member has none.
+ * @param {string} name
+ * @param {import("./cluster.js").Member} member
+ */
+export function explainState(name, member) {
+  const tone = chooseTone(name);
+  if (tone === "ok") return "";
+  return cluster.problemsByMember.get(name)?.why ?? (tone === "warn" ? member.last_failure : member.reason);
+}
+
+/**
+ * Return labelled facts, without the empty ones.
+ * @param {[string, import("./dom.js").Child][]} facts
+ */
+export function buildFactList(facts) {
+  const known = facts.filter(([, text]) => [text].flat().some(Boolean));
   return h(
-    "a",
-    { class: "name", href: buildMemberUrl(name), title: name, "aria-label": name, ...props },
-    h("span", { class: "cut" }, text.slice(0, slash)),
-    h("span", {}, text.slice(slash)),
+    "dl",
+    {},
+    known.flatMap(([label, text]) => [h("dt", { key: label }, label), h("dd", { key: label }, text)]),
   );
 }
 

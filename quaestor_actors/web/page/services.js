@@ -1,7 +1,7 @@
 // How each service is balanced, and which member leads each group.
 
 import { average, chooseTone, cluster, selectMembers, sum } from "./cluster.js";
-import { getElement, h, render } from "./dom.js";
+import { getElement, h, measureWidestText, render } from "./dom.js";
 import { buildErrorsCell, buildLoadBar, buildMemberLink, buildToneIcon } from "./parts.js";
 import { compareNames, formatAge, formatCount, formatNumber, formatState, MISSING_VALUE } from "./text.js";
 
@@ -65,11 +65,14 @@ function listServices() {
 export function showServices() {
   const found = listServices();
   const areFew = (sum(found.map(([, endpoints]) => endpoints.length)) ?? 0) <= FEW_LOCATIONS;
-  getElement("wide").classList.toggle("without-services", !found.length);
-  if (!found.length) {
-    render(getElement("services"), h("p", { class: "empty" }, "No balancer offers a service of these members."));
-    return;
-  }
+  const isOpen = (/** @type {string} */ name) => isOpenByService.get(name) ?? areFew;
+  const names = found.flatMap(([name, endpoints]) => [
+    name,
+    ...(isOpen(name) ? endpoints.map((each) => each.name) : []),
+  ]);
+  getElement("services-panel").hidden = !found.length;
+  getElement("services-panel").style.setProperty("--rows", String(names.length + 1));
+  getElement("services-panel").style.setProperty("--service", `${measureWidestText(document.body, names)}px`);
   const headings = COLUMNS.map(([kind, title]) => h("th", { scope: "col", class: kind }, title));
   render(
     getElement("services"),
@@ -77,7 +80,7 @@ export function showServices() {
       "table",
       { class: "rows", "aria-labelledby": "services-title" },
       h("thead", {}, h("tr", {}, headings)),
-      found.map(([name, endpoints]) => buildService(name, endpoints, isOpenByService.get(name) ?? areFew)),
+      found.map(([name, endpoints]) => buildService(name, endpoints, isOpen(name))),
     ),
   );
 }
@@ -107,7 +110,7 @@ function buildService(name, endpoints, isOpen) {
       h(
         "th",
         { scope: "row", class: "service" },
-        h("button", { type: "button", "aria-expanded": String(isOpen), title: name, onclick }, name),
+        h("button", { type: "button", class: "toggle", "aria-expanded": String(isOpen), onclick }, name),
       ),
       h("td", { class: "state" }, buildToneIcon(tone), `${offered} of ${endpoints.length}`),
       buildFigureCells(
@@ -156,7 +159,7 @@ function buildEndpointRow({ name, location }, weights) {
     buildErrorsCell(location?.error_rate),
     h("td", { class: "weight number" }, formatNumber(location?.weight, 1)),
     h("td", { class: "share number" }, share),
-    h("td", { class: "why muted", title: detail }, detail),
+    h("td", { class: "why muted" }, detail),
   );
 }
 
@@ -201,7 +204,7 @@ function buildGroup({ group: name, leader, member, since, why, members }) {
       h(
         "p",
         { class: "line" },
-        h("b", { class: "cut", title: name }, name),
+        h("b", {}, name),
         h("span", { class: "muted", title: members.join(", ") }, formatCount(members.length, "member")),
       ),
       h("p", { title: leader && why }, leaderText || (why ? `no leader: ${why}` : "holds no elections")),

@@ -35,22 +35,44 @@ export function getServerTime() {
 }
 
 /**
+ * Return a time in the server's zone in ISO 8601, as the API takes it.
+ * @param {string | number} time
+ * @param {0 | 3} digits Those after the point of the seconds.
+ */
+export function formatIsoTime(time, digits = 0) {
+  const local = new Date(new Date(time).getTime() + utcOffsetS * 1000).toISOString();
+  return local.slice(0, digits ? 23 : 19) + (utcOffsetS ? `${utcOffsetS < 0 ? "-" : "+"}${formatOffset()}` : "Z");
+}
+
+/** @param {string | number} time */
+export function formatTimeOfDay(time) {
+  return formatIsoTime(time).slice(11, 19);
+}
+
+/**
+ * Return the date of a time, or `Today`.
+ * @param {string | number} time
+ */
+export function formatDay(time) {
+  const [day, today] = [time, getServerTime()].map((each) => formatIsoTime(each).slice(0, 10));
+  return day === today ? "Today" : day;
+}
+
+/**
  * Return a time of day, with the date if it is not today.
  * @param {string | number} time
  */
 export function formatTime(time) {
-  const [local, today] = [new Date(time).getTime(), getServerTime()].map((ms) =>
-    new Date(ms + utcOffsetS * 1000).toISOString(),
-  );
-  return local.slice(0, 10) === today.slice(0, 10)
-    ? local.slice(11, 19)
-    : `${local.slice(0, 10)} ${local.slice(11, 19)}`;
+  return `${formatDay(time)} ${formatTimeOfDay(time)}`.replace("Today ", "");
+}
+
+function formatOffset() {
+  return new Date(Math.abs(utcOffsetS) * 1000).toISOString().slice(11, 16);
 }
 
 /** Return the name of the server's zone: `UTC+01:00`. */
 export function formatZone() {
-  const offset = new Date(Math.abs(utcOffsetS) * 1000).toISOString().slice(11, 16);
-  return utcOffsetS ? `UTC${utcOffsetS < 0 ? "−" : "+"}${offset}` : "UTC";
+  return utcOffsetS ? `UTC${utcOffsetS < 0 ? "−" : "+"}${formatOffset()}` : "UTC";
 }
 
 /**
@@ -58,8 +80,15 @@ export function formatZone() {
  * @param {string} since
  */
 export function formatAge(since) {
-  const seconds = Math.max(0, (getServerTime() - Date.parse(since)) / 1000);
-  if (seconds < 60) return `${Math.floor(seconds)} s`;
+  return formatDuration(Math.max(0, Math.floor((getServerTime() - Date.parse(since)) / 1000)));
+}
+
+/**
+ * Return a duration in one unit.
+ * @param {number} seconds
+ */
+export function formatDuration(seconds) {
+  if (seconds < 60) return `${Number(seconds.toFixed(seconds < 1 ? 2 : seconds < 10 ? 1 : 0))} s`;
   if (seconds < 2 * 3600) return `${Math.floor(seconds / 60)} min`;
   return seconds < 2 * 86400 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86400)} d`;
 }

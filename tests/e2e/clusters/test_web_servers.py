@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import socket
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,6 +11,7 @@ import psutil
 import pytest
 from e2e.clusters.http_load import PATH, Client, Load, require_programs, run_load
 from support.followed_page import BLOCK, replaced
+from support.proxies import is_listening, run_nginx, run_server
 from testbed.cluster import ROOT, Cluster
 from testbed.ports import free_port
 from testbed.waiting import wait_until
@@ -29,19 +28,6 @@ def application(request, start_response):
     request["wsgi.input"].read()
     start_response("200 OK", [])
     return [b"%d" % os.getppid()]
-"""
-
-NGINX = """
-daemon off;
-user root;
-pid nginx.pid;
-events {{}}
-http {{
-    access_log off;
-    client_body_temp_path temp; proxy_temp_path temp; fastcgi_temp_path temp; uwsgi_temp_path temp; scgi_temp_path temp;
-    {upstream}
-    server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass http://web; }} }}
-}}
 """
 
 HAPROXY = """
@@ -89,28 +75,19 @@ def read_block(page: str, language: str, ports: dict[str, int]) -> str:
     return replaced(block, {written: str(port) for written, port in ports.items()})
 
 
-def is_listening(port: int) -> bool:
-    with socket.socket() as client:
-        return client.connect_ex(("127.0.0.1", port)) == 0
-
-
 @contextmanager
 def run_proxy(directory: Path, program: str, block: str) -> Iterator[int]:
     """Run nginx or HAProxy with a block of the manual, and yield its port."""
     require_programs(program)
-    port, file = free_port(), directory / "proxy.conf"
+    port, path = free_port(), shutil.which(program, path=PATH)
     if program == "haproxy":
-        file.write_text(HAPROXY.format(port=port, backend=block))
-        options = ["-db", "-f", file]
+        (file := directory / "proxy.conf").write_text(HAPROXY.format(port=port, backend=block))
+        proxy = run_server([path, "-db", "-f", file], port)
     else:
-        file.write_text(NGINX.format(port=port, upstream=block))
-        options = ["-p", directory, "-e", "stderr", "-c", file]
-    with subprocess.Popen([shutil.which(program, path=PATH), *options]) as proxy:
-        try:
-            wait_until(lambda: is_listening(port), what=program)
-            yield port
-        finally:
-            proxy.terminate()
+        server = f"server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass http://web; }} }}"
+        proxy = run_nginx(path, directory, f"{block}\n{server}", port)
+    with proxy:
+        yield port
 
 
 def wait_for_all_members(cluster: Cluster, load: Load) -> None:

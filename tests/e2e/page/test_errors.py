@@ -25,4 +25,6 @@ def test__ejected_member__stands_out_with_its_error_rate(browser: Browser, tmp_p
             expect(page.locator("#verdict")).to_contain_text("1 of 2 members is failing")
             expect(page.locator("#services tr", has_text="Cart/2")).to_contain_text(re.compile("ejected.*100%"))
             expect(page.locator("#services tr", has_text="Cart/2").locator(".share")).to_have_text(re.compile(r"^\d\."))
-            expect(open_member(page, "Cart/2")).to_contain_text(re.compile("ejected for.*100% of its recent calls"))
+            member = open_member(page, "Cart/2")
+            expect(member.locator(".state")).to_contain_text("ejected for")
+            expect(member.locator("dl")).to_contain_text("100% of its recent calls")

@@ -1,4 +1,4 @@
-"""The page at three sizes, with 4, 40 and 300 members, healthy and broken.
+"""Each view of the page at four sizes, with 4, 40 and 300 members, healthy and broken.
 
 Each view leaves a picture in the test's folder. `make screenshots` copies some of them to the documentation.
 """
@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
-from testbed.browser import MISFITS, SIZES, open_member, opened, press, row, set_hidden
+from testbed.browser import MISFITS, SIZES, open_member, open_view, opened, row, set_hidden
 from testbed.cluster import ROOT
 from testbed.shop import Shop, running_shop, usual_agents
 
@@ -27,12 +27,17 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 HOSTS = {4: 1, 40: 2, 300: 3}
 """By the number of members."""
 IN_THE_DOCUMENTATION = {
-    "40-broken-desktop": "page",
-    "40-member-desktop": "page-member",
-    "300-broken-desktop": "page-300",
-    "4-deploy-phone": "page-phone",
+    "40-broken-laptop": "page",
+    "40-member-laptop": "page-member",
+    "300-broken-laptop": "page-300",
+    "4-tree-laptop": "page-tree",
+    "40-logs-laptop": "page-logs",
+    "4-deploy-laptop": "page-deploy",
+    "4-job-phone": "page-phone",
 }
 CHECKED_ROWS = 40
+AXE_SIZES = {4: ("laptop", "phone"), 40: ("laptop",), 300: ()}
+"""Where axe checks, by the number of members. It takes most of the time, and more members only repeat the markup."""
 AXE = ROOT / ".venv" / "node" / "node_modules" / "axe-core" / "axe.min.js"
 
 COUNT_SHIFTS = """() => {
@@ -58,22 +63,30 @@ class Views:
 
     def each(self, scene: str, *, scheme: str = "light") -> Iterator[Page]:
         """Yield a page of each size; photograph it and note its faults when the caller has prepared it."""
+        for size, page in self.open_pages(scheme):
+            yield page
+            self.check(page, scene, size)
+
+    def open_pages(self, scheme: str = "light") -> Iterator[tuple[str, Page]]:
         for size in SIZES:
             with opened(self.browser, self.shop.url, size=size, color_scheme=scheme) as page:
-                yield page
-                name = f"{self.members}-{scene}-{size}"
-                page.mouse.move(0, 0)
-                page.screenshot(path=(picture := self.shop.directory / f"{name}.png"))
-                if (folder := os.environ.get("QUAESTOR_PICTURES")) and name in IN_THE_DOCUMENTATION:
-                    shutil.copy(picture, Path(folder) / f"{IN_THE_DOCUMENTATION[name]}.png")
-                self.faults += [f"{name}: {each}" for each in (*page.evaluate(MISFITS), *barriers(page))]
+                yield size, page
+
+    def check(self, page: Page, scene: str, size: str) -> None:
+        name = f"{self.members}-{scene}-{size}"
+        page.mouse.move(0, 0)
+        page.screenshot(path=(picture := self.shop.directory / f"{name}.png"))
+        if (folder := os.environ.get("QUAESTOR_PICTURES")) and name in IN_THE_DOCUMENTATION:
+            shutil.copy(picture, Path(folder) / f"{IN_THE_DOCUMENTATION[name]}.png")
+        found = [*page.evaluate(MISFITS), *(barriers(page) if size in AXE_SIZES[self.members] else ())]
+        self.faults += [f"{name}: {each}" for each in found]
 
 
 def barriers(page: Page) -> list[str]:
     """Return what axe finds against the rules of accessibility: contrast, names, roles, order of headings."""
     page.evaluate(AXE.read_text())
     # Failing members come first, and later rows repeat the markup of earlier ones. Each takes axe as long.
-    later = f"tbody tr:nth-child(n+{CHECKED_ROWS + 1})"
+    later = f":is(tbody tr, .log p, #timeline li):nth-child(n+{CHECKED_ROWS + 1})"
     found = page.evaluate(
         "later => axe.run({exclude: later}, {resultTypes: ['violations']}).then(r => r.violations)", later
     )
@@ -99,8 +112,8 @@ def test__page__fits_and_has_no_barriers(browser: Browser, tmp_path: Path, membe
         views = Views(browser, shop, members)
         look_at_healthy(views)
         look_at_member(views)
+        look_at_deploy(views)
         if members == 4:
-            look_at_deploy(views)
             look_without_network(views)
         look_at_broken(views)
     assert not views.faults, "\n".join(views.faults)
@@ -115,13 +128,13 @@ def wait_for_figures(page: Page) -> None:
 def look_at_healthy(views: Views) -> None:
     for page in views.each("healthy"):
         expect(page.locator("#verdict")).to_have_text(f"All {views.members} members are serving")
-        expect(page.locator("#members tbody tr")).to_have_count(views.members)
+        expect(page.locator("#members tbody tr")).to_have_count(views.members + len(views.shop.hosts))
         wait_for_figures(page)
     with opened(views.browser, views.shop.url) as page:
         # The browser's own tree for screen readers has the rows that it does not paint, too.
         nodes = page.context.new_cdp_session(page).send("Accessibility.getFullAXTree")["nodes"]
         headers = {each["name"]["value"] for each in nodes if each.get("role", {}).get("value") == "rowheader"}
-        assert len({each for each in headers if "/" in each}) == views.members
+        assert len({each for each in headers if "/" in each}) == views.members + len(views.shop.hosts)
         page.evaluate(COUNT_SHIFTS)
         for _ in range(2):
             rate = page.locator("#services .total .rate").first
@@ -141,14 +154,13 @@ def look_at_member(views: Views) -> None:
 
 
 def look_at_deploy(views: Views) -> None:
-    views.shop.edit("RELEASE: one", "RELEASE: two")
+    views.shop.edit("{Port} 120", "{Port} 150")
     assert views.shop.apis[0].post("/v1/apply", canary=1, wait=60).status == 200
-    for page in views.each("deploy"):
+    for size, page in views.open_pages():
         expect(page.locator("#configuration")).to_contain_text("1 of 3 members has it")
-        wait_for_figures(page)
-    for page in views.each("history", scheme="dark"):
-        press(page, "History")
-        expect(page.get_by_role("dialog")).to_contain_text("2: canary")
+        views.check(page, "canary", size)
+        expect(open_view(page, "Deploys").locator(".added")).to_contain_text("{Port} 150")
+        views.check(page, "deploy", size)
     assert views.shop.apis[0].post("/v1/abort", wait=60).status == 200
 
 
@@ -162,20 +174,36 @@ def look_without_network(views: Views) -> None:
 
 def look_at_broken(views: Views) -> None:
     shop, mailer = views.shop, views.name("Mailer/1")
+    backup = views.name("NightlyDatabaseBackup")
+    assert shop.apis[0].post("/v1/run-now", select=backup, wait=60).status == 200
     shop.kill(views.name("Checkout/3"))
+    (shop.directory / "NightlyDatabaseBackup.fails").write_text("pg_dump: error: No space left on device\n")
+    assert shop.apis[0].post("/v1/run-now", select=backup, wait=60).status == 424
     if views.members > 4:
         shop.make_fail(views.name("Invoices/1", "a2"), "KeyError: 'EUR'")
         shop.apis[0].post("/v1/drain", select=views.name("Search/2"))
     shop.make_fail(mailer, "ConnectionRefusedError: [Errno 111] smtp.internal:587")
     if views.members == 300:
         shop.hosts[2].cut_power()
-    for page in views.each("broken"):
+    for size, page in views.open_pages():
         expect(row(page, mailer)).to_contain_text("backing off")
         expect(row(page, views.name("Checkout/3"))).to_contain_text("serving")
         expect(page.locator("#services tbody tr", has_text="pending")).to_have_count(0)
         expect(page.locator("#members tbody tr").first).to_have_class("bad")
-        expect(page.locator("#problems li").first).to_be_in_viewport()
         expect(page.locator("#verdict")).to_contain_text("Host a3" if views.members == 300 else "failing")
+        for place in range(2 if views.members == 4 else 3):
+            expect(page.locator("#problems li").nth(place)).to_be_in_viewport(ratio=1)
         wait_for_figures(page)
-    for page in views.each("failing-member"):
+        views.check(page, "broken", size)
         expect(open_member(page, mailer).get_by_role("log")).to_contain_text("smtp.internal")
+        views.check(page, "failing-member", size)
+        expect(open_view(page, "Tree")).to_contain_text("smtp.internal")
+        views.check(page, "tree", size)
+        expect(open_view(page, "Events")).to_contain_text("smtp.internal")
+        views.check(page, "events", size)
+        expect(open_view(page, "Jobs").get_by_role("log")).to_contain_text("No space left")
+        views.check(page, "job", size)
+        open_view(page, "Logs").get_by_label("Search").fill("error")
+        page.keyboard.press("Enter")
+        expect(page.locator("#merged-log p", has_text="smtp.internal").locator("mark").first).to_be_visible()
+        views.check(page, "logs", size)

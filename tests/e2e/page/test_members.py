@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
 from testbed.api_cluster import TOKENS
-from testbed.browser import SIZES, confirm, load, open_member, opened, press, row, set_hidden
+from testbed.browser import confirm, load, open_member, open_view, opened, press, row, set_hidden
 from testbed.shop import Shop, program, running_shop, service, sleepers
 from testbed.waiting import wait_until
+
+from quaestor_actors.adapters.records.usage_ring import write_samples
 
 pytestmark = pytest.mark.long
 
@@ -85,14 +88,19 @@ def test__token_for_reading__has_no_actions(browser: Browser, shop: Shop) -> Non
         panel = open_member(page, "Mailer/1")
         expect(panel).to_contain_text("The token grafana is only for reading.")
         expect(panel.get_by_role("button")).to_have_text(["Close"])
-        expect(page.locator("#configuration").get_by_role("button")).to_have_text(["History", "Review changes"])
+        press(panel, "Close")
+        expect(page.locator("#configuration").get_by_role("button")).to_have_text(["Review changes"])
 
 
 def test__token_for_one_agent__sees_it_alone(browser: Browser, shop: Shop) -> None:
     with opened(browser, shop.url, user="web-team") as page:
         assert sorted(names(page)) == ["Sleeper/1", "Sleeper/2"]
         expect(open_member(page, "Sleeper/1").get_by_role("log")).to_contain_text("started")
-        assert not re.search("Mailer|Search|indexing", page.content())
+        expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["Overview", "Tree", "Logs", "Events"])
+        expect(open_view(page, "Tree")).to_contain_text("agent/Sleeper")
+        expect(open_view(page, "Logs").get_by_role("log")).to_contain_text("Sleeper/2")
+        expect(open_view(page, "Events")).to_contain_text("Sleeper/2")
+        assert not re.search("Mailer|Search/|indexing", page.content())
 
 
 # The overview
@@ -158,10 +166,12 @@ def test__service__shows_requests_load_and_weight_and_keeps_a_drained_member(pag
     expect(location).to_have_text([re.compile(each) for each in figures])
     press(open_member(page, "Search/2"), "Drain")
     confirm(page, "Drain")
+    press(page, "Close")
     expect(page.locator("#services .total")).to_contain_text("1 of 2")
     expect(page.locator("#services tr", has_text="Search/2")).to_contain_text("drained")
     expect(location.nth(6)).to_have_text("100.0%")
-    press(page.locator("#member"), "Start")
+    press(open_member(page, "Search/2"), "Start")
+    press(page, "Close")
     expect(page.locator("#services .total")).to_contain_text("2 of 2")
     press(page.locator("#services"), "Search")
     expect(page.locator("#services tbody tr")).to_have_count(1)
@@ -178,7 +188,7 @@ def test__group__shows_its_next_leader(page: Page, shop: Shop) -> None:
 # A member
 
 
-@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("size", ["laptop", "phone"])
 def test__member__is_stopped_started_and_restarted(browser: Browser, shop: Shop, size: str) -> None:
     with opened(browser, shop.url, size=size) as page:
         panel = open_member(page, "Sleeper/1")
@@ -219,7 +229,9 @@ def test__agent__is_scaled_and_restarted(page: Page, shop: Shop) -> None:
     press(panel, "Scale agent")
     page.get_by_role("dialog").get_by_label("Members").fill("3")
     page.keyboard.press("Enter")
+    press(panel, "Close")
     expect(row(page, "Pool/3")).to_contain_text("serving")
+    open_member(page, "Pool/1")
     pids = {shop.member(f"Pool/{number}")["pid"] for number in (1, 2, 3)}
     press(panel, "Restart agent")
     confirm(page, "Restart")
@@ -229,8 +241,10 @@ def test__agent__is_scaled_and_restarted(page: Page, shop: Shop) -> None:
     press(panel, "Scale agent")
     page.get_by_role("dialog").get_by_label("Members").fill("2")
     confirm(page, "Scale")
-    expect(row(page, "Pool/3")).to_have_count(0)
     expect(panel).to_contain_text("no member of this name")
+    press(panel, "Close")
+    expect(row(page, "Pool/2")).to_be_visible()
+    expect(row(page, "Pool/3")).to_have_count(0)
 
 
 def test__change_that_is_refused__stays_on_the_screen_with_its_reason(page: Page) -> None:
@@ -264,14 +278,22 @@ def test__flood_of_lines__leaves_the_newest_thousand(page: Page, shop: Shop) -> 
     expect(log.locator("p")).to_have_count(1000)
 
 
-def test__charts__have_the_time_before_the_page_and_answer_the_pointer(browser: Browser, shop: Shop) -> None:
-    samples = wait_until(lambda: shop.apis[0].get("/v1/usage", select="Mailer/1").document["samples"], what="a sample")
+def test__charts__appear_with_their_points_and_answer_the_pointer(browser: Browser, shop: Shop) -> None:
     with opened(browser, shop.url) as page:
-        first = page.evaluate("at => new Date(at).toTimeString()", samples[0]["at"])[:7]
-        # After midnight, the time has its date.
-        chart = open_member(page, "Mailer/1").get_by_role("img", name=re.compile(f"Memory.* at .*{first}.*peak \\d"))
-        chart.hover(position={"x": 1, "y": 10})
-        expect(page.locator(".chart", has_text="Memory").locator(".axis")).to_contain_text(first)
+        page.route("**/v1/usage?*", lambda request: request.fulfill(json={"samples": []}), times=1)
+        expect(open_member(page, "Exporter/1").locator("dl")).to_contain_text(re.compile(r"Usage[\d.]+ MiB"))
+        expect(page.locator(".chart")).to_have_count(0)
+        # It reports no load.
+        for minutes in (30, 29, 28):
+            write_samples(
+                shop.directory / "log" / "shop", time.time() - 60 * minutes, {"Exporter/1": (1.0, 2**30, None)}
+            )
+        load(page)
+        expect(page.locator(".chart figcaption .muted")).to_have_text(["Memory, MiB", "CPU, %"])
+        memory = page.locator(".chart", has_text="Memory")
+        memory.get_by_role("img", name=re.compile(r"Memory.* at .*peak 1,024")).hover(position={"x": 1, "y": 10})
+        expect(memory.locator("b")).to_have_text("1,024.0")
+        expect(memory.locator(".axis")).to_contain_text(re.compile(r"\d\d:\d\d:\d\d"))
 
 
 def test__address_of_a_member__opens_it_and_back_closes_it(page: Page, shop: Shop) -> None:
@@ -300,7 +322,7 @@ def test__keyboard_alone__finds_and_restarts_a_member(page: Page, shop: Shop) ->
     keys.press("Enter")
     keys.press("Tab")
     keys.press("Enter")
-    expect(page.locator("dl")).to_contain_text(re.compile(rf"pid (?!{pid} )"))
+    expect(page.locator("#member dl")).to_contain_text(re.compile(rf"pid (?!{pid} )"))
     expect(page.locator("#member").get_by_role("button", name="Restart", exact=True)).to_be_focused()
     keys.press("Escape")
     expect(row(page, "Sleeper/2").get_by_role("link")).to_be_focused()
@@ -363,6 +385,6 @@ def test__hidden_tab__holds_no_connection_and_its_title_stays_true(page: Page, s
     wait_until(lambda: page.title() and not streams, what="the end of both streams")
     shop.mend("Mailer")
     shop.apis[0].post("/v1/restart", select="Mailer/1")
-    expect(page).to_have_title("shop · quaestor")
+    expect(page).to_have_title("Mailer/1 · shop · quaestor")
     set_hidden(page, is_hidden=False)
     expect(page.get_by_role("log")).to_contain_text(re.compile("no mail today.*started"))

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
-from testbed.browser import MISFITS, SIZES, confirm, open_member, opened, press, row
+from testbed.browser import MISFITS, confirm, open_member, open_view, opened, press, row
 from testbed.shop import Shop, program, running_shop
 
 pytestmark = pytest.mark.long
@@ -55,9 +55,17 @@ def test__name__is_shown_opened_and_commanded(page: Page, agent: str) -> None:
 
 
 def test__reason__is_text_in_each_place(page: Page) -> None:
+    reason = f"Error: {MARKUP} `ls`"
+    for place in (row(page, "Failing/1"), page.locator("#problems")):
+        expect(place).to_contain_text(reason)
     panel = open_member(page, "Failing/1")
-    for place in (row(page, "Failing/1"), page.locator("#problems"), panel.locator("dl"), panel.locator("#events")):
-        expect(place).to_contain_text(f"Error: {MARKUP} `ls`")
+    for place in (panel.locator("dl"), panel.locator("#events")):
+        expect(place).to_contain_text(reason)
+    for title in ("Tree", "Events", "Logs"):
+        expect(open_view(page, title)).to_contain_text(reason)
+    page.get_by_label("Search", exact=True).fill(MARKUP)
+    page.keyboard.press("Enter")
+    expect(page.locator("mark").first).to_have_text(MARKUP)
 
 
 def test__log__shows_each_line_as_a_terminal_would_without_obeying_it(page: Page, shop: Shop) -> None:
@@ -77,7 +85,7 @@ def test__address_with_markup__is_text(page: Page, shop: Shop) -> None:
     expect(page.locator("#member-name")).to_have_text(r"<img src=x>\x1b")
 
 
-@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("size", ["laptop", "tablet", "phone"])
 def test__long_texts__widen_nothing(browser: Browser, shop: Shop, size: str) -> None:
     with opened(browser, shop.url, size=size) as page:
         expect(page.locator("#problems")).to_contain_text("xxxx")
@@ -89,6 +97,9 @@ def test__long_texts__widen_nothing(browser: Browser, shop: Shop, size: str) -> 
             page.screenshot(path=shop.directory / f"texts-{name[:4]}-{size}.png")
             assert page.evaluate(MISFITS) == []
             press(panel, "Close")
+        for title in ("Tree", "Events", "Logs"):
+            expect(open_view(page, title)).to_contain_text("xxxx")
+            assert page.evaluate(MISFITS) == []
 
 
 def test__browser__refuses_markup_from_a_text(browser: Browser, shop: Shop) -> None:

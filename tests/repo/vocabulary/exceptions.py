@@ -47,7 +47,7 @@ EXCEPTIONS = {
     "They are fields or values of the JSON that commands and the API print": """
         ConfigurationDocument.former HostCoordinationDocument.trouble HistoryEntryDocument.former
         MachineUsageDocument.processors MemberDocument.beside OverviewLocationEntry.standing ProblemSeverity.NOTE
-        RegistryListDocument.strangers summary.note
+        RegistryListDocument.strangers problems.note
     """,
 }
 """Names by the reason why they stay. A name matches the end of a qualified one, such as `Class.method.parameter`."""

@@ -1,0 +1,87 @@
+// The address of each view. It is all in the fragment, so the page works below any path of a proxy.
+// Alerts link to these addresses, and people keep them: they must stay valid.
+
+import { cluster, qualifyAgent } from "./cluster.js";
+
+/** Return the values in the page's address. */
+export function getAddress() {
+  return new URLSearchParams(location.hash.slice(1));
+}
+
+/**
+ * Return the URL that has these values. It leaves out empty ones.
+ * @param {Record<string, string | number | null | undefined | false>} values
+ */
+export function buildUrl(values) {
+  const entries = Object.entries(values).flatMap(([name, value]) => (value ? [[name, String(value)]] : []));
+  return `#${new URLSearchParams(entries)}`;
+}
+
+/**
+ * Return the URL that opens a member, or its job.
+ * @param {string} name
+ */
+export function buildMemberUrl(name) {
+  const member = cluster.members.get(name);
+  return buildUrl(
+    member?.job ? { view: "job", job: qualifyAgent(member.agent, member.cluster_host) } : { member: name },
+  );
+}
+
+/**
+ * Return the URL of a host's events.
+ * @param {string} host
+ */
+export function buildHostUrl(host) {
+  return buildUrl({ view: "events", host });
+}
+
+/**
+ * Return the URL of a host's deploys, or of one of them.
+ * @param {string} host
+ * @param {number | null} [number]
+ */
+export function buildDeployUrl(host, number) {
+  return buildUrl({ view: "deploys", number, host });
+}
+
+/**
+ * Return the names in a field for members and agents.
+ * @param {string | null} text
+ */
+export function splitSelectors(text) {
+  return (text ?? "").split(/[\s,]+/).filter(Boolean);
+}
+
+/**
+ * Make a form write its fields into the address of a view. Return the function that fills it from the address.
+ * @param {HTMLElement} element
+ * @param {string} view
+ */
+export function bindFormToAddress(element, view) {
+  const form = /** @type {HTMLFormElement} */ (element);
+  const fields = /** @type {HTMLInputElement[]} */ ([...form.querySelectorAll("[name]")]);
+  /** @param {HTMLInputElement} field */
+  const readField = (field) =>
+    field.type === "checkbox" ? field.checked !== field.defaultChecked && String(field.checked) : field.value;
+  const submit = () =>
+    location.assign(buildUrl({ view, ...Object.fromEntries(fields.map((each) => [each.name, readField(each)])) }));
+  form.addEventListener("change", submit);
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    submit();
+  });
+  /** @type {Map<HTMLInputElement, string | null>} */
+  const filledValues = new Map();
+  return () => {
+    const address = getAddress();
+    for (const field of fields) {
+      const value = address.get(field.name);
+      // What the user is typing stays, unless the address has changed that field.
+      if (filledValues.get(field) === value) continue;
+      filledValues.set(field, value);
+      if (field.type === "checkbox") field.checked = value === null ? field.defaultChecked : value === "true";
+      else field.value = value ?? "";
+    }
+  };
+}
