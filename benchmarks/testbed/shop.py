@@ -25,7 +25,6 @@ def service(name: str, count: int, rate: int, *, group: str = "", services: str 
     """Return an agent whose members serve gRPC."""
     return f"""
 - agentType: {name}
-  executablePath: {WORKER}
   commandLineArguments: "{services or name} {{Port}} {rate} {group}"
   environmentVariables: {{ADDRESS: "{{HostName}}", RELEASE: one}}
   processCount: {count}
@@ -34,6 +33,7 @@ def service(name: str, count: int, rate: int, *, group: str = "", services: str 
   settleSeconds: 1
   drainSeconds: 0.2
   clusterShutdownAction: Kill
+  executablePath: {WORKER}
 """
 
 

@@ -34,6 +34,7 @@ import { compareNames, getServerTime, setClock } from "./text.js";
  */
 
 const RECENT_FAILURE_MS = 3600_000;
+const FAILED_OUTCOMES = ["failed", "missed"];
 const IDLE_STATES = new Set(["stopped", "drained", "done", "idle", "paused"]);
 
 export const cluster = {
@@ -120,7 +121,11 @@ export function getUsage(name) {
  * @param {Member} member
  */
 export function getDisplayState(name, member) {
-  if (member.state === "idle" && member.failed_at) return { state: "failed", since: member.failed_at };
+  if (member.state === "idle" && member.failed_at) {
+    const isMissed =
+      member.job?.runs.findLast(({ outcome }) => FAILED_OUTCOMES.includes(outcome))?.outcome === "missed";
+    return { state: isMissed ? "missed" : "run failed", since: member.failed_at };
+  }
   const since = member.state === "serving" && getUsage(name)?.ejected_at;
   return since ? { state: "ejected", since } : member;
 }

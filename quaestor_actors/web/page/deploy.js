@@ -4,6 +4,7 @@ import { askUser, buildActionButton, buildAnswerButton, notify, sendChange } fro
 import { buildDeployUrl } from "./address.js";
 import { get } from "./api.js";
 import { average, cluster, getUsage, mayOperate, selectMembers } from "./cluster.js";
+import { buildDifference } from "./difference.js";
 import { getElement, h, render } from "./dom.js";
 import { buildToneIcon } from "./parts.js";
 import { formatAge, formatNumber, formatPercent, getServerTime } from "./text.js";
@@ -19,9 +20,6 @@ import { formatAge, formatNumber, formatPercent, getServerTime } from "./text.js
 /** The seconds that the API waits for each host, when it changes one after the other. */
 const HOST_WAIT_S = 600;
 const MAX_ACTIONS = 200;
-const MAX_DIFFERENCE_LINES = 3000;
-/** @type {Record<string, string>} */
-const CLASSES_BY_SIGN = { "+": "added", "-": "removed", "@": "muted" };
 const ROLLBACK_EFFECT = "Members change one after the other. The files stay as they are.";
 /** @type {Record<string, import("./cluster.js").Tone>} */
 export const TONES = { good: "ok", on_trial: "busy", canary: "busy", rolled_back: "warn", paused: "bad" };
@@ -195,17 +193,13 @@ function sendIfUnchanged(known, ...request) {
 /** @param {HostChange} each */
 async function promote(each) {
   const title = `Promote configuration ${each.change.number}`;
-  const fetched = await get("history", { number: each.change.number }).then(
-    (document) => ({ document, error: "" }),
-    (error) => ({ document: null, error: `The difference of the files is not known: ${error.message}` }),
+  const difference = await Promise.all([get("history", { number: each.change.number }), get("history")]).then(
+    ([document, { entries }]) => buildDifference(document, entries),
+    (error) => h("p", { class: "empty" }, `The difference of the files is not known: ${error.message}`),
   );
   const body = [
     h("p", {}, "All other members get it, one after the other."),
-    h(
-      "div",
-      { class: "difference list scroll", tabindex: 0, role: "group", "aria-label": "Difference" },
-      buildDifference(fetched),
-    ),
+    h("div", { class: "difference list scroll", tabindex: 0, role: "group", "aria-label": "Difference" }, difference),
   ];
   if (await askUser(`${title}?`, body, buildAnswerButton("Promote", "yes"))) {
     sendIfUnchanged([each], title, "promote", { number: each.change.number });
@@ -341,23 +335,4 @@ export async function reviewChanges(refusal = "") {
  */
 export function rollBackTo(number) {
   confirmRollback(`Roll back to configuration ${number}`, ROLLBACK_EFFECT, "Roll back", { number: `${number}` });
-}
-
-/**
- * Return the difference of the files, from an entry of the history.
- * @param {{document: {difference: string[]} | null, error: string}} fetched
- * @param {boolean} isPreviousKept Whether the history still has the configuration that it is compared with.
- */
-export function buildDifference({ document, error }, isPreviousKept = true) {
-  const equal = isPreviousKept ? "No line of the files differs." : "The history no longer has that configuration.";
-  if (!document?.difference.length) return h("p", { class: "empty" }, document ? equal : error || "Reading…");
-  const lines = document.difference.slice(0, MAX_DIFFERENCE_LINES).flatMap((line, index, all) => {
-    const isHeader = (/** @type {number} */ at) => all[at]?.startsWith("--- ") && all[at + 2]?.startsWith("@@");
-    if (isHeader(index)) return [];
-    if (isHeader(index - 1))
-      return h("p", { class: "file" }, (line === "+++ /dev/null" ? all[index - 1] : line).slice(4));
-    return h("p", { class: CLASSES_BY_SIGN[line[0]] }, line);
-  });
-  const more = document.difference.length - MAX_DIFFERENCE_LINES;
-  return [...lines, more > 0 && h("p", { class: "empty" }, `and ${formatNumber(more)} more lines`)];
 }

@@ -5,13 +5,13 @@ import { buildDeployUrl, buildUrl, getAddress } from "./address.js";
 import { cluster, qualifyAgent } from "./cluster.js";
 import {
   buildDecisionButtons,
-  buildDifference,
   buildProgress,
   findUndecidedChange,
   reviewChanges,
   rollBackTo,
   TONES,
 } from "./deploy.js";
+import { buildDifference } from "./difference.js";
 import { getElement, h, render } from "./dom.js";
 import { FetchedDocument } from "./fetched.js";
 import { buildFactList, buildMemberLink, buildToneIcon, highlightCommands } from "./parts.js";
@@ -20,7 +20,7 @@ import { formatDuration, formatIsoTime, formatNumber, formatState, formatTime } 
 /**
  * @typedef {{number: number, at: string, by: string, how: string, in_force: boolean, result: string, reason: string,
  *   judged_at: string | null, former: number | null, canary: string | null, actions: string[], steps: string[],
- *   links: Record<string, string>}} Entry
+ *   files: string[], links: Record<string, string>}} Entry
  */
 
 const MAX_ACTIONS = 200;
@@ -69,10 +69,9 @@ export function showDeploys() {
   render(getElement("difference-title"), `Difference to configuration ${entry.former}`);
   render(
     getElement("difference"),
-    buildDifference(
-      difference,
-      entries.some((each) => each.number === entry.former),
-    ),
+    difference.document
+      ? buildDifference(difference.document, entries)
+      : h("p", { class: "empty" }, difference.error || "Reading…"),
   );
 }
 

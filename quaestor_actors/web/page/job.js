@@ -112,17 +112,18 @@ function buildFacts(name, member, job) {
   const next = job.next_run ? `${formatTime(job.next_run)}, in ${formatDuration(Math.max(0, Math.round(leftS)))}` : "";
   const totals = Object.entries(job.totals).map(([outcome, count]) => `${count} ${outcome}`);
   const { state, since } = getDisplayState(name, member);
+  const age = state === member.state ? `for ${formatAge(since)}` : `${formatAge(since)} ago`;
   return [
     h(
       "div",
       { class: "head" },
       h("h2", { class: "subject" }, title),
-      h("p", { class: "state" }, buildToneIcon(chooseTone(name)), `${formatState(state)} for ${formatAge(since)}`),
+      h("p", { class: "state" }, buildToneIcon(chooseTone(name)), `${formatState(state)} ${age}`),
     ),
     h("div", { class: "buttons" }, buildActions(name, member, job)),
     buildFactList([
       ["Why", problem?.why ?? (state === "idle" ? "" : member.reason)],
-      ["What to do", problem?.remedy && highlightCommands(problem.remedy)],
+      ["What to do", problem?.remedy && highlightCommands(problem.remedy, true)],
       ["Schedule", job.schedule ? [h("code", {}, job.schedule), ` (${job.time_zone})`] : "manual"],
       ["Next run", job.paused ? "none while it is paused" : next],
       [

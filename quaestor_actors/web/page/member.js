@@ -101,7 +101,7 @@ function buildFacts(name, member) {
       : h("p", { class: "buttons muted" }, `The token ${cluster.token.name} is only for reading.`),
     buildFactList([
       ["Why", (isEjected && ejection) || member.reason],
-      ["What to do", remedy && highlightCommands(remedy)],
+      ["What to do", remedy && highlightCommands(remedy, true)],
       ["Next", !isEjected && member.next],
       ["Errors", typeof error_rate === "number" && `${formatPercent(error_rate)} of its recent calls`],
       ["Last failure", member.failed_at ? formatTime(member.failed_at) + failure : "none"],

@@ -29,7 +29,7 @@ const COLUMNS = [
   {
     id: "state",
     title: "State",
-    value: ({ name, member }) => RANKS_BY_TONE[member.state === "done" ? "ok" : chooseTone(name)],
+    value: ({ name, member }) => RANKS_BY_TONE[isAtRest(name, member) ? "ok" : chooseTone(name)],
   },
   {
     id: "since",
@@ -112,6 +112,15 @@ function fitColumnsToNames() {
  */
 export function focusRow(name) {
   (pane.querySelectorAll("a")[indexesByName.get(name) ?? -1] ?? filter).focus();
+}
+
+/**
+ * Return whether a member does not run, and nothing is wrong with that.
+ * @param {string} name
+ * @param {Row["member"]} member
+ */
+function isAtRest(name, member) {
+  return ["done", "idle"].includes(getDisplayState(name, member).state);
 }
 
 function filterRows() {

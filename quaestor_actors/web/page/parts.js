@@ -66,7 +66,9 @@ export function buildErrorsCell(rate) {
 /**
  * Return a text with a `code` element for each command that it has between backticks.
  * @param {string} text
+ * @param {boolean} isRemedy A remedy is all our own text. Others may quote a member, whose backticks stay.
  */
-export function highlightCommands(text) {
-  return text.split(/`(quaestor [^`]+)`/).map((piece, index) => (index % 2 ? h("code", {}, piece) : piece));
+export function highlightCommands(text, isRemedy = false) {
+  const pattern = isRemedy ? /`([^`]+)`/ : /`(quaestor [^`]+)`/;
+  return text.split(pattern).map((piece, index) => (index % 2 ? h("code", {}, piece) : piece));
 }

@@ -60,7 +60,7 @@ export function buildProblem(each, index) {
       {},
       h("p", { class: each.why && "title" }, highlightCommands(each.title)),
       each.why && h("p", {}, each.why),
-      each.remedy && h("p", { class: "muted" }, highlightCommands(each.remedy)),
+      each.remedy && h("p", { class: "muted" }, highlightCommands(each.remedy, true)),
       links.length > 0 && h("p", { key: "links", class: "links" }, links),
     ),
   );

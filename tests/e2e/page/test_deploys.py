@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, expect
 from testbed.browser import confirm, opened, press, row
-from testbed.shop import Shop, running_shop, service
+from testbed.shop import Shop, running_shop, service, sleepers
 
 pytestmark = pytest.mark.long
 
@@ -139,9 +139,30 @@ def test__canary_of_another_host__is_shown_and_goes_back(page: Page, shop: Shop)
     expect(row(page, "Checkout/1@a2")).to_contain_text("new")
     card.get_by_role("link", name="Steps and difference").click()
     view = page.locator("#deploys-view")
-    expect(view).to_contain_text(re.compile("Configuration 2 of a2.*a2/quaestor.cluster.config.yml.*RELEASE: two"))
+    expect(view).to_contain_text("Configuration 2 of a2")
+    expect(view.locator(".file")).to_have_attribute(
+        "title", str(shop.hosts[1].directory / "quaestor.cluster.config.yml")
+    )
     press(view, "Go back to 1")
     confirm(page, "Go back")
     expect(page.locator("#notices")).to_contain_text("Go back to configuration 1 on a2: done")
     expect(view.locator("#history b").first).to_have_text("3: in force")
     assert in_force(shop) == [(1, "launched"), (3, "rollback to 1")]
+
+
+def test__difference__has_release_links_and_tells_headers_from_lines(browser: Browser, tmp_path: Path) -> None:
+    first = {"number": 1, "former": None, "files": ["/srv/current/a.yml"], "links": {"/srv/current": "one"}}
+    second = first | {"number": 2, "former": 1, "links": {"/srv/current": "two"}}
+    lines = ["--- /srv/current/old.yml", "+++ /dev/null", "@@ -1,2 +0,0 @@", "--- a comment", "-a: 1"]
+    script = """async ([document, entries]) => {
+      const { buildDifference } = await import("./page/difference.js");
+      const views = [buildDifference(document, entries)].flat().filter(Boolean);
+      return views.map((each) => [each.props.class, ...each.children]);
+    }"""
+    with running_shop(tmp_path, sleepers(1)) as shop, opened(browser, shop.url) as page:
+        document = {"difference": lines, "entries": [second]}
+        assert page.evaluate(script, [document, [first, second]]) == [
+            *(["file", "/srv/current"], ["removed", "-one"], ["added", "+two"]),
+            *(["file", "old.yml"], ["muted", lines[2]], ["removed", lines[3]], ["removed", lines[4]]),
+        ]
+        assert page.evaluate(script, [document, [second]]) == [["empty", "The history no longer has configuration 1."]]

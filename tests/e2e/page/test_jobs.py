@@ -35,7 +35,7 @@ def test__job__shows_its_schedule_and_runs_and_is_run_and_paused(browser, tmp_pa
         expect(lines).to_have_text(["reading the orders", "saved"])
 
         open_view(page, "Overview")
-        expect(row(page, "Backup/1").locator(".state")).to_have_text("failed")
+        expect(row(page, "Backup/1").locator(".state")).to_have_text("run failed")
         expect(page.locator("#verdict")).to_have_text("1 job has failed")
         expect(page.locator("#counts")).to_have_text("2 members: 2 serving · 1 job: 1 failed")
         expect(page.locator("#hosts .state")).to_have_text("2 of 2 serving, 1 job failed")
