@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from math import floor
 from pathlib import Path
+from stat import ST_SIZE
 
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.carrier import CarriedActor
@@ -153,23 +154,36 @@ class MemberLogFiles:
         self._rotation_limits: OutputSpec | None = None
         self._log_sizes_at_process_start: dict[str, int] = {}
         """The size of each member's log file when this supervisor started or adopted the member."""
+        self._statuses_before_start: dict[str, os.stat_result | None] = {}
+        """The status of the log of each member that is being started."""
         self._adopted_members: set[str] = set()
         self._rotation_retry_times: dict[str, float] = {}
         self._poll_count = 0
 
     def prepare_log(self, member_id: str) -> Path:
         """Return the log file for a member that is about to start."""
-        path = self.get_log_path(member_id)
-        self._log_sizes_at_process_start[member_id] = rotation.read_file_size(path)
+        status = self._statuses_before_start[member_id] = self._stat_log(member_id)
+        self._log_sizes_at_process_start[member_id] = 0 if status is None else status.st_size
         self._adopted_members.discard(member_id)
-        return path
+        return self.get_log_path(member_id)
 
     def get_log_path(self, member_id: str) -> Path:
         """Return the log file of a member."""
         return build_log_path(self._directory, strip_successor_suffix(member_id))
 
-    def stat_log(self, member_id: str) -> os.stat_result | None:
-        """Return the `stat` result of a member's log file, or None if the file does not exist."""
+    def take_status_at_start(self, member_id: str) -> os.stat_result | None:
+        """Return the status of a member's log without what its new process has written, or None if there is no log.
+
+        A quick program writes before its start returns, and lines that count as older than that get no times.
+        """
+        if member_id not in self._statuses_before_start:
+            return self._stat_log(member_id)
+        before = self._statuses_before_start.pop(member_id)
+        if before is None and (created := self._stat_log(member_id)) is not None:
+            return os.stat_result((*created[:ST_SIZE], 0, *created[ST_SIZE + 1 :]))
+        return before
+
+    def _stat_log(self, member_id: str) -> os.stat_result | None:
         try:
             return paths.stat(self.get_log_path(member_id))
         except OSError:

@@ -340,7 +340,7 @@ class MemberProcesses:
     ) -> None:
         self.unwatch_process(member_id)
         self._processes[member_id] = watched
-        self._untracked_outputs[member_id] = watched.process, self._log_files.stat_log(member_id)
+        self._untracked_outputs[member_id] = watched.process, self._log_files.take_status_at_start(member_id)
         handler = self._on_externally_started_process_exit if is_foreign else self._on_process_exited
         self._supervisor.watch(watched.pidfd, lambda: handler(member_id, incarnation))
 

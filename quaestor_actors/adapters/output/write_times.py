@@ -264,7 +264,9 @@ class WriteTimeRecorder:
         found, self._log_stat_at_creation = self._log_stat_at_creation, None
         self._index_complete_until = -inf
         if found is not None and found.st_ino == log.st_ino:
-            self._append_entries(found)
+            # The recorder of the previous process may have checked the log since this one started.
+            if not found.st_size < self._last_entry[1] <= log.st_size:
+                self._append_entries(found)
             self._index_complete_until = inf
 
     def _convert_times_to_current_boot(self) -> None:

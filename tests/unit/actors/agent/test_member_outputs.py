@@ -16,6 +16,7 @@ from support.appending_process import AppendingProcess
 from quaestor_actors.actors.agent.member_outputs import MAX_ERROR_LINE_AGE_S, EndedProcessOutput, MemberLogFiles
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.members.processes import ProcessExit
+from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_lines_in_order
 
 FAILED = ProcessExit(reason="exited with code 3", normal=False)
 NAME = "Worker/1"
@@ -111,3 +112,24 @@ def test__taken_over_and_silent__the_last_line_is_from_this_process(
     outputs.prepare_log(NAME)
     outputs.track_output(NAME, member.id)
     assert outputs.take_last_output(NAME).read_last_line(str) == ""
+
+
+@pytest.mark.parametrize("earlier", [None, "", "of an earlier process\n"], ids=["no log", "empty log", "used log"])
+def test__lines_that_come_before_the_start_returns__have_times(
+    outputs: MemberLogFiles, tmp_path: Path, earlier: str | None
+) -> None:
+    log = tmp_path / "Worker-1.log"
+    if earlier is not None:
+        log.write_text(earlier)
+        os.utime(log, (time.time() - 60,) * 2)
+    outputs.prepare_log(NAME)
+    member = AppendingProcess(log)
+    try:
+        member.says("first")
+        member.says("second")
+        outputs.track_output(NAME, member.id, outputs.take_status_at_start(NAME))
+        outputs.take_last_output(NAME).close()
+    finally:
+        member.end()
+    found = read_lines_in_order(log, LogLineQuery(includes_times=True))
+    assert [line for at, lines in found for line in lines if at is not None][-2:] == [b"first", b"second"]
