@@ -82,7 +82,8 @@ class AllHostsEventReader:
         others = [host_event for host_event in _extract_events(answers) if period.contains(host_event.event.at)]
         self._recent_remote_events = dict.fromkeys(others)
         found = _sort_by_time([*self._read_local_events(since=since, until=until, count=count), *others])
-        self.warnings = (*warnings, *(() if found else self._suggest_agents_for_unknown_names()))
+        is_complete = self._selectors_by_host.keys() <= {self._remote_log_fetcher.own_host, *answers}
+        self.warnings = (*warnings, *(self._suggest_agents_for_unknown_names() if is_complete and not found else ()))
         return found if count is None else found[max(0, len(found) - count) :]
 
     def _normalize_selectors(self, selectors: Sequence[str]) -> tuple[str, ...]:

@@ -81,16 +81,18 @@ export function askUser(title, body, ...buttons) {
  * @param {string} title The change in words: `Restart Worker/2`.
  * @param {string} path
  * @param {Record<string, unknown>} values
- * @param {(reason: string) => unknown} [askAgain] Called in place of a notice, if the confirmed plan has changed.
+ * @param {(reason: string) => unknown} [askAgain] Called in place of a notice, if the confirmed plan has changed or
+ *   a value is wrong.
  */
 export async function sendChange(title, path, values, askAgain) {
+  const waiting = addNotice(`${title}: waiting for the cluster…`, false);
   try {
-    const { progress = "reached", remarks = [] } = await post(path, values);
+    const { progress = "reached", remarks = [] } = await post(path, values).finally(() => dismissNotice(waiting));
     notify([`${title}: ${progress === "reached" ? "done" : "under way"}`, ...remarks].join("; "), remarks.length > 0);
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     const advice = error.status ? "" : "; look whether the cluster has got it before you try again";
-    if (error.isOutdated && askAgain) await askAgain(error.message);
+    if ((error.isOutdated || error.status === 400) && askAgain) await askAgain(error.message);
     else notify(`${title}: ${error.message}${advice}`, true);
   }
 }
@@ -115,10 +117,27 @@ export async function confirmAndSend(command, subject, effect, path, values) {
  * @param {boolean} isError
  */
 export function notify(text, isError) {
-  lastKey += 1;
-  const key = lastKey;
-  showNotices([...notices, { text, isError, key }].slice(-MAX_NOTICES));
+  const key = addNotice(text, isError);
   if (!isError) setTimeout(() => dismissNotice(key), NOTICE_DURATION_MS);
+}
+
+/**
+ * Show a notice until it is dismissed, and return its key.
+ * @param {string} text
+ * @param {boolean} isError
+ */
+function addNotice(text, isError) {
+  lastKey += 1;
+  showNotices([...notices, { text, isError, key: lastKey }].slice(-MAX_NOTICES));
+  return lastKey;
+}
+
+/**
+ * Return the reason for which a dialog asks again.
+ * @param {string} refusal
+ */
+export function buildRefusal(refusal) {
+  return refusal !== "" && h("p", { role: "alert" }, h("b", {}, `${refusal[0].toUpperCase()}${refusal.slice(1)}.`));
 }
 
 /** @param {number} key */

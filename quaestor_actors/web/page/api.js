@@ -22,7 +22,7 @@ export class ApiError extends Error {
 
   /** Whether the same request can never succeed. */
   get isFinal() {
-    return this.status === 400;
+    return this.status === 400 || this.status === 403;
   }
 }
 

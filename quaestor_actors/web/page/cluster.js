@@ -34,6 +34,7 @@ import { compareNames, getServerTime, setClock } from "./text.js";
  */
 
 const RECENT_FAILURE_MS = 3600_000;
+const FAILING_ACTOR_STATES = ["backing_off", "failed"];
 const FAILED_OUTCOMES = ["failed", "missed"];
 const IDLE_STATES = new Set(["stopped", "drained", "done", "idle", "paused"]);
 
@@ -133,6 +134,16 @@ export function getDisplayState(name, member) {
 /** @param {Member} member */
 export function getAgent(member) {
   return cluster.agents.get(qualifyAgent(member.agent, member.cluster_host));
+}
+
+/** Return the actors that do not run because they have failed. */
+export function listFailingActors() {
+  return [...cluster.actors.values()].filter(({ state }) => FAILING_ACTOR_STATES.includes(state));
+}
+
+/** Return whether the token is only for some agents. */
+export function isTokenLimited() {
+  return cluster.token.agents.length > 0;
 }
 
 /** Return whether the token may change the cluster. */

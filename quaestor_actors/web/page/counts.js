@@ -13,7 +13,10 @@ export function countMembers(entries) {
   /** @type {Map<string, number>} */
   const byState = new Map();
   for (const { name, member } of entries) {
-    const kind = member.job ? jobs : getAgent(member)?.is_one_off ? steps : services;
+    const agent = getAgent(member);
+    // A host of 0.2.0 sends neither the restart type nor whether an agent is a step.
+    const isStep = agent?.restart ? agent.is_one_off : member.state === "done";
+    const kind = member.job ? jobs : isStep ? steps : services;
     const isFailing = chooseTone(name) === "bad";
     kind.total += 1;
     kind.failing += Number(isFailing);

@@ -1,6 +1,6 @@
 // The panel of the configuration, and the actions on deploys: the review of changed files, promotion and rollbacks.
 
-import { askUser, buildActionButton, buildAnswerButton, notify, sendChange } from "./actions.js";
+import { askUser, buildActionButton, buildAnswerButton, buildRefusal, notify, sendChange } from "./actions.js";
 import { buildDeployUrl } from "./address.js";
 import { get } from "./api.js";
 import { average, cluster, getUsage, mayOperate, selectMembers } from "./cluster.js";
@@ -295,11 +295,6 @@ function buildPlan({ actions, steps, remarks = [] }) {
     actions.length > 0 && h("ul", { class: "list scroll", tabindex: 0 }, items),
     ...footnotes.map((each) => h("p", { class: "muted" }, each)),
   ];
-}
-
-/** @param {string} refusal */
-function buildRefusal(refusal) {
-  return refusal !== "" && h("p", { role: "alert" }, h("b", {}, `${refusal[0].toUpperCase()}${refusal.slice(1)}.`));
 }
 
 /** @param {string} refusal Why the API has refused the previous attempt. */

@@ -9,7 +9,7 @@ import {
   getAddress,
   splitSelectors,
 } from "./address.js";
-import { cluster, qualifyAgent } from "./cluster.js";
+import { cluster, isTokenLimited, qualifyAgent } from "./cluster.js";
 import { getElement, h, render, requestDraw } from "./dom.js";
 import { buildToneIcon } from "./parts.js";
 import { buildProblem } from "./problems.js";
@@ -67,7 +67,8 @@ export function showEvents() {
   fillForm();
   const names = splitSelectors(address.get("select"));
   // What happens to a host is recorded by the others.
-  const select = host && !names.length ? [`all@${host}`, host] : names.map((each) => qualifyAgent(each, host));
+  const ofHost = [`all@${host}`, ...(isTokenLimited() ? [] : [host])];
+  const select = host && !names.length ? ofHost : names.map((each) => qualifyAgent(each, host));
   const [since, until] = [address.get("since"), address.get("until")];
   reader.read({ select, since, until, lines: MAX_EVENTS }, !until);
   render(getElement("timeline-state"), reader.isLoading ? "reading…" : reader.isLive && !reader.error && "live");
@@ -206,7 +207,7 @@ function buildSubject(event) {
   const urls = {
     member: buildMemberUrl(qualifyAgent(subject, cluster_host)),
     agent: buildUrl({ view: "tree", agent: qualifyAgent(subject, cluster_host) }),
-    actor: buildUrl({ view: "tree" }),
+    actor: buildUrl({ view: "tree", agent: qualifyAgent(subject.replace(/^(agent|actor)\//, ""), cluster_host) }),
     host: buildHostUrl(subject),
     configuration: buildDeployUrl(cluster_host, Number(subject.match(/^configuration (\d+)$/)?.[1])),
   };

@@ -2,7 +2,7 @@
 
 import { buildActionButton } from "./actions.js";
 import { buildDeployUrl, buildUrl, getAddress } from "./address.js";
-import { cluster, qualifyAgent } from "./cluster.js";
+import { cluster, isTokenLimited, qualifyAgent } from "./cluster.js";
 import {
   buildDecisionButtons,
   buildProgress,
@@ -30,6 +30,7 @@ const AFTER_VERDICT_MS = 5000;
 const [history, difference] = [new FetchedDocument(), new FetchedDocument()];
 
 export function showDeploys() {
+  getElement("review").hidden = isTokenLimited();
   const address = getAddress();
   const host = address.get("host") ?? cluster.host;
   const change = cluster.hosts.find(({ name }) => name === host)?.change;

@@ -7,7 +7,15 @@ import { getElement, h, render } from "./dom.js";
 import { LogPane } from "./log.js";
 import { buildFactList, buildToneIcon, highlightCommands } from "./parts.js";
 import { buildSilenceButton, describeSilences } from "./silences.js";
-import { formatAge, formatDuration, formatIsoTime, formatState, formatTime, getServerTime } from "./text.js";
+import {
+  formatAge,
+  formatDuration,
+  formatIsoTime,
+  formatState,
+  formatTime,
+  formatZone,
+  getServerTime,
+} from "./text.js";
 
 /**
  * @typedef {import("./cluster.js").Member} Member
@@ -75,10 +83,11 @@ function chooseJob(jobs) {
  */
 function chooseRun(runs) {
   const last = runs.findLast(({ outcome }) => ["succeeded", "failed"].includes(outcome));
-  return (
-    runs.find(({ number }) => String(number) === getAddress().get("run")) ??
-    (last?.outcome === "failed" ? last : runs.findLast(({ outcome }) => !OUTCOMES_WITHOUT_PROCESS.includes(outcome)))
-  );
+  const wanted = getAddress().get("run");
+  if (wanted) return runs.find(({ number }) => String(number) === wanted);
+  return last?.outcome === "failed"
+    ? last
+    : runs.findLast(({ outcome }) => !OUTCOMES_WITHOUT_PROCESS.includes(outcome));
 }
 
 /**
@@ -109,7 +118,9 @@ function buildFacts(name, member, job) {
   const title = qualifyAgent(member.agent, member.cluster_host);
   const problem = cluster.problemsByMember.get(name);
   const leftS = (Date.parse(job.next_run ?? "") - getServerTime()) / 1000;
-  const next = job.next_run ? `${formatTime(job.next_run)}, in ${formatDuration(Math.max(0, Math.round(leftS)))}` : "";
+  const next = job.next_run
+    ? `${formatTime(job.next_run)} ${formatZone()}, in ${formatDuration(Math.max(0, Math.round(leftS)))}`
+    : "";
   const totals = Object.entries(job.totals).map(([outcome, count]) => `${count} ${outcome}`);
   const { state, since } = getDisplayState(name, member);
   const age = state === member.state ? `for ${formatAge(since)}` : `${formatAge(since)} ago`;
@@ -190,7 +201,10 @@ function buildRuns({ agent, cluster_host }, { runs }, chosen) {
     );
   });
   const earlier = h("a", { class: "link", href: buildUrl({ view: "events", select: agent }) }, "All events");
+  const wanted = !chosen && getAddress().get("run");
+  const remark = `Run ${wanted} is not among the last runs. The events have the results of earlier ones.`;
   return [
+    wanted && h("div", { key: "remark", class: "remarks" }, h("p", {}, remark)),
     h("div", { key: "title", class: "head part" }, h("h3", {}, "Runs"), earlier),
     items.length ? h("ul", { id: "runs" }, items) : h("p", { class: "empty" }, "It has not run yet."),
   ];

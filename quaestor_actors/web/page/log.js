@@ -98,7 +98,12 @@ export class LogPane {
     const added = this.#pendingLines.map((each) => this.#buildLine(JSON.parse(each)));
     [this.#lineViews, this.#pendingLines] = [this.#lineViews.concat(added).slice(-MAX_LINES), []];
     const isEmpty = !this.#lineViews.length && !this.#reader.isLoading && !this.#reader.error;
-    render(this.#pane, isEmpty ? h("div", { class: "empty" }, this.#options.emptyText) : this.#lineViews);
+    render(
+      this.#pane,
+      isEmpty
+        ? h("div", { class: "empty" }, this.#remarks.length ? "No lines have come." : this.#options.emptyText)
+        : this.#lineViews,
+    );
     this.#showState();
     this.#pane.scrollTop = this.#pane.scrollHeight;
   }

@@ -1,12 +1,14 @@
 // Silences: the dialog that stops the alerts of an agent or a host for a time, and the list of those in force.
 
-import { askUser, buildActionButton, buildAnswerButton, sendChange } from "./actions.js";
-import { cluster, qualifyAgent } from "./cluster.js";
+import { askUser, buildActionButton, buildAnswerButton, buildRefusal, sendChange } from "./actions.js";
+import { cluster, isTokenLimited, qualifyAgent } from "./cluster.js";
 import { h } from "./dom.js";
 import { buildToneIcon } from "./parts.js";
 import { formatTime } from "./text.js";
 
 /** @typedef {import("./cluster.js").Silence} Silence */
+
+const MAX_COMMENT_LENGTH = 200;
 
 /**
  * Return the silences that cover an agent on a host, or without an agent the whole host.
@@ -33,6 +35,11 @@ function describeSilence({ until, by, comment }) {
   return `until ${formatTime(until)} by ${by}${comment && `: ${comment}`}`;
 }
 
+/** @param {string} agent Empty for a whole host. */
+function mayChange(agent) {
+  return agent !== "" || !isTokenLimited();
+}
+
 /** @param {Silence} silence */
 export function buildSilence(silence) {
   const select = silence.target;
@@ -46,7 +53,7 @@ export function buildSilence(silence) {
       "div",
       {},
       h("p", {}, h("b", {}, title), ` is silenced ${describeSilence(silence)}`),
-      h("p", { class: "links" }, buildActionButton("End the silence", end)),
+      h("p", { class: "links" }, mayChange(silence.agent) && buildActionButton("End the silence", end)),
     ),
   );
 }
@@ -57,23 +64,34 @@ export function buildSilence(silence) {
  * @param {string} host
  */
 export function buildSilenceButton(agent, host, label = "Silence") {
-  return buildActionButton(label, () => askForSilence(agent, host));
+  return mayChange(agent) && buildActionButton(label, () => askForSilence(agent, host));
 }
 
 /**
  * @param {string} agent
  * @param {string} host
+ * @param {FormData} [before] The answer that the API has refused.
  */
-async function askForSilence(agent, host) {
+async function askForSilence(agent, host, before, refusal = "") {
   const title = `Silence ${agent || `host ${host}`}`;
+  const duration = { name: "duration", value: before?.get("duration") ?? "1h", required: true, list: "durations" };
+  const comment = {
+    name: "comment",
+    value: before?.get("comment"),
+    maxlength: MAX_COMMENT_LENGTH,
+    autocomplete: "off",
+  };
+  const here = { type: "checkbox", name: "here", checked: before?.has("here") };
   const body = [
-    h("label", {}, "For", h("input", { name: "duration", value: "1h", required: true, list: "durations" })),
-    h("label", {}, "Comment", h("input", { name: "comment", autocomplete: "off" })),
-    agent && host && h("label", { class: "choice" }, h("input", { type: "checkbox", name: "here" }), `Only on ${host}`),
+    buildRefusal(refusal),
+    h("label", {}, "For", h("input", duration)),
+    h("label", {}, "Comment", h("input", comment)),
+    agent && host && h("label", { class: "choice" }, h("input", here), `Only on ${host}`),
     h("p", {}, "No new alert is sent meanwhile. A failure that lasts longer is reported when the silence ends."),
   ];
   const answer = await askUser(title, body, buildAnswerButton("Silence", "yes"));
   if (!answer) return;
   const select = qualifyAgent(agent, !agent || answer.has("here") ? host : "");
-  await sendChange(title, "silence", { select, duration: answer.get("duration"), comment: answer.get("comment") });
+  const values = { select, duration: answer.get("duration"), comment: answer.get("comment") };
+  await sendChange(title, "silence", values, (reason) => askForSilence(agent, host, answer, reason));
 }

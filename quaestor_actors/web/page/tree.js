@@ -1,8 +1,8 @@
 // The supervision tree of each host: actors, agents with their strategies and dependencies, and members.
 
 import { buildHostUrl, buildUrl, getAddress } from "./address.js";
-import { chooseTone, cluster, getDisplayState, qualifyAgent, selectMembers } from "./cluster.js";
-import { countMembers, formatShortCount } from "./counts.js";
+import { chooseTone, cluster, getDisplayState, listFailingActors, qualifyAgent, selectMembers } from "./cluster.js";
+import { countMembers, describeFailures, formatShortCount } from "./counts.js";
 import { getElement, h, render, requestDraw } from "./dom.js";
 import { buildMemberLink, buildToneIcon, explainState } from "./parts.js";
 import { formatCount, formatDuration, formatState } from "./text.js";
@@ -43,14 +43,16 @@ const ACTOR_JOBS = {
 
 /** Whether each host or agent is expanded, for those that the user has toggled. */
 const isOpenByKey = /** @type {Map<string, boolean>} */ (new Map());
-/** The agent of the address when the tree was last drawn. */
+/** The agent or actor of the address when the tree was last drawn. */
 let chosenAgent = /** @type {string | null} */ (null);
 
 export function showTree() {
   const before = chosenAgent;
   chosenAgent = getAddress().get("agent");
-  const agent = chosenAgent === before ? undefined : cluster.agents.get(chosenAgent ?? "");
-  if (agent) isOpenByKey.set(`@${agent.cluster_host}`, true).set(chosenAgent ?? "", true);
+  const key = chosenAgent ?? "";
+  const chosen =
+    key !== before && (cluster.agents.get(key) ?? cluster.actors.get(`actor/${key}`) ?? cluster.actors.get(key));
+  if (chosen) isOpenByKey.set(`@${chosen.cluster_host}`, true).set(key, true);
   /** @type {Map<string, Members>} */
   const membersByAgent = new Map();
   for (const each of selectMembers(() => true)) {
@@ -65,7 +67,10 @@ export function showTree() {
       cluster.hosts.map((host) => buildHost(host, membersByAgent)),
     ),
   );
-  if (agent) /** @type {HTMLElement | null} */ (getElement("tree").querySelector(".chosen button"))?.focus();
+  const row = chosen && getElement("tree").querySelector(".chosen");
+  if (!row) return;
+  row.scrollIntoView({ block: "center" });
+  row.querySelector("button")?.focus();
 }
 
 export function closeTree() {
@@ -81,9 +86,11 @@ function buildHost({ name, state, is_current, strategy }, membersByAgent) {
   const agents = [...cluster.agents]
     .filter(([, each]) => each.cluster_host === name)
     .map(([key, each]) => buildAgent(key, each, membersByAgent.get(key) ?? []));
+  // The row of an agent is that of its supervisor.
+  const supervisors = new Set([...cluster.agents.keys()].map((key) => `agent/${key}`));
   const isListed = (/** @type {import("./cluster.js").Actor} */ actor) =>
-    actor.parent !== null && !cluster.agents.has(qualifyAgent(actor.name.replace(/^agent\/|^.*/, ""), name));
-  const children = [...actors.filter(isListed).map((each) => buildNode(each.name, describeActor(each))), ...agents];
+    actor.parent !== null && !supervisors.has(qualifyAgent(actor.name, name));
+  const children = [...actors.filter(isListed).map(buildActor), ...agents];
   // A limited token does not see the root, and 0.2.0 does not send it.
   const root = actors.find((each) => each.parent === null);
   const nodes = root
@@ -92,14 +99,27 @@ function buildHost({ name, state, is_current, strategy }, membersByAgent) {
   if (!name) return h("li", { key: "" }, h("ul", { class: "top" }, nodes));
   const isOpen = isOpenByKey.get(`@${name}`) ?? is_current;
   const counts = countMembers(selectMembers((member) => member.cluster_host === name));
+  const failingActors = listFailingActors().filter((each) => each.cluster_host === name).length;
   /** @type {Row} */
   const row = {
     name: buildToggle(`@${name}`, `Host ${name}`, isOpen),
-    tone: is_current && !counts.failing ? "ok" : "bad",
-    state: is_current ? formatShortCount(counts) || "answers" : state === "lost" ? state : "does not answer",
+    tone: is_current && !describeFailures(counts).length && !failingActors ? "ok" : "bad",
+    state: is_current
+      ? [formatShortCount(counts), failingActors && `${formatCount(failingActors, "actor")} failing`]
+          .filter(Boolean)
+          .join(", ") || "answers"
+      : state === "lost"
+        ? state
+        : "does not answer",
     detail: h("a", { class: "link", href: buildHostUrl(name) }, `Events of ${name}`),
   };
   return buildNode(name, row, isOpen ? nodes : [], "host");
+}
+
+/** @param {import("./cluster.js").Actor} actor */
+function buildActor(actor) {
+  const isChosen = qualifyAgent(actor.name.replace(/^actor\//, ""), actor.cluster_host) === chosenAgent;
+  return buildNode(actor.name, describeActor(actor), [], isChosen ? "chosen" : "");
 }
 
 /**
@@ -138,7 +158,7 @@ function buildAgent(key, agent, members) {
   const row = {
     name: members.length ? buildToggle(key, `agent/${agent.agent}`, isOpen) : `agent/${agent.agent}`,
     tone: isFailing ? "bad" : state === "running" && !counts.serving ? "idle" : (TONES[state] ?? "busy"),
-    state: (state === "running" && (formatShortCount(counts) || members[0]?.member.state)) || state,
+    state: (state === "running" && (formatShortCount(counts) || members[0]?.member.state || "no member here")) || state,
     restarts: members.reduce((total, { member }) => total + member.restarts, 0),
     rules: buildRules(kind ? [kind] : [agent.strategy, agent.restart, intensity]),
     detail: [

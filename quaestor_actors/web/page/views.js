@@ -1,7 +1,7 @@
 // Shows the view that the address names, and the links to the others.
 
 import { buildUrl, getAddress } from "./address.js";
-import { chooseTone, cluster, qualifyAgent } from "./cluster.js";
+import { chooseTone, cluster, isTokenLimited, listFailingActors, qualifyAgent } from "./cluster.js";
 import { findUndecidedChange, showConfiguration } from "./deploy.js";
 import { getElement, h, render } from "./dom.js";
 import { closeEvents, showEvents } from "./events.js";
@@ -30,14 +30,20 @@ import { closeTree, showTree } from "./tree.js";
 /** @type {View[]} */
 const VIEWS = [
   { name: "overview", title: "Overview", show: showOverview, searchField: "filter" },
-  { name: "tree", title: "Tree", show: showTree, close: closeTree },
+  {
+    name: "tree",
+    title: "Tree",
+    show: showTree,
+    close: closeTree,
+    getTone: () => (listFailingActors().length ? "bad" : undefined),
+  },
   { name: "logs", title: "Logs", show: showLogs, close: closeLogs, searchField: "grep" },
   { name: "events", title: "Events", show: showEvents, close: closeEvents, searchField: "subjects" },
   {
     name: "deploys",
     title: "Deploys",
     show: showDeploys,
-    isListed: () => !cluster.token.agents.length,
+    isListed: () => !isTokenLimited(),
     getTone: () => findUndecidedChange() && "busy",
   },
   {

@@ -34,6 +34,10 @@ def test__job__shows_its_schedule_and_runs_and_is_run_and_paused(browser, tmp_pa
         view.get_by_role("link", name="Run 1").click()
         expect(lines).to_have_text(["reading the orders", "saved"])
 
+        page.goto(f"{shop.url}#view=job&job=Backup&run=99")
+        expect(view).to_contain_text("Run 99 is not among the last runs")
+        expect(view.get_by_role("log")).to_have_count(0)
+
         open_view(page, "Overview")
         expect(row(page, "Backup/1").locator(".state")).to_have_text("run failed")
         expect(page.locator("#verdict")).to_have_text("1 job has failed")

@@ -22,7 +22,9 @@ def shop(tmp_path_factory):
     directory = tmp_path_factory.mktemp("shop")
     agents = "".join(program(name, 1, directory) for name in ("Database", "Orders", "Billing", "Failing"))
     agents += program("Web", 2, directory, keys="dependsOn: [Database]\n  strategy: rest_for_one\n  intensity: 7")
-    with running_shop(directory, agents + sleepers(5, ["Crawler"]), hosts=2) as found:
+    agents += sleepers(5, ["Crawler"]) + sleepers(1, ["Sleeper"])
+    actor = "actors: {Echo: {class: 'support.user_actors:Echo', intensity: 0, hosts: [a2]}}"
+    with running_shop(directory, agents, hosts=2, others=[actor]) as found:
         yield found
 
 
@@ -139,12 +141,17 @@ def test__silences__are_set_shown_and_ended(page, shop):
         return {each["target"]: (each["by"], each["comment"]) for each in shop.hosts[1].status()["silences"]}
 
     member = open_member(page, "Web/1@a2")
-    for duration in ("long", "2h"):
-        press(member, "Silence")
-        page.get_by_label("For", exact=True).fill(duration)
-        page.get_by_label("Comment").fill("new database")
-        confirm(page, "Silence")
-    expect(page.locator("#notices .bad")).to_contain_text("'long' is no duration")
+    press(member, "Silence")
+    page.get_by_label("For", exact=True).fill("long")
+    page.get_by_label("Comment").fill("new database")
+    confirm(page, "Silence")
+    expect(page.get_by_role("dialog")).to_contain_text("'long' is no duration")
+    page.get_by_label("For", exact=True).fill("2h")
+    held = []
+    page.route("**/v1/silence", lambda request: held.append(request), times=1)  # noqa: PLW0108 - Playwright marks it
+    confirm(page, "Silence")
+    expect(page.locator("#notices")).to_have_text("Silence Web: waiting for the cluster…")
+    wait_until(lambda: page.title() and held, what="the request")[0].continue_()
     expect(member.locator("dl")).to_contain_text(re.compile("silenced until .* by deploy-bot: new database"))
     open_view(page, "Overview").locator("#hosts").get_by_role("link", name="a2").click()
     press(page, "Silence a2")
@@ -156,3 +163,19 @@ def test__silences__are_set_shown_and_ended(page, shop):
     expect(silences).to_have_count(1)
     assert shop.hosts[1].run("silence", "--end", "@a2").returncode == 0
     expect(silences).to_have_count(0)
+
+
+def test__limited_token__gets_its_events_of_a_host_and_no_button_for_the_host(browser, shop):
+    with opened(browser, shop.url, user="web-team") as page:
+        page.locator("#hosts").get_by_role("link", name="a2").click()
+        expect(page.locator("#timeline")).to_contain_text("Sleeper/1@a2")
+        expect(page.get_by_role("button", name="Silence")).to_have_count(0)
+
+
+def test__failing_actor__is_in_the_verdict_and_its_address_leads_to_it(page, shop):
+    page.goto(f"{shop.url}#view=tree&agent=Echo@a2")
+    chosen = page.locator(".node.chosen")
+    expect(chosen).to_be_in_viewport(ratio=1)
+    os.kill(int(chosen.inner_text().rpartition("pid ")[2]), signal.SIGKILL)
+    expect(chosen).to_contain_text(re.compile("actor/Echo.*failed.*ended unexpectedly"))
+    expect(page.locator("#verdict")).to_contain_text("1 actor is failing")
