@@ -369,7 +369,8 @@ class NotifierActor(ProcessActor):
     def _start_send_process(self, receiver: ReceiverState, notification: PendingNotification) -> None:
         receiver.outbox = delivery.mark_in_flight(receiver.outbox, notification)
         try:
-            receiver.send_process = self.env.create_adapter(DeliveryAttempt, receiver.spec, notification.message)
+            spec = delivery.select_recipients(receiver.spec, notification)
+            receiver.send_process = self.env.create_adapter(DeliveryAttempt, spec, notification.message)
         except OSError as error:
             # The machine may have no memory or no process left, which is no reason to be silent later.
             self._apply_send_outcome(receiver, DeliveryOutcome(problem=f"no process can be started: {error.strerror}"))
@@ -399,7 +400,12 @@ class NotifierActor(ProcessActor):
         if outcome.problem:
             now, at = self.env.clock(), self.env.wall_clock()
             receiver.outbox, is_kept = delivery.record_delivery_failure(
-                receiver.outbox, outcome.problem, now, at=at, wait_s=outcome.wait_s
+                receiver.outbox,
+                outcome.problem,
+                now,
+                at=at,
+                wait_s=outcome.wait_s,
+                deferred_recipients=outcome.deferred_recipients,
             )
             if notification.tries == 0 or not is_kept:
                 consequence = "it is tried again" if is_kept else "it is dropped"

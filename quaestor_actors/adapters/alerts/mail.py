@@ -21,19 +21,20 @@ SMTP_TIMEOUT_S = 15.0
 SMTP_IMPLICIT_TLS_PORT = 465
 """The SMTP port on which TLS begins with the connection, without STARTTLS (RFC 8314)."""
 _SMTP_SEND_MORE, _SMTP_LOGGED_IN = 334, 235
+_SMTP_TRANSIENT_CODES = range(400, 500)
 
 
 def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:
     """Send an alert as a plain-text mail, and return a description of any recipients that were refused.
 
     Raises:
-        AlertNotSentError: the server does not answer, or refuses it for everybody.
+        AlertNotSentError: the server does not answer, refuses it for everybody, or defers it for some.
     """
     try:
         with _connect(mail) as server:
             if mail.user is not None:
                 _log_in(server, mail.user, fill_placeholders(mail.password, {}, secrets))
-            return _describe_refused_recipients(server.send_message(compose_mail(mail, message)))
+            refused = server.send_message(compose_mail(mail, message))
     except UnicodeEncodeError:
         # Its text would quote a character, perhaps of a secret.
         raise AlertNotSentError("an address or the host has a letter that cannot be sent") from None
@@ -43,6 +44,9 @@ def send_mail(mail: MailSpec, message: AlertMessage, secrets: Mapping[str, str])
         raise AlertNotSentError(f"SMTP {error.smtp_code}: {_decode_reply(error.smtp_error)}") from error
     except (OSError, smtplib.SMTPException) as error:
         raise AlertNotSentError(f"{mail.host}: {error or type(error).__name__}") from error
+    if deferred := [address for address, (code, _) in refused.items() if code in _SMTP_TRANSIENT_CODES]:
+        raise AlertNotSentError(_describe_refused_recipients(refused), deferred_recipients=deferred)
+    return _describe_refused_recipients(refused)
 
 
 def compose_mail(mail: MailSpec, message: AlertMessage) -> EmailMessage:

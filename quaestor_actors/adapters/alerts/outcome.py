@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 
@@ -18,6 +19,8 @@ class DeliveryOutcome:
     """A warning about an alert that was delivered, for example that some recipients were refused."""
     wait_s: float = 0.0
     """The seconds that the receiver asks to wait before the next attempt."""
+    deferred_recipients: Sequence[str] = ()
+    """The recipients of a mail that must be tried again, while the others have it."""
 
 
 class AlertNotSentError(Exception):
@@ -26,6 +29,7 @@ class AlertNotSentError(Exception):
     The error's text says why, and may contain secrets.
     """
 
-    def __init__(self, problem: str, *, wait_s: float = 0.0) -> None:
+    def __init__(self, problem: str, *, wait_s: float = 0.0, deferred_recipients: Sequence[str] = ()) -> None:
         super().__init__(problem)
         self.retry_after_s = wait_s
+        self.deferred_recipients = deferred_recipients

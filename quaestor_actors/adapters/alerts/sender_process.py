@@ -13,7 +13,7 @@ import os
 import select
 import signal
 from collections.abc import Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import NoReturn, TextIO
 
 from quaestor_actors.adapters.alerts.mail import send_mail
@@ -70,7 +70,8 @@ class DeliveryAttempt:
         with self._result_file as answer:
             answer.seek(0)
             try:
-                return DeliveryOutcome(**json.load(answer))
+                outcome = DeliveryOutcome(**json.load(answer))
+                return replace(outcome, deferred_recipients=tuple(outcome.deferred_recipients))
             except ValueError:
                 code = os.waitstatus_to_exitcode(status)
                 how = (
@@ -114,10 +115,13 @@ def _deliver(receiver: ReceiverSpec, message: AlertMessage) -> DeliveryOutcome:
         return DeliveryOutcome(remark="; ".join(filter(None, (remark, *warnings))))
     except KeyError as error:
         return DeliveryOutcome(problem=f"{path} has no secret {error.args[0]}")
-    except (AlertNotSentError, ValueError) as error:
+    except AlertNotSentError as error:
+        problem = _sanitize_problem(str(error), receiver, secrets)
         return DeliveryOutcome(
-            problem=_sanitize_problem(str(error), receiver, secrets), wait_s=getattr(error, "retry_after_s", 0.0)
+            problem=problem, wait_s=error.retry_after_s, deferred_recipients=error.deferred_recipients
         )
+    except ValueError as error:
+        return DeliveryOutcome(problem=_sanitize_problem(str(error), receiver, secrets))
 
 
 def _send_to_receiver(receiver: ReceiverSpec, message: AlertMessage, secrets: Mapping[str, str]) -> str:

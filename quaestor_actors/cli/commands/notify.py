@@ -7,7 +7,7 @@ import platform
 import select
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -120,7 +120,19 @@ def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: boo
     known = alert_file.load_alerts(logs)
     trials = _send_test_messages(spec) if is_test else {}
     rows = [_build_row(receiver, known, trials.get(receiver.name)) for receiver in spec.notify]
-    return build_notify_listing(rows, _read_silences(logs), time.time())
+    listing = build_notify_listing(rows, _read_silences(logs), time.time())
+    return replace(listing, remarks=(*listing.remarks, *_describe_unlisted_receivers(spec, known)))
+
+
+def _describe_unlisted_receivers(spec: ClusterSpec, known: alert_file.SavedAlerts) -> Iterator[str]:
+    """Yield the open incidents of receivers that the files lack, as happens before `apply`."""
+    for name in sorted(known.incidents.keys() - {receiver.name for receiver in spec.notify}):
+        if subjects := _list_open_subjects(known, name):
+            yield f"{name} is not in the files, and has open incidents: {format_member_list(subjects)}"
+
+
+def _list_open_subjects(known: alert_file.SavedAlerts, receiver: str) -> tuple[str, ...]:
+    return tuple(each for one in known.incidents.get(receiver, ()) for each in one.reported_stages)
 
 
 def _read_silences(logs: Path) -> tuple[SilenceView, ...]:
@@ -140,7 +152,7 @@ def _build_row(
     return NotifyRow(
         name=receiver.name,
         channel=_get_channel(receiver),
-        incidents=tuple(each for one in known.incidents.get(receiver.name, ()) for each in one.reported_stages),
+        incidents=_list_open_subjects(known, receiver.name),
         unsent_count=len(pending),
         delivery_error=next((each.last_error for each in reversed(pending) if each.last_error), ""),
         test_outcome=test_outcome,

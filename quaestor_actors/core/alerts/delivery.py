@@ -5,10 +5,12 @@ Messages about one incident arrive in their order. Those about others do not wai
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from quaestor_actors.core.alerts.incidents import AlertAction
 from quaestor_actors.core.alerts.message import AlertMessage
+from quaestor_actors.core.spec import ReceiverSpec
 from quaestor_actors.util.backoff import grow_delay
 
 FIRST_RETRY_DELAY_S = 5.0
@@ -17,6 +19,11 @@ MAX_MESSAGE_AGE_S = 24 * 3600.0
 """The age in seconds from which an undelivered message is dropped, if a later one tells the end of its incident.
 
 So a receiver always learns of an open incident, and of an end, however long it was away.
+"""
+MAX_RETRIES_FOR_SOME_RECIPIENTS = 8
+"""How often a mail is retried that other recipients have, which takes 15 minutes.
+
+That outlasts greylisting. The next message about its incident waits meanwhile, also for those others.
 """
 
 
@@ -33,6 +40,8 @@ class PendingNotification:
     """Why the last attempt failed."""
     due_at: float = 0.0
     """The monotonic time at which the next delivery attempt is due, or 0 for at once."""
+    deferred_recipients: tuple[str, ...] = ()
+    """The recipients that still lack the mail, or none if nobody has it. After a restart, all get it again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,6 +99,13 @@ def mark_in_flight(outbox: NotificationOutbox, notification: PendingNotification
     return replace(outbox, in_flight_sequence_number=notification.sequence_number)
 
 
+def select_recipients(receiver: ReceiverSpec, notification: PendingNotification) -> ReceiverSpec:
+    """Return a receiver without the recipients that have a mail already."""
+    if receiver.mail is None or not notification.deferred_recipients:
+        return receiver
+    return replace(receiver, mail=replace(receiver.mail, to=notification.deferred_recipients))
+
+
 def record_delivery(outbox: NotificationOutbox) -> NotificationOutbox:
     """Return the outbox after the notification in flight was delivered."""
     notifications = tuple(
@@ -99,7 +115,13 @@ def record_delivery(outbox: NotificationOutbox) -> NotificationOutbox:
 
 
 def record_delivery_failure(
-    outbox: NotificationOutbox, problem: str, now: float, *, at: float, wait_s: float = 0.0
+    outbox: NotificationOutbox,
+    problem: str,
+    now: float,
+    *,
+    at: float,
+    wait_s: float = 0.0,
+    deferred_recipients: Sequence[str] = (),
 ) -> tuple[NotificationOutbox, bool]:
     """Return the outbox after the notification in flight has failed, and whether it will be retried.
 
@@ -109,6 +131,7 @@ def record_delivery_failure(
         now: monotonic seconds.
         at: the same time in seconds since the epoch.
         wait_s: the delay that the receiver has asked for.
+        deferred_recipients: those that lack a mail, if others have got it now.
     """
     notification = next(
         each for each in outbox.notifications if each.sequence_number == outbox.in_flight_sequence_number
@@ -118,9 +141,16 @@ def record_delivery_failure(
         and (each.message.id, each.message.action) == (notification.message.id, AlertAction.RESOLVE)
         for each in outbox.notifications
     )
-    if is_outdated and at - notification.created_at >= MAX_MESSAGE_AGE_S:
+    is_too_old = is_outdated and at - notification.created_at >= MAX_MESSAGE_AGE_S
+    if is_too_old or (notification.deferred_recipients and notification.tries >= MAX_RETRIES_FOR_SOME_RECIPIENTS):
         return record_delivery(outbox), False
     delay_s = max(wait_s, grow_delay(FIRST_RETRY_DELAY_S, max_s=MAX_RETRY_DELAY_S, steps=notification.tries))
-    again = replace(notification, tries=notification.tries + 1, last_error=problem, due_at=now + delay_s)
+    again = replace(
+        notification,
+        tries=notification.tries + 1,
+        last_error=problem,
+        due_at=now + delay_s,
+        deferred_recipients=tuple(deferred_recipients) or notification.deferred_recipients,
+    )
     notifications = tuple(again if each is notification else each for each in outbox.notifications)
     return replace(outbox, notifications=notifications, in_flight_sequence_number=None), True

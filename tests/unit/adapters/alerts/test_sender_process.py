@@ -228,6 +228,15 @@ def to_values(message: AlertMessage) -> dict[str, str]:
     return {name: value for name, value in to_receiver_json(message).items() if name != "text"}
 
 
+def test__mail__that_is_deferred_for_one__names_that_one_for_the_next_try() -> None:
+    spec = MailSpec(host="127.0.0.1", port=free_port(), sender="a@b", to=("c@d", "e@f", "g@h"))
+    with mailbox(spec.port) as server:
+        server.refused |= {"e@f": "450 greylisted", "g@h": "550 no such user"}
+        outcome = send(ReceiverSpec(name="r", mail=spec))
+    assert (list(outcome.deferred_recipients), len(server.mails)) == (["e@f"], 1)
+    assert outcome.problem.startswith("e@f: SMTP 450: greylisted")
+
+
 def test__mail__that_some_may_not_get__has_arrived_with_a_remark() -> None:
     spec = MailSpec(host="127.0.0.1", port=free_port(), sender="a@b", to=("c@d", "e@f"))
     with mailbox(spec.port) as server:

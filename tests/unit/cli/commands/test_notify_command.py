@@ -7,6 +7,10 @@ from pathlib import Path
 
 from testbed.cluster import Cluster
 
+from quaestor_actors.adapters.records.alert_file import SavedAlerts, save_alerts
+from quaestor_actors.core.alerts.incidents import Incident
+from quaestor_actors.core.spec import IncidentKind
+
 
 def test__trial__shows_who_gets_messages(tmp_path: Path) -> None:
     cluster = Cluster(directory=tmp_path, worker_ports=(), balancer_port=0)
@@ -25,3 +29,14 @@ def test__trial__shows_who_gets_messages(tmp_path: Path) -> None:
     assert (answer.returncode, good["arrived"], bad["arrived"]) == (1, True, False)
     assert bad["problem"] == "/bin/sh exited with code 3"
     assert (tmp_path / "got").read_text() == f"trigger {cluster.name} trial\nresolve {cluster.name} trial\n"
+
+
+def test__receiver_that_the_files_lack__has_its_open_incidents_named(tmp_path: Path) -> None:
+    cluster = Cluster(directory=tmp_path, worker_ports=(), balancer_port=0)
+    cluster.write("- {agentType: A, executablePath: sh}", cluster_extra="notify: {new: {program: /bin/true}}")
+    incident = Incident(
+        name="A/1", subjects=("A/1",), kind=IncidentKind.GIVEN_UP, since=0.0, reported_stages={"A/1": frozenset()}
+    )
+    (logs := tmp_path / "log" / cluster.name).mkdir(parents=True)
+    save_alerts(logs, SavedAlerts(incidents={"ops": (incident,)}, pending_notifications={"ops": ()}))
+    assert "ops is not in the files, and has open incidents: A/1" in cluster.run("notify", "-c", str(tmp_path)).stderr

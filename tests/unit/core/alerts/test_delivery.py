@@ -18,7 +18,7 @@ from quaestor_actors.core.alerts.delivery import (
 )
 from quaestor_actors.core.alerts.incidents import AlertAction, Incident, SendAlert
 from quaestor_actors.core.alerts.message import build_message, build_test_message, build_test_resolution
-from quaestor_actors.core.spec import IncidentKind
+from quaestor_actors.core.spec import IncidentKind, MailSpec, ReceiverSpec
 from quaestor_actors.errors import OperationError
 
 
@@ -35,6 +35,18 @@ def attempt(found: NotificationOutbox, now: float) -> tuple[NotificationOutbox, 
     letter = delivery.find_due_notification(found, now)
     assert letter is not None
     return delivery.mark_in_flight(found, letter), letter.sequence_number
+
+
+def test__mail_that_others_have__goes_only_to_the_deferred__and_holds_up_the_next_for_a_quarter_hour() -> None:
+    receiver = ReceiverSpec(name="r", mail=MailSpec(host="h", port=25, sender="a@b", to=("c@d", "e@f")))
+    found, _ = attempt(outbox("shop", "shop"), now := 0.0)
+    found, is_kept = delivery.record_delivery_failure(found, "450", now, at=now, deferred_recipients=["e@f"])
+    while is_kept and now < MAX_MESSAGE_AGE_S:
+        assert delivery.select_recipients(receiver, found.notifications[0]).mail.to == ("e@f",)
+        found, _ = attempt(found, now := delivery.find_next_due_time(found))
+        found, is_kept = delivery.record_delivery_failure(found, "450", now, at=now)
+    assert round(now / 60) == 15
+    assert delivery.select_recipients(receiver, delivery.find_due_notification(found, now)) == receiver
 
 
 def test__messages_about_one_incident__arrive_in_order_and_hold_up_no_other() -> None:
