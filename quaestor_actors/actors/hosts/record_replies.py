@@ -6,6 +6,7 @@ A request names members, agents and actors, but never a file, so only the cluste
 
 from __future__ import annotations
 
+import random
 import time
 from collections.abc import Iterable
 from contextlib import nullcontext
@@ -21,16 +22,18 @@ from quaestor_actors.actors.messages.records import (
 )
 from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_lines_in_order
 from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition, TimedLine, find_log_paths
-from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output
+from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output, find_unread_files
 from quaestor_actors.adapters.output.search_process import SearchProcess
 from quaestor_actors.adapters.records import event_log
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.member.log_pattern import LogPattern
-from quaestor_actors.core.member.newest_lines import NewestLines
+from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, measure_lines
 from quaestor_actors.core.secrets.log_masking import mask_lines
 from quaestor_actors.core.secrets.masking import prepare_masker
 
 MAX_REPLY_PAGE_BYTES = 262_144
+_READS_PER_PAGE = 8
+"""The number of reads that fill a follower's page. The last one may overfill it."""
 
 MAX_SELECTION_BYTES = 1 << 20
 """The most that the reply to a search may hold."""
@@ -82,9 +85,9 @@ def answer_selection_request(directory: Path, request: OutputRequest, secrets: f
     for lines in found.list_lines():
         at = _shift_time(lines.written_at, clock_offset_s)
         timed[lines.member] += [(at, text) for text in lines.texts]
-    gaps: dict[str, list[tuple[str, float | None]]] = {member: [] for member in chosen.members}
+    gaps: dict[str, list[tuple[str, float | None, str]]] = {member: [] for member in chosen.members}
     for gap in found.list_gaps():
-        gaps[gap.member].append((gap.cause.value, _shift_time(gap.until, clock_offset_s)))
+        gaps[gap.member].append(_encode_gap(gap, clock_offset_s))
     outputs = tuple(
         MemberOutput(
             member=member,
@@ -135,16 +138,36 @@ def _build_events_reply(directory: Path, request: EventsRequest, page_bytes: int
 def _build_output_reply(directory: Path, request: OutputRequest, page_bytes: int) -> OutputReply:
     files = find_log_paths(directory)
     chosen = selector.select_members(request.selectors, files)
+    clock_offset_s = _compute_clock_offset_s(request.asked_at)
     positions = dict(request.positions)
-    max_bytes = page_bytes // max(1, len(chosen.members))
-    outputs = tuple(
-        _read_member_output(member, files[member], request, positions.get(member), max_bytes)
+    followed = [member for member in chosen.members if member in positions] if request.is_paged else []
+    share_bytes = page_bytes // max(1, len(chosen.members))
+    outputs = {
+        member: _read_last_output(member, files[member], request, positions.get(member), share_bytes)
         for member in chosen.members
+        if not (request.is_paged and member in positions)
+    }
+    if request.count is None:
+        uncut = {
+            member: files[member] for member, output in outputs.items() if not (output.is_cut or member in positions)
+        }
+        for gap in find_unread_files(uncut, since=_shift_time(request.since, -clock_offset_s)):
+            outputs[gap.member] = replace(outputs[gap.member], gaps=(_encode_gap(gap, clock_offset_s),))
+    free_bytes = page_bytes - share_bytes * len(outputs)
+    # Each member takes what it needs of the page. In a fixed order, one that never pauses would shut out the others.
+    random.shuffle(followed)
+    for member in followed:
+        outputs[member], free_bytes = _read_next_output(
+            member, files[member], positions[member], free_bytes, page_bytes=page_bytes, clock_offset_s=clock_offset_s
+        )
+    return OutputReply(
+        request_id=request.request_id,
+        outputs=tuple(outputs[member] for member in chosen.members),
+        unknown=chosen.unknown_selectors,
     )
-    return OutputReply(request_id=request.request_id, outputs=outputs, unknown=chosen.unknown_selectors)
 
 
-def _read_member_output(
+def _read_last_output(
     member: str, path: Path, request: OutputRequest, position: OutputPosition | None, max_bytes: int
 ) -> MemberOutput:
     follower = LogTailReader(path, position)
@@ -165,6 +188,38 @@ def _read_member_output(
         is_cut=kept != lines,
         times=tuple(_shift_time(at, clock_offset_s) for at, _ in timed[len(timed) - len(kept) :]),
     )
+
+
+def _read_next_output(
+    member: str, path: Path, position: OutputPosition, free_bytes: int, *, page_bytes: int, clock_offset_s: int
+) -> tuple[MemberOutput, int]:
+    """Return the lines that follow a position, until they fill the free part of a page, and the bytes that stay free.
+
+    Only the first and the last line can be incomplete, which masking relies on: a part of a line fills the page.
+    """
+    read_bytes = max(1, page_bytes // _READS_PER_PAGE)
+    follower = LogTailReader(path, position, max_read_bytes=read_bytes, max_line_bytes=page_bytes)
+    lines: list[bytes] = []
+    has_unread_output = True
+    while has_unread_output and free_bytes > 0 and not follower.has_missed_lines:
+        added = follower.read_new_lines()
+        lines += added
+        has_unread_output = follower.has_unread_output
+        free_bytes -= max(measure_lines(added), read_bytes if has_unread_output else 0)
+    output = MemberOutput(
+        member=member,
+        path=str(path),
+        lines=tuple(lines),
+        position=follower.position,
+        gaps=(_encode_gap(OutputGap(member, GapCause.ROTATION), 0),) if follower.has_missed_lines else (),
+        times=(follower.last_write_at + clock_offset_s,) * len(lines),
+        has_unread_output=has_unread_output,
+    )
+    return output, free_bytes
+
+
+def _encode_gap(gap: OutputGap, clock_offset_s: int) -> tuple[str, float | None, str]:
+    return gap.cause.value, _shift_time(gap.until, clock_offset_s), gap.file_name
 
 
 def _build_line_query(request: OutputRequest, end: int, max_bytes: int, clock_offset_s: int) -> LogLineQuery:

@@ -70,6 +70,8 @@ class OutputRequest(WireMessage):
     """The time of the latest line to return, or None for no limit."""
     asked_at: float | None = None
     """The requester's wall clock time, to which the times in the reply are adjusted."""
+    is_paged: bool = False
+    """Whether the lines after a position come page by page. Otherwise, and from 0.2.0, only the newest page comes."""
     is_selection: bool = False
     """Whether the fields below apply. A host of 0.2.0 ignores them all, and sends its last lines."""
     pattern: str | None = None
@@ -103,8 +105,10 @@ class MemberOutput(WireMessage):
 
     The times are seconds since the epoch, by the requester's clock.
     """
-    gaps: tuple[tuple[str, float | None], ...] = ()
-    """The cause and the time of each `OutputGap` in a selection."""
+    gaps: tuple[tuple[str, float | None, str], ...] = ()
+    """The cause, the time and the file name of each `OutputGap`."""
+    has_unread_output: bool = False
+    """Whether more lines may follow the position already, in the reply to a paged request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,14 +12,12 @@ from math import inf
 from pathlib import Path
 
 from quaestor_actors.adapters.output.log_parts import LineBlock, LogLineQuery, RotatedAwayError, read_lines_newest_first
-from quaestor_actors.core.member.newest_lines import GapCause, OutputGap, OutputLines, measure_lines
+from quaestor_actors.core.member.newest_lines import GapCause, OutputGap, OutputLines, can_continue_from, measure_lines
 
 SEARCH_TIME_LIMIT_S = 10.0
 """The seconds for which one host searches."""
 KILL_DELAY_S = 3.0
 """The seconds after its deadline at which a search process that has not answered is killed."""
-MAX_CONCURRENT_SEARCHES = 16
-"""The number of searches that one actor runs at a time."""
 MAX_SEARCHED_LINE_BYTES = 1 << 18
 """The length in bytes above which a line is searched in parts."""
 
@@ -52,11 +50,14 @@ def search_log(search: MemberSearch, select: LineSelector | None = None) -> Iter
     missing, free_bytes, at = inf if search.count is None else search.count, search.max_bytes, None
     if missing == 0:
         return
+    newest_at = None
     try:
         for block in read_lines_newest_first(search.path, search.query):
             at = block.written_at or at
+            newest_at = newest_at or at
             if time.monotonic() > search.deadline:
-                yield OutputGap(search.member, GapCause.TIME, at)
+                until = at if can_continue_from(at, newest_read_at=newest_at) else None
+                yield OutputGap(search.member, GapCause.TIME, until)
                 return
             texts = _mask_block(block, search.secrets)
             if select is not None:

@@ -253,7 +253,12 @@ class LogTailReader:
     """
 
     def __init__(
-        self, path: Path, position: OutputPosition | None = None, *, max_read_bytes: int = MAX_READ_BYTES
+        self,
+        path: Path,
+        position: OutputPosition | None = None,
+        *,
+        max_read_bytes: int = MAX_READ_BYTES,
+        max_line_bytes: int | None = None,
     ) -> None:
         """Start reading after the log's current last whole line, or from a saved position.
 
@@ -261,10 +266,12 @@ class LogTailReader:
             path: the file.
             position: of another follower.
             max_read_bytes: how many bytes one call reads at most of a file; the next calls read the rest.
+            max_line_bytes: a longer line may be returned in parts. None: as `max_read_bytes`.
         """
         self._path = path
         self._rotated_path = build_rotated_path(path, 1)
         self._max_read_bytes = max_read_bytes
+        self._max_rest_bytes = min(max_line_bytes or max_read_bytes, _MAX_PARTIAL_LINE_BYTES)
         if position is None:
             rotated = self._rotated_path
             position = OutputPosition(
@@ -381,7 +388,7 @@ class LogTailReader:
     def _split_whole_lines(self, data: bytes) -> tuple[list[bytes], bytes]:
         """Split bytes into whole lines and the beginning of an unfinished line."""
         whole, end, rest = data.rpartition(b"\n")
-        if len(rest) > min(self._max_read_bytes, _MAX_PARTIAL_LINE_BYTES):
+        if len(rest) > self._max_rest_bytes:
             whole, end, rest = whole + end + rest, b"\n", b""
         return whole.split(b"\n") if end else [], rest
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,6 +19,7 @@ from quaestor_actors.adapters.output.log_search import (
 )
 from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition
 from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, compute_time_share_s
+from quaestor_actors.core.member.rotated_files import find_unread_file_names
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.output.search_process import SearchProcess
@@ -104,7 +107,33 @@ def collect_newest_output(
             secrets=wanted.secrets,
         )
         found.extend(search_log(search) if process is None else process.search_log(search))
+    if count != 0:
+        found.extend(find_unread_files(files, since=wanted.since))
     return positions
+
+
+def find_unread_files(files: Mapping[str, Path], *, since: float | None) -> list[OutputGap]:
+    """Return a gap for each member with a rotated file that is not read, and may have lines after `since`.
+
+    Args:
+        files: the logs by member.
+        since: the time of the earliest wanted line, or None for no limit.
+    """
+    unread: dict[str, set[str]] = {}
+    # Reading the logs reports an error.
+    with suppress(OSError):
+        for directory in {path.parent for path in files.values()}:
+            unread |= find_unread_file_names(os.listdir(directory))  # noqa: PTH208 - there may be thousands
+    gaps: list[OutputGap] = []
+    for member, path in files.items():
+        written: list[tuple[float, str]] = []
+        for name in unread.get(path.name, ()):
+            with suppress(OSError):
+                if (status := path.with_name(name).stat()).st_size and status.st_mtime >= (since or 0.0):
+                    written.append((status.st_mtime, name))
+        if written:
+            gaps.append(OutputGap(member, GapCause.UNREAD_FILE, *max(written)))
+    return gaps
 
 
 def _read_age(path: Path) -> float:

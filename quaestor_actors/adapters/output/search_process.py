@@ -8,28 +8,26 @@ import socket
 import subprocess
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Self
 
-from quaestor_actors.adapters.output.log_search import (
-    KILL_DELAY_S,
-    MAX_CONCURRENT_SEARCHES,
-    SEARCH_TIME_LIMIT_S,
-    MemberSearch,
-)
+from quaestor_actors.adapters.output.log_search import KILL_DELAY_S, SEARCH_TIME_LIMIT_S, MemberSearch
 from quaestor_actors.core.member.log_pattern import InvalidPatternError, LogPattern
-from quaestor_actors.core.member.newest_lines import GapCause, OutputGap, OutputLines
+from quaestor_actors.core.member.newest_lines import GapCause, OutputGap, OutputLines, can_continue_from
+from quaestor_actors.core.member.search_places import explain_search_refusal
 from quaestor_actors.errors import OperationError, QuaestorError
 from quaestor_actors.util import running_code
 
 _PROGRAM = "quaestor_actors.adapters.output.search_program"
 
-_free_places = threading.BoundedSemaphore(MAX_CONCURRENT_SEARCHES)
+_searches_by_token: Counter[str | None] = Counter()
+_places_lock = threading.Lock()
 
 
 class TooManySearchesError(OperationError):
-    """This process runs as many searches as it may."""
+    """This process runs as many searches as it may, in all or for one token."""
 
 
 class _LimitError(Exception):
@@ -45,14 +43,17 @@ class SearchProcess:
     One thread at a time may use it, and any thread may close it.
     """
 
-    def __init__(self, pattern: LogPattern) -> None:
-        """Take one of the places for searches, until `close`.
+    def __init__(self, pattern: LogPattern, *, token_name: str | None = None) -> None:
+        """Take one of the places for searches, until `close`. It counts towards the share of an API token, if given.
 
         Raises:
             TooManySearchesError: there is none.
         """
-        if not _free_places.acquire(blocking=False):
-            raise TooManySearchesError(f"{MAX_CONCURRENT_SEARCHES} searches are running; try again when one has ended")
+        with _places_lock:
+            if refusal := explain_search_refusal(_searches_by_token, token_name):
+                raise TooManySearchesError(refusal)
+            _searches_by_token[token_name] += 1
+        self._token_name = token_name
         self.pattern = pattern
         self._lock = threading.Lock()
         self._is_closed = False
@@ -69,7 +70,8 @@ class SearchProcess:
         with self._lock:
             if not self._is_closed:
                 self._is_closed = True
-                _free_places.release()
+                with _places_lock:
+                    _searches_by_token[self._token_name] -= 1
         self._kill_child()
 
     def check_pattern(self) -> None:
@@ -92,13 +94,15 @@ class SearchProcess:
         Raises:
             OperationError: a file cannot be read, or the child has failed.
         """
-        at = None
+        at, newest_at = None, None
         try:
             for found in self._ask(search, search.deadline + KILL_DELAY_S):
                 at = found.written_at if isinstance(found, OutputLines) else at
+                newest_at = newest_at or at
                 yield found
         except _LimitError as error:
-            yield OutputGap(search.member, error.cause, at)
+            is_stuck = error.cause is GapCause.TIME and not can_continue_from(at, newest_read_at=newest_at)
+            yield OutputGap(search.member, error.cause, None if is_stuck else at)
 
     def select_matching_lines(self, batches: Sequence[OutputLines]) -> tuple[list[OutputLines], list[OutputGap]]:
         """Return the matching ones among lines that were read already, and the gaps of those that were not searched.

@@ -58,7 +58,8 @@ _WRITE_BUFFER_BYTES = 65536
 @click.option(
     "-g",
     "--grep",
-    "pattern",
+    "patterns",
+    multiple=True,
     metavar="PATTERN",
     help="Show only the lines that match this regular expression. -n then counts matching lines. "
     "Without a match, the exit code is 1.",
@@ -95,7 +96,7 @@ def logs(  # noqa: PLR0913 - one for each option
     is_followed: bool,
     count: int | None,
     is_all: bool,
-    pattern: str | None,
+    patterns: tuple[str, ...],
     ignores_case: bool,
     is_fixed_string: bool,
     has_times: bool | None,
@@ -111,6 +112,9 @@ def logs(  # noqa: PLR0913 - one for each option
 
     Example: quaestor logs Worker --since 03:15 --grep 'timeout|refused'
     """
+    if len(patterns) > 1:
+        raise click.UsageError("--grep takes one pattern; 'A|B' finds the lines with either, without --fixed-strings")
+    pattern = patterns[0] if patterns else None
     if pattern is None and (ignores_case or is_fixed_string):
         raise click.UsageError(f"{'--ignore-case' if ignores_case else '--fixed-strings'} needs --grep PATTERN")
     process, line_filter = None, None
@@ -126,7 +130,7 @@ def logs(  # noqa: PLR0913 - one for each option
     found = output.read_newest_lines(has_times=writer.needs_line_timestamps, is_following=is_followed)
     writer.write(found)
     while is_followed:
-        if not output.members_with_unread_lines:
+        if not (output.members_with_unread_lines or output.has_unread_remote_lines):
             time.sleep(output.new_lines_poll_interval_s)
         for lines in output.read_new_lines():
             writer.write(select_matching_lines(process, [lines]))

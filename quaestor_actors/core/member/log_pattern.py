@@ -21,6 +21,8 @@ _POSIX_CLASS: Final = re.compile(
     r"(?<!\\)\[:(?:al(?:num|pha)|blank|cntrl|x?digit|graph|lower|print|punct|space|upper):\]"
 )
 _SPECIAL_CHARACTER: Final = re.compile(r"[.^$*+?{}\[\]\\()]")
+_ESCAPED_BYTE: Final = re.compile("[\udc80-\udcff]")
+"""The pattern of a byte of a command's argument that is not UTF-8, as Python passes it on."""
 _LEADING_WILDCARD: Final = re.compile(r"\A\.\*(?![+?])")
 """The pattern of a `.*` that changes no result, and makes the time grow with the square of a line's length."""
 
@@ -58,6 +60,8 @@ class LineMatcher:
         self._words = [word.lower() for word in words] if pattern.ignores_case else words
         """The texts of which every match is one, or nothing if the pattern is more than a list of texts."""
         self._is_ascii = text.isascii()
+        self._decoding_errors = "surrogateescape" if _ESCAPED_BYTE.search(text) else "replace"
+        """A byte that is not UTF-8 matches itself, or the replacement character as which it is shown."""
         if pattern.is_fixed_string:
             self._expression = re.compile(re.escape(text), flags)
             return
@@ -74,7 +78,7 @@ class LineMatcher:
 
     def select_matching_lines(self, lines: Sequence[bytes]) -> list[bytes]:
         """Return the matching lines, unchanged."""
-        text = b"\n".join(lines).decode(errors="replace")
+        text = b"\n".join(lines).decode(errors=self._decoding_errors)
         if "\x1b" in text:
             text = _INVISIBLE_TEXT.sub("", text)
         if not self._may_match(text):

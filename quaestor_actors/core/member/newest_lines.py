@@ -6,7 +6,7 @@ import heapq
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from math import inf
+from math import ceil, inf
 from typing import Final
 
 _BYTES_AROUND_LINE: Final = 64
@@ -34,6 +34,8 @@ class GapCause(StrEnum):
     COUNT = "count"
     """The member has given as many lines as were asked for."""
     SIZE = "size"
+    BURST = "burst"
+    """The lines of one second alone are too many, so a time range that ends with it gives the same lines again."""
     TIME = "time"
     PATTERN = "pattern"
     """The pattern has taken too much time or memory for a few lines."""
@@ -41,6 +43,8 @@ class GapCause(StrEnum):
     ROTATION = "rotation"
     OLD_HOST = "old_host"
     """The host cannot search, and has sent only its last lines."""
+    UNREAD_FILE = "unread_file"
+    """A rotated file is compressed, or its name does not continue the numbers of the newer ones."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +55,18 @@ class OutputGap:
     cause: GapCause
     until: float | None = None
     """The time of the newest line that may be missing, in seconds since the epoch, or None if unknown."""
+    file_name: str = ""
+    """The newest file that was not read, if that is the cause."""
+
+
+def round_up_to_range_end(at: float) -> int:
+    """Return the end of a time range that a remark names for lines of this time."""
+    return ceil(at)
+
+
+def can_continue_from(until: float | None, *, newest_read_at: float | None) -> bool:
+    """Return whether a time range that ends at a gap leaves out lines that were read, and so reaches further back."""
+    return until is not None and newest_read_at is not None and newest_read_at > round_up_to_range_end(until)
 
 
 def measure_lines(texts: Sequence[bytes]) -> int:
@@ -124,8 +140,17 @@ class NewestLines:
     def list_gaps(self) -> list[OutputGap]:
         """Return the gaps that may hold lines which would have been kept."""
         earliest = self.earliest_wanted_time or 0.0
-        gaps = [gap for gap in self._gaps.values() if gap.until is None or gap.until >= earliest]
-        return gaps if self._size_gap is None else [*gaps, self._size_gap]
+        gaps = [
+            gap
+            for gap in self._gaps.values()
+            if (gap.until is None or gap.until >= earliest)
+            and not (gap.cause is GapCause.UNREAD_FILE and (gap.member, GapCause.COUNT) in self._gaps)
+        ]
+        if (size_gap := self._size_gap) is None:
+            return gaps
+        newest = max((at for (at, _, _), _ in self._heap), default=None)
+        is_burst = size_gap.until is not None and not can_continue_from(size_gap.until, newest_read_at=newest)
+        return [*gaps, replace(size_gap, cause=GapCause.BURST) if is_burst else size_gap]
 
     def _drop_oldest_lines(self) -> None:
         place, lines = heapq.heappop(self._heap)

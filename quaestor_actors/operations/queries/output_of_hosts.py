@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.output.log_parts import MAX_LINE_BYTES, LogLineQuery, read_lines_in_order
 from quaestor_actors.adapters.output.member_output import MAX_READ_BYTES, LogTailReader, OutputPosition, find_log_paths
-from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output
+from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output, find_unread_files
 from quaestor_actors.core.hosts.near_names import format_name_list, suggest_names
 from quaestor_actors.core.hosts.selector import append_host_to_member_name, select_members, split_selector
 from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, OutputLines
@@ -137,6 +137,8 @@ class AllHostsOutputReader:
         }
         """The position after the last returned line of each member on other hosts, by host."""
         self._tail_readers_by_member: dict[str, LogTailReader] = {}
+        self.has_unread_remote_lines = False
+        """Whether the last replies of the other hosts left lines unread, so that the next request should not wait."""
         self.has_other_hosts = records.has_other_hosts
         self.new_lines_poll_interval_s = (
             MULTI_HOST_FOLLOW_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
@@ -183,6 +185,7 @@ class AllHostsOutputReader:
                 min(_MAX_READ_BUFFER_BYTES_PER_LOG, _READ_BUFFER_BYTES_FOR_ALL_LOGS // max(1, len(self.local_files))),
             ),
         )
+        self._report_gaps_in_first_lines()
         found: list[Iterable[OutputLines]] = []
         for host in self._remote_log_fetcher.host_names:
             for member, path in (
@@ -205,6 +208,20 @@ class AllHostsOutputReader:
         _increase_open_file_limit(len(self.local_files))
         return merge_by_time(found)
 
+    def _report_gaps_in_first_lines(self) -> None:
+        gaps: list[OutputGap] = []
+        if self._max_lines_per_member is None and self._resume_positions is None:
+            gaps += find_unread_files(self.local_files, since=self._time_range.since)
+        for outputs in self._remote_outputs.values():
+            for member, output in outputs.items():
+                if member in (self._resume_positions or ()):
+                    gaps += _list_gaps_after_position(member, output)
+                    continue
+                gaps += _decode_gaps(member, output)
+                if output.is_cut:
+                    emit_remark(f"{member}: there is more before this, on its host")
+        _report_gaps(gaps)
+
     def _build_selection(self, line_filter: OutputFilter) -> OutputSelection:
         return OutputSelection(
             count=self._max_lines_per_member,
@@ -226,7 +243,7 @@ class AllHostsOutputReader:
             (selected if host in self._hosts_that_have_selected else unselected).update(outputs)
         for member, output in selected.items():
             found.extend(reversed(extract_remote_lines(member, output, self._time_range)))
-            found.extend(OutputGap(member, GapCause(cause), until) for cause, until in output.gaps)
+            found.extend(_decode_gaps(member, output))
         found.extend(_select_for_old_hosts(unselected, self._time_range, wanted, line_filter.process))
         positions = collect_newest_output(self.local_files, wanted, line_filter.process, found)
         self._tail_readers_by_member = {
@@ -234,8 +251,7 @@ class AllHostsOutputReader:
             for member, path in self.local_files.items()
         }
         is_count_told = line_filter.is_count_implicit and wanted.count is not None
-        for remark in describe_gaps(gap for gap in found.list_gaps() if is_count_told or gap.cause != GapCause.COUNT):
-            emit_remark(remark)
+        _report_gaps(gap for gap in found.list_gaps() if is_count_told or gap.cause != GapCause.COUNT)
         return found.list_lines()
 
     def read_new_lines(self) -> Iterator[OutputLines]:
@@ -255,21 +271,24 @@ class AllHostsOutputReader:
 
     def fetch_new_remote_lines(self) -> Iterator[OutputLines]:
         """Ask the other hosts, and yield the new lines of their members."""
+        replies: Mapping[str, OutputReply] = {}
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            yield from self.extract_lines_from_replies(
-                fetch_output_after(self._remote_log_fetcher, self.remote_log_read_positions)
-            )
+            replies = fetch_output_after(self._remote_log_fetcher, self.remote_log_read_positions)
+        yield from self.extract_lines_from_replies(replies)
 
     def extract_lines_from_replies(self, replies: Mapping[str, OutputReply]) -> Iterator[OutputLines]:
         """Yield the log lines of the selected members from other hosts' replies, and remember how far each log is read.
 
         Lines of other members are skipped, because one request may serve several readers.
         """
+        self.has_unread_remote_lines = False
         for host, reply in replies.items():
             for member, output in _index_outputs_by_member(host, reply).items():
                 if output.member in self.remote_log_read_positions.get(host, ()):
+                    _report_gaps(_list_gaps_after_position(member, output))
                     yield from extract_remote_lines(member, output, UNLIMITED_PERIOD)
+                    self.has_unread_remote_lines |= output.has_unread_output
                     self.remote_log_read_positions[host][output.member] = output.position
 
     @property
@@ -311,16 +330,29 @@ def select_matching_lines(process: SearchProcess | None, found: Iterable[OutputL
     if process is None:
         return found
     matching, gaps = process.select_matching_lines(list(found))
+    _report_gaps(gaps)
+    return matching
+
+
+def _report_gaps(gaps: Iterable[OutputGap]) -> None:
     for remark in describe_gaps(gaps):
         emit_remark(remark)
-    return matching
+
+
+def _decode_gaps(member: str, output: MemberOutput) -> list[OutputGap]:
+    return [OutputGap(member, GapCause(cause), until, file_name) for cause, until, file_name in output.gaps]
+
+
+def _list_gaps_after_position(member: str, output: MemberOutput) -> list[OutputGap]:
+    """Return the gaps in the reply to a follower. Only a host of 0.2.0 or earlier cuts it."""
+    return [OutputGap(member, GapCause.OLD_HOST)] if output.is_cut else _decode_gaps(member, output)
 
 
 def _select_for_old_hosts(
     outputs: Mapping[str, MemberOutput], period: Period, wanted: OutputSelection, process: SearchProcess | None
 ) -> Iterator[OutputLines | OutputGap]:
     """Yield, newest first, the wanted ones among the last lines that hosts of 0.2.0 send unsearched and unmasked."""
-    sent = {name: extract_remote_lines(name, replace(each, is_cut=False), period) for name, each in outputs.items()}
+    sent = {name: extract_remote_lines(name, each, period) for name, each in outputs.items()}
     batches = [lines for each in sent.values() for lines in each]
     if process is not None and batches:
         from quaestor_actors.core.secrets.log_masking import mask_lines
@@ -358,8 +390,6 @@ def extract_remote_lines(member: str, output: MemberOutput, period: Period) -> l
 
     A host of an earlier version does not send their times.
     """
-    if output.is_cut:
-        emit_remark(f"{member}: there is more before this, on its host")
     if not output.times:
         if period and output.lines:
             emit_remark(f"left out: {member}: its host is of an earlier version, and sends no times")

@@ -93,6 +93,7 @@ class RemoteEventAndOutputReader(RemoteLogFetcher):
                 selectors=names,
                 count=count,
                 positions=tuple(known.get(host, {}).items()),
+                is_paged=True,
                 since=period.since,
                 until=period.until,
                 asked_at=time.time(),

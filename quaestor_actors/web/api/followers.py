@@ -38,6 +38,8 @@ A client that needs older batches reads them from the files.
 """
 MIN_FILE_READ_INTERVAL_S = 0.05
 """The minimum seconds between two reads of event files that change constantly."""
+_NEXT_PAGE_DELAY_S = 0.02
+"""The seconds for which a request for the next page of another host's output waits for those of other clients."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -178,25 +180,31 @@ class RemoteOutputPoller:
     def __init__(self, directory: Path) -> None:
         """Create the poller for the cluster with the given runtime directory."""
         self._runtime_directory = directory
-        self._requests_awaiting_next_poll: list[
-            tuple[LogPositionsByHostAndMember, asyncio.Future[Mapping[str, OutputReply]]]
-        ] = []
-        self._poll_task: asyncio.Task[None] | None = None
+        self._waiting_requests_by_delay: dict[
+            float, list[tuple[LogPositionsByHostAndMember, asyncio.Future[Mapping[str, OutputReply]]]]
+        ] = {}
+        self._poll_tasks: set[asyncio.Task[None]] = set()
 
-    async def fetch_output_after(self, positions: LogPositionsByHostAndMember) -> Mapping[str, OutputReply]:
+    async def fetch_output_after(
+        self, positions: LogPositionsByHostAndMember, *, is_behind: bool = False
+    ) -> Mapping[str, OutputReply]:
         """Wait for the next poll of the other hosts, and return what their members wrote after the given log positions.
 
         One poll serves several clients, so the result may also contain the output of members that other clients follow.
+        Clients whose last reply left lines unread (`is_behind`) share a poll that comes sooner.
         """
         answer: asyncio.Future[Mapping[str, OutputReply]] = asyncio.get_running_loop().create_future()
-        self._requests_awaiting_next_poll.append((positions, answer))
-        if self._poll_task is None:
-            self._poll_task = asyncio.create_task(self._poll_after_delay())
+        delay_s = _NEXT_PAGE_DELAY_S if is_behind else MULTI_HOST_FOLLOW_POLL_INTERVAL_S
+        if delay_s not in self._waiting_requests_by_delay:
+            task = asyncio.create_task(self._poll_after_delay(delay_s))
+            self._poll_tasks.add(task)
+            task.add_done_callback(self._poll_tasks.discard)
+        self._waiting_requests_by_delay.setdefault(delay_s, []).append((positions, answer))
         return await answer
 
-    async def _poll_after_delay(self) -> None:
-        await asyncio.sleep(MULTI_HOST_FOLLOW_POLL_INTERVAL_S)
-        waiting, self._requests_awaiting_next_poll, self._poll_task = self._requests_awaiting_next_poll, [], None
+    async def _poll_after_delay(self, delay_s: float) -> None:
+        await asyncio.sleep(delay_s)
+        waiting = self._waiting_requests_by_delay.pop(delay_s)
         while waiting:
             # Clients that follow the same member have the same position, but for the first moments.
             merged: dict[str, dict[str, OutputPosition]] = {}

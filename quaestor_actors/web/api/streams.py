@@ -213,7 +213,7 @@ def handle_logs(api_request: ApiRequest) -> StreamResult:
         count = choose_default_line_count(selectors, period, is_search=pattern is not None)
     known = _parse_resume_point(api_request, _decode_output_positions) if api_request.values["follow"] else None
     stream = partial(_stream_output, api_request, selectors, period, count, known)
-    return StreamResult(stream(None) if pattern is None else _stream_search(pattern, stream))
+    return StreamResult(stream(None) if pattern is None else _stream_search(pattern, api_request.token.name, stream))
 
 
 def _parse_pattern(api_request: ApiRequest) -> LogPattern | None:
@@ -224,11 +224,11 @@ def _parse_pattern(api_request: ApiRequest) -> LogPattern | None:
 
 
 async def _stream_search(
-    pattern: LogPattern, stream: Callable[[SearchProcess], AsyncGenerator[StreamChunk, None]]
+    pattern: LogPattern, token_name: str, stream: Callable[[SearchProcess], AsyncGenerator[StreamChunk, None]]
 ) -> AsyncGenerator[StreamChunk, None]:
     """Yield the chunks of a stream that has a search process for as long as it lasts."""
     try:
-        with SearchProcess(pattern) as process:
+        with SearchProcess(pattern, token_name=token_name) as process:
             await run_in_threadpool(process.check_pattern)
             async with aclosing(stream(process)) as chunks:
                 async for chunk in chunks:
@@ -326,7 +326,11 @@ async def _stream_new_output(
     try:
         while True:
             if output.has_other_hosts and answer is None:
-                answer = asyncio.create_task(others.fetch_output_after(output.remote_log_read_positions))
+                answer = asyncio.create_task(
+                    others.fetch_output_after(
+                        output.remote_log_read_positions, is_behind=output.has_unread_remote_lines
+                    )
+                )
                 answer.add_done_callback(lambda _: files.wake_reader())
             again = [*output.members_with_unread_lines, *output.members_with_rotating_logs]
             timeout_s = (
@@ -342,7 +346,8 @@ async def _stream_new_output(
             # Masking many lines would hold up all other clients.
             lines = await run_in_threadpool(encode, found) if found else ""
             yield _encode_remarks_as_json_lines(remarks) + lines if found or remarks else None
-            await asyncio.sleep(0.0 if output.members_with_unread_lines else MIN_FILE_READ_INTERVAL_S)
+            is_behind = output.members_with_unread_lines or (answer is None and output.has_unread_remote_lines)
+            await asyncio.sleep(0.0 if is_behind else MIN_FILE_READ_INTERVAL_S)
     finally:
         if answer is not None:
             answer.cancel()

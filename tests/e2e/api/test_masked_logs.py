@@ -150,6 +150,10 @@ def test__other_host__masks_its_own_secrets(tmp_path: Path) -> None:
         assert texts(api, "grep=monkey|horse") == []
         assert texts(api, "grep=again") == ["again ***"]
         assert texts(api, "limit=1") == ["not its own: ***"]
+        burst = [f"{'x' if number % 100 else 'hit'} {number} {'z' * 90}" for number in range(10_000)]
+        with EventStream(api, "/v1/logs", lines=0, grep="^hit").connected() as documents:
+            append(hosts[1].directory / "log" / hosts[1].name / "Sleeper-1.log", "\n".join(burst) + "\n")
+            assert [next(documents)["text"] for _ in range(100)] == burst[::100]
     finally:
         for host in hosts:
             host.clean_up()

@@ -10,6 +10,7 @@ import pytest
 
 from quaestor_actors.actors.hosts.record_replies import MAX_REPLY_PAGE_BYTES, answer_events_or_output_request
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
+from quaestor_actors.adapters.output.rotation import rotate
 from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.core.event import Event, EventKind
 
@@ -108,3 +109,55 @@ def test__output__only_of_members(tmp_path: Path, text: str) -> None:
         (tmp_path / name).write_text("what is in it\n")
     reply = outputs(directory, text)
     assert (reply.outputs, reply.unknown) == ((), (text,))
+
+
+def start_following(directory: Path, members: int) -> OutputReply:
+    for number in range(1, members + 1):
+        (directory / f"W-{number}.log").touch()
+    return outputs(directory, "W")
+
+
+def next_page(directory: Path, before: OutputReply, *, is_paged: bool = True) -> OutputReply:
+    positions = tuple((each.member, each.position) for each in before.outputs)
+    return outputs(directory, "W", positions=positions, is_paged=is_paged, page_bytes=4000)
+
+
+def test__follower__gets_whole_lines_of_bursts_page_by_page_and_through_a_rotation(tmp_path: Path) -> None:
+    reply = start_following(tmp_path, 20)
+    burst = [b"%d " % number + b"x" * (3000 if number == 7 else 90) for number in range(200)]
+    for number in (1, 20):
+        (tmp_path / f"W-{number}.log").write_bytes(b"\n".join(burst) + b"\n")
+    found: dict[str, list[bytes]] = {}
+    for page in range(100):
+        reply = next_page(tmp_path, reply)
+        assert sum(len(line) for each in reply.outputs for line in each.lines) < 8000
+        for each in reply.outputs:
+            found.setdefault(each.member, []).extend(each.lines)
+        if page == 2:
+            rotate(tmp_path / "W-1.log", max_bytes=1, files=2)
+        if not any(each.has_unread_output for each in reply.outputs):
+            break
+    assert {member: lines for member, lines in found.items() if lines} == {"W/1": burst, "W/20": burst}
+    assert page < 40
+
+
+def test__follower__whose_lines_were_rotated_away__gets_a_gap(tmp_path: Path) -> None:
+    (tmp_path / "W-1.log.1").touch()
+    with (tmp_path / "W-1.log.1").open():  # No other file gets its inode.
+        reply = start_following(tmp_path, 1)
+        for _ in range(3):
+            (tmp_path / "W-1.log").write_text("line\n")
+            rotate(tmp_path / "W-1.log", max_bytes=1, files=2)
+        assert only(next_page(tmp_path, reply)).gaps == (("rotation", None, ""),)
+
+
+def test__follower__that_does_not_page__gets_the_newest_lines(tmp_path: Path) -> None:
+    reply = start_following(tmp_path, 1)
+    (tmp_path / "W-1.log").write_text("line\n" * 2000 + "last\n")
+    found = only(next_page(tmp_path, reply, is_paged=False))
+    assert (found.lines[-1], found.is_cut, found.has_unread_output) == (b"last", True, False)
+
+
+def test__output__names_a_rotated_file_that_is_not_read(tmp_path: Path) -> None:
+    (tmp_path / "W-1.log.1.gz").write_text("x")
+    assert [name for _, _, name in only(start_following(tmp_path, 1)).gaps] == ["W-1.log.1.gz"]

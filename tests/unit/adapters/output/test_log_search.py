@@ -10,12 +10,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quaestor_actors.adapters.output.log_parts import LogLineQuery, RotatedAwayError, read_lines_newest_first
-from quaestor_actors.adapters.output.log_search import MAX_CONCURRENT_SEARCHES, MAX_SEARCHED_LINE_BYTES
+from quaestor_actors.adapters.output.log_search import MAX_SEARCHED_LINE_BYTES
 from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output
 from quaestor_actors.adapters.output.rotation import rotate
 from quaestor_actors.adapters.output.search_process import SearchProcess, TooManySearchesError
 from quaestor_actors.core.member.log_pattern import LogPattern
 from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputLines
+from quaestor_actors.core.member.search_places import MAX_CONCURRENT_SEARCHES
 from quaestor_actors.errors import OperationError
 
 
@@ -104,3 +105,14 @@ def test__too_many_searches__are_refused_until_one_ends() -> None:
             SearchProcess(pattern)
         running[0].close()
         searches.enter_context(SearchProcess(pattern))
+
+
+def test__token__leaves_places_to_other_tokens() -> None:
+    pattern = LogPattern(text="a")
+    with ExitStack() as searches:
+        for token, share in (("greedy", 8), ("second", 4), ("third", 2)):
+            running = [searches.enter_context(SearchProcess(pattern, token_name=token)) for _ in range(share)]
+            with pytest.raises(TooManySearchesError, match=f"this token runs {share} of"):
+                SearchProcess(pattern, token_name=token)
+            running[0].close()
+            searches.enter_context(SearchProcess(pattern, token_name=token))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -38,8 +39,23 @@ def test__fixed_string__as_json() -> None:
 
 @pytest.mark.parametrize(
     ("words", "code", "message"),
-    [("--grep absent", 1, ""), ("--grep (", 2, "'(' is no regular expression"), ("-i", 2, "needs --grep")],
+    [
+        ("--grep absent", 1, ""),
+        ("--grep (", 2, "'(' is no regular expression"),
+        ("-i", 2, "needs --grep"),
+        ("-g fine -g error", 2, "takes one pattern"),
+    ],
 )
 def test__no_line__has_its_exit_code(words: str, code: int, message: str) -> None:
     answer = quaestor("logs", *words.split())
     assert (answer.code, answer.out, message in answer.err) == (code, "", True)
+
+
+@pytest.mark.parametrize("name", ["Web-1.log.3", "Web-1.log.2.gz", "Web-1.log-20261222"])
+def test__rotated_file_that_is_not_read__is_named_if_it_may_have_wanted_lines(tmp_path: Path, name: str) -> None:
+    (file := tmp_path / "shop" / name).write_text("error\n")
+    os.utime(file, (1e9, 1e9))
+    for words in ("-g absent", "--all"):
+        assert f"of Web/1 were not read, the newest being {name}:" in quaestor("logs", *words.split()).err
+    for words in ("Web -g error -n 1", "-g error --since 1h", "Mail --all", "Web"):
+        assert quaestor("logs", *words.split()).err == ""

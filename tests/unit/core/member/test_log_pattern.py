@@ -18,6 +18,8 @@ from quaestor_actors.core.member.log_pattern import InvalidPatternError, LineMat
         (LogPattern(text="^see docs$"), b"see \x1b]8;;http://x\x1b\\docs\x1b]8;;\x07"),
         (LogPattern(text="done$"), b"done\r"),
         (LogPattern(text="after"), b"\xff\x00\xc3 after"),
+        (LogPattern(text="caf\udce9"), b"caf\xe9"),
+        (LogPattern(text="th\ufffd"), b"th\xe9"),
         (LogPattern(text=".*error.*"), b"an error"),
         (LogPattern(text=".*?error"), b"an error"),
         (LogPattern(text="^$"), b""),

@@ -35,7 +35,11 @@ def test__kept_lines__are_the_longest_end_of_all_lines_that_fits(logs, limit: in
     while measure_lines([text for _, _, text in fitting]) > max_bytes:
         del fitting[0]
     assert [(each.written_at, each.member, text) for each in found.list_lines() for text in each.texts] == fitting
-    assert [gap.cause for gap in found.list_gaps()] == ([] if fitting == wanted else [GapCause.SIZE])
+    causes = []
+    if fitting != wanted:
+        newest_missing_at = wanted[-len(fitting) - 1][0]
+        causes = [GapCause.SIZE if any(at > newest_missing_at for at, _, _ in fitting) else GapCause.BURST]
+    assert [gap.cause for gap in found.list_gaps()] == causes
 
 
 def test__time_share__is_equal_behind_the_schedule_and_more_ahead_of_it() -> None:
