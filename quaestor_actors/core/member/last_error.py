@@ -2,7 +2,8 @@
 
 Programs write the error near the end, but often with a stack trace above or below it, or followed by a hint or a
 shutdown message. If an ordinary log line follows an error, the program has continued, so that error is not why it has
-ended. All functions are pure.
+ended. A line that names the cause counts before a closing summary below it, and before a heading above it. All
+functions are pure.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ _MAX_HINT_LINES_AFTER_ERROR_LINE = 3
 
 They are the rest of its message, or hints.
 """
+_MAX_LINES_AFTER_START_ERROR = 12
+"""The same for a program that says that its start has failed. Its other processes write until they are stopped."""
 _MAX_ERROR_AGE_S = 10
 """The maximum seconds between an error line and the last line for it to count as the exit's cause."""
 
@@ -55,6 +58,8 @@ _GLOG_PREFIX_PATTERN = re.compile(
     r"(?P<level>[IWEF])(?P<day>\d{4}) (?P<h>\d\d):(?P<m>\d\d):(?P<s>\d\d)\.\d+\s+\d+ [\w./-]+:\d+\] "
 )
 """Matches the line prefix of Google's libraries, including gRPC."""
+_REDIS_PREFIX_PATTERN = re.compile(r"\d+:[CMSX] \d\d? \w{3} \d{4} (?=\d\d:\d\d:\d\d\.\d+ [.*#-] )")
+"""Matches the pid, the role and the day with which Redis begins a line. A time and a sign for the level follow."""
 _ERROR_LEVELS = "ERROR|ERR|CRITICAL|CRIT|FATAL|SEVERE|ALERT|EMERG|EMERGENCY|PANIC"
 _INFORMATIONAL_LEVELS = "TRACE|DEBUG|INFO|NOTICE|LOG"
 _LOG_LEVEL_PATTERN = re.compile(
@@ -109,12 +114,25 @@ _ERROR_WORDS_PATTERN = re.compile(
 )
 _EXCEPTION_NAME_PATTERN = re.compile(r"\w(?:Error|Exception|Failure|Fault)\b")
 _WARNING_PREFIX_PATTERN = re.compile(r"\w*Warning: |.*: \w*Warning: ", re.IGNORECASE)
+_FAILED_START_PATTERN = re.compile(
+    r"\b(?:failed to boot|startup failed|could not create the Java Virtual Machine)\b", re.IGNORECASE
+)
 _SHUTDOWN_WORDS_PATTERN = re.compile(
-    r"\b(?:shut(?:ting)? ?down|exit(?:ing|ed|s)|stopp(?:ing|ed)|terminat(?:ing|ed)|finished server|failed to boot|"
-    r"startup failed|giving up|quitting|clean(?:ing|ed) up)\b",
+    r"\b(?:shut(?:ting)? ?down|exit(?:ing|ed|s)|will exit|stopp(?:ing|ed)|terminat(?:ing|ed)|finished server|"
+    rf"giving up|quitting|clean(?:ing|ed) up)\b|{_FAILED_START_PATTERN.pattern}",
     re.IGNORECASE,
 )
 """Matches shutdown messages, which a program writes after the error that made it end."""
+_SYSTEM_ERROR_PATTERN = re.compile(
+    r"\[Errno \d|\(\d+: \w|\b(?:in use|denied|refused|no such|not permitted|no space left|cannot assign|"
+    r"cannot allocate|too many open files|read-only file system|unreachable|timed out)\b",
+    re.IGNORECASE,
+)
+"""Matches the words in which the system says why a call has failed."""
+_SUBJECT_PATTERN = re.compile(r"(?<![\w#./])(?:\d{2,5}(?![\w#]|\.\d)|\w++\(\)|(?:/[\w.-]*\w)++)")
+"""Matches what an error is about: a port, a system call or a path."""
+_HEADING_PATTERN = re.compile(r"\*{3} .* \*{3}$|(?:an? )?error occurred (?:during|while) [^:]*$", re.IGNORECASE)
+"""Matches a line that only announces the error below it."""
 
 
 def find_error_line(lines: Sequence[str]) -> str:
@@ -128,7 +146,7 @@ def find_error_line(lines: Sequence[str]) -> str:
         for line in lines
     ]
     last: _ParsedLine | None = None
-    shutdown_line, others = "", 0
+    shutdown_line, others, has_start_failed = "", 0, False
     for number in reversed(range(len(lines))):
         if _CPP_EXCEPTION_MESSAGE_PATTERN.match(lines[number]):
             return _CPP_EXCEPTION_MESSAGE_PATTERN.sub("", lines[number]).strip()
@@ -140,11 +158,57 @@ def find_error_line(lines: Sequence[str]) -> str:
         last = line if line.second_of_day is not None and last is None else last
         if _SHUTDOWN_WORDS_PATTERN.search(line.text):
             shutdown_line = shutdown_line or (line.text if line.severity_kind is _LineKind.ERROR else "")
-        elif line.severity_kind is _LineKind.ERROR or _follows_python_traceback(lines, number):
+            has_start_failed = has_start_failed or _FAILED_START_PATTERN.search(line.text) is not None
+        elif _follows_python_traceback(lines, number):
             return _extract_full_error_message(line.text, lines, number)
-        elif line.severity_kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_HINT_LINES_AFTER_ERROR_LINE:
+        elif line.severity_kind is _LineKind.ERROR:
+            return (
+                _find_cause_below_heading(lines, number)
+                or _find_cause_above_summary(line, lines, number)
+                or _extract_full_error_message(line.text, lines, number)
+            )
+        elif _has_program_continued(line, others := others + 1, has_start_failed=has_start_failed):
             break
     return shutdown_line
+
+
+def _has_program_continued(line: _ParsedLine, count: int, *, has_start_failed: bool) -> bool:
+    """Return whether a line without an error, the `count`th from the end, shows that no error above it was fatal."""
+    if has_start_failed:
+        # The program has never worked, so an ordinary line does not show that it has got over an error.
+        return count > _MAX_LINES_AFTER_START_ERROR
+    return line.severity_kind is _LineKind.ORDINARY or count > _MAX_HINT_LINES_AFTER_ERROR_LINE
+
+
+def _find_cause_below_heading(lines: Sequence[str], number: int) -> str:
+    """Return the message below a heading, or "" if that line is no heading or has no message.
+
+    The last line of the message comes first, because the lines before it say where the error is.
+    """
+    if not _HEADING_PATTERN.match(lines[number]):
+        return ""
+    below = [
+        line.strip()
+        for line in lines[number + 1 :]
+        if not _STACK_TRACE_LINE_PATTERN.match(line) and not _SHUTDOWN_WORDS_PATTERN.search(line)
+    ]
+    return f"{below[-1]} ({', '.join((lines[number].strip('* '), *below[:-1]))})" if below else ""
+
+
+def _find_cause_above_summary(summary: _ParsedLine, lines: Sequence[str], number: int) -> str:
+    """Return the line just above an error that says why the same thing has failed, or "" if there is none.
+
+    An error about anything else does not count: the program may have got over it.
+    """
+    if _SYSTEM_ERROR_PATTERN.search(summary.text):
+        return ""
+    subjects = set(_SUBJECT_PATTERN.findall(summary.text))
+    for line in map(_parse_line, reversed(lines[max(0, number - _MAX_HINT_LINES_AFTER_ERROR_LINE) : number])):
+        if line.severity_kind is _LineKind.ORDINARY or _is_much_older_than(line, summary):
+            break
+        if _SYSTEM_ERROR_PATTERN.search(line.text) and not subjects.isdisjoint(_SUBJECT_PATTERN.findall(line.text)):
+            return line.text.strip()
+    return ""
 
 
 def _parse_line(line: str) -> _ParsedLine:
@@ -158,8 +222,11 @@ def _parse_line(line: str) -> _ParsedLine:
             severity_kind=kind, text=line[found.end() :], day=found["day"], second_of_day=_parse_second_of_day(found)
         )
     day, second = "", None
+    if redis := _REDIS_PREFIX_PATTERN.match(line):
+        line = line[redis.end() :]
     if found := _TIMESTAMP_PATTERN.match(line):
         day, second, line = found["day"] or "", _parse_second_of_day(found), line[found.end() :]
+        line = line.lstrip(".*# ") if redis else line
     if found := _LOG_LEVEL_PATTERN.match(line):
         text = line[found.end() :]
         return _ParsedLine(

@@ -26,11 +26,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="an error counts although the program went on after it",
         file="core/member/last_error.py",
-        old=(
-            "elif line.severity_kind is _LineKind.ORDINARY or (others := others + 1) > _MAX_HINT_LINES_"
-            "AFTER_ERROR_LINE:"
-        ),
-        new="elif (others := others + 1) > _MAX_HINT_LINES_AFTER_ERROR_LINE:",
+        old="return line.severity_kind is _LineKind.ORDINARY or count > _MAX_HINT_LINES_AFTER_ERROR_LINE",
+        new="return count > _MAX_HINT_LINES_AFTER_ERROR_LINE",
         tests=("tests/unit/core/member/test_last_error.py",),
     ),
     Fault(

@@ -231,6 +231,97 @@ LOGS = {
         "7#7: bind() to 0.0.0.0:80 failed (98: Address already in use)",
     ),
 }
+SUMMARIES_AND_HEADINGS = {
+    "gunicorn, whose master logs on after the error": (
+        """
+[2026-05-04 10:20:45 +0000] [4] [INFO] Booting worker with pid: 4
+[2026-05-04 10:20:45 +0000] [4] [ERROR] Exception in worker process
+Traceback (most recent call last):
+  File "<frozen importlib._bootstrap>", line 1140, in _find_and_load_unlocked
+ModuleNotFoundError: No module named 'nope'
+No module named 'nope'
+[2026-05-04 10:20:45 +0000] [4] [INFO] Worker exiting (pid: 4)
+[2026-05-04 10:20:45 +0000] [0] [ERROR] Worker (pid:4) exited with code 3.
+[2026-05-04 10:20:45 +0000] [0] [INFO] Control socket listening at /run/gunicorn.ctl
+[2026-05-04 10:20:45 +0000] [0] [ERROR] Shutting down: Master
+[2026-05-04 10:20:45 +0000] [0] [ERROR] Reason: Worker failed to boot.
+""",
+        "No module named 'nope'",
+    ),
+    "gunicorn, a taken port": (
+        """
+[2026-05-04 10:20:49 +0000] [1] [ERROR] Connection in use: ('127.0.0.1', 32401)
+[2026-05-04 10:20:49 +0000] [1] [ERROR] connection to ('127.0.0.1', 32401) failed: [Errno 98] \
+Address already in use
+[2026-05-04 10:20:50 +0000] [1] [ERROR] Can't connect to ('127.0.0.1', 32401)
+""",
+        "connection to ('127.0.0.1', 32401) failed: [Errno 98] Address already in use",
+    ),
+    "nginx, a taken port": (
+        """
+2026/12/29 10:20:45 [emerg] 13132#13132: bind() to 127.0.0.1:32401 failed (98: Address already in use)
+2026/12/29 10:20:45 [emerg] 13132#13132: still could not bind()
+""",
+        "13132#13132: bind() to 127.0.0.1:32401 failed (98: Address already in use)",
+    ),
+    "Redis, a taken port": (
+        """
+7:M 4 May 2026 10:20:48.390 * monotonic clock: POSIX clock_gettime
+7:M 4 May 2026 10:20:48.390 # Warning: Could not create server TCP listening socket *:32401: bind: \
+Address already in use
+7:M 4 May 2026 10:20:48.390 # Failed listening on port 32401 (TCP), aborting.
+""",
+        "Warning: Could not create server TCP listening socket *:32401: bind: Address already in use",
+    ),
+    "Redis, a bad directive": (
+        """
+*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***
+Reading the configuration file, at line 4
+>>> 'nosuch "1"'
+Bad directive or wrong number of arguments
+""",
+        (
+            "Bad directive or wrong number of arguments (FATAL CONFIG FILE ERROR (Redis 7.0.15), "
+            "Reading the configuration file, at line 4, >>> 'nosuch \"1\"')"
+        ),
+    ),
+    "Java, a small heap": (
+        """
+Error occurred during initialization of VM
+Too small maximum heap
+""",
+        "Too small maximum heap (Error occurred during initialization of VM)",
+    ),
+    "Java, a wrong option": (
+        """
+Unrecognized option: -Xfoo
+Error: Could not create the Java Virtual Machine.
+Error: A fatal exception has occurred. Program will exit.
+""",
+        "Unrecognized option: -Xfoo",
+    ),
+    "an earlier error about something else": (
+        """
+ERROR cache at 10.0.0.7:6379: Connection refused
+FATAL cannot load schema 12 from 10.0.0.7:5432
+""",
+        "cannot load schema 12 from 10.0.0.7:5432",
+    ),
+    "an error that it got over, and a summary": (
+        """
+ERROR port 5432: Connection refused
+INFO connected
+ERROR cannot log in at port 5432
+""",
+        "cannot log in at port 5432",
+    ),
+    "a heading alone": (
+        """
+Error occurred during initialization of VM
+""",
+        "Error occurred during initialization of VM",
+    ),
+}
 SILENT = {
     "nothing": "",
     "ordinary output": "Shop serves on 5161",
@@ -258,9 +349,9 @@ request 21 served
 }
 
 
-@pytest.mark.parametrize("what", [*PYTHON, *OTHER_LANGUAGES, *LOGS])
+@pytest.mark.parametrize("what", [*PYTHON, *OTHER_LANGUAGES, *LOGS, *SUMMARIES_AND_HEADINGS])
 def test__error__is_the_line_that_names_it(what: str) -> None:
-    output, error = {**PYTHON, **OTHER_LANGUAGES, **LOGS}[what]
+    output, error = {**PYTHON, **OTHER_LANGUAGES, **LOGS, **SUMMARIES_AND_HEADINGS}[what]
     assert find_error_line(output.split("\n")) == error
 
 
@@ -313,6 +404,8 @@ PIECES = st.sampled_from(
         "INFO",
         "\nWarning: ",
         "main.go:1",
+        "/a",
+        "*** ",
         "\n",
         "\x00",
         "\\",
