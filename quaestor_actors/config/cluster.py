@@ -43,6 +43,7 @@ from quaestor_actors.config.checks.process import (
     check_working_directory,
     locate_memory_and_cpu_limit_keys,
     warn_of_missing_interpreter,
+    warn_of_missing_probe_program,
     warn_of_stop_that_cuts_off_tasks,
     warn_of_windows_paths,
 )
@@ -550,6 +551,7 @@ def _check_and_build_agent_spec(
         limit_places=locate_memory_and_cpu_limit_keys(agent, report),
     )
     warn_of_missing_interpreter(agent, spec, environ=environ, report=report)
+    warn_of_missing_probe_program(agent, spec, environ=environ, report=report)
     spec = with_resolved_release_directory(spec, directory, context.symlink_targets, is_one_off=is_one_off)
     if (risk := describe_second_process_risk(spec)) is not None:
         report.warn(agent.parsed_section.locate_key("executablePath"), "; ".join(risk))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 from pathlib import PurePath
@@ -14,6 +15,8 @@ _MAX_SHEBANG_BYTES: Final = 256
 _SHEBANG_PATTERN: Final = re.compile(r"#![ \t]*(?P<interpreter>[^ \t\0]+)[ \t]*(?P<argument>[^\0]*?)[ \t]*")
 _ENV_PROGRAM_PATTERN: Final = re.compile(r"-S\s*(\w[\w.+-]*)(?:\s.*)?|([^-=][^=]*)")
 """The pattern of an argument of `env` that plainly names a program. Without `-S`, all of it is the name."""
+_ENV_PROBLEM_PREFIX: Final = "env takes"
+_BINARY_PATTERN: Final = re.compile(rb"[\x00-\x08\x0e-\x1f\x7f]")
 _SHELL_NAMES: Final = frozenset({"sh", "bash", "dash", "ash", "ksh", "zsh"})
 
 
@@ -46,11 +49,29 @@ def describe_missing_interpreter(path: str, *, directory: str | None = None, sea
         return ""
     if program.endswith("\r"):
         return f"the first line of {path} ends with CRLF, so its CR counts as a part of the interpreter's name"
+    if through_env is not None and len(program.split()) > 1:
+        return f"{_ENV_PROBLEM_PREFIX} '{program}' in the first line of {path} as the name of one program"
     return f"there is no program {program}, which the first line of {path} names"
+
+
+def describe_missing_shebang(path: str) -> str:
+    """Return an error message with its remedy if a program is a text that does not begin with `#!`, else "".
+
+    Raises:
+        OSError: the program cannot be read, or does not answer.
+    """
+    line = bounded.read_with_timeout(path, _read_first_line, path)
+    if line.startswith(codecs.BOM_UTF8 + b"#!"):
+        return f"{path} has a byte order mark before its `#!`, so the system does not run it; save it without one"
+    if not line or line.startswith(b"#!") or _BINARY_PATTERN.search(line):
+        return ""
+    return f"{path} is a text without `#!`, so the system probably does not run it; begin it with a line like #!/bin/sh"
 
 
 def suggest_interpreter_remedy(problem: str) -> str:
     """Return the remedy for a message of `describe_missing_interpreter`."""
+    if problem.startswith(_ENV_PROBLEM_PREFIX):
+        return "write `env -S` there"
     is_crlf = problem.startswith("the first line")
     return "save it with LF line ends" if is_crlf else "install that program, or correct the line"
 

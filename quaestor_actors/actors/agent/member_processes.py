@@ -23,6 +23,7 @@ from quaestor_actors.core.agent.adoption import TaggedMemberProcess
 from quaestor_actors.core.agent.launch import LaunchSpec, are_all_members_launched_alike, build_launch_spec
 from quaestor_actors.core.agent.state import AgentState, MemberEventReported
 from quaestor_actors.core.agent.xds_variables import add_xds_bootstrap
+from quaestor_actors.core.diagnosis.cpu_time import add_reached_cpu_limit
 from quaestor_actors.core.member.limits import CgroupLimits
 from quaestor_actors.core.member.state import (
     CpuWaitMeasured,
@@ -384,6 +385,9 @@ class MemberProcesses:
                 self._oom_kill_detector.refresh_kill_count()
                 return self._add_exit_details(fact, replace(ending, reason=by_limit), output)
             known = ending if was_killed else self._oom_kill_detector.explain_exit(ending, watched.process.pid)
+            if not was_killed:
+                limit_s = dict(self._spec.rlimits).get("cpu")
+                known = replace(known, reason=add_reached_cpu_limit(known.reason, used_s=known.cpu_s, limit_s=limit_s))
             return self._add_exit_details(fact, known, output)
 
         self._pending_exits.append(

@@ -58,6 +58,8 @@ class ProcessExit:
     """
     peak_bytes: int | None = None
     """The peak resident memory of the process or one of its children, or None if it is unknown."""
+    cpu_s: float | None = None
+    """The CPU time that the kernel has counted against the process's limit, if a signal has ended it."""
     code: int | None = None
     """The exit code of the process, or None if it is unknown.
 
@@ -150,6 +152,7 @@ def reap(watched: WatchedProcess) -> ProcessExit:
     try:
         # While the leader is an unreaped zombie, its pid and with it the group's id cannot belong to another process.
         system_calls.require_child_process(watched.pidfd)
+        cpu_s = _read_counted_cpu_s(watched.process.pid)
         signal_group(watched, signal.SIGKILL)
         pid, status, usage = os.wait4(watched.process.pid, os.WNOHANG)
     except ChildProcessError:
@@ -171,8 +174,21 @@ def reap(watched: WatchedProcess) -> ProcessExit:
         reason=f"killed by {_format_signal_name(-code)}",
         normal=False,
         peak_bytes=_compute_peak_bytes(usage),
+        cpu_s=cpu_s,
         code=128 - code,
     )
+
+
+def _read_counted_cpu_s(pid: int) -> float | None:
+    """Return the CPU time of an unreaped process by the clock of RLIMIT_CPU, or None if it cannot be read.
+
+    That clock counts ticks. On a busy machine, the exact time that wait4(2) reports may be far below it.
+    """
+    try:
+        # Linux makes the id of a process's clock from its pid. The lowest three bits, all 0, choose this clock.
+        return time.clock_gettime(~pid << 3)
+    except OSError:
+        return None
 
 
 def has_process_group(pid: int) -> bool:

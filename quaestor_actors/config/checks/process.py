@@ -25,7 +25,11 @@ from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.directory_names import find_current_directory, replace_symlinks_with_targets
 from quaestor_actors.util.etcd_program import find_any_etcd
-from quaestor_actors.util.interpreter import describe_missing_interpreter, suggest_interpreter_remedy
+from quaestor_actors.util.interpreter import (
+    describe_missing_interpreter,
+    describe_missing_shebang,
+    suggest_interpreter_remedy,
+)
 from quaestor_actors.util.paths import is_directory, is_file, make_absolute, require_responsive_file_system
 
 if TYPE_CHECKING:
@@ -201,17 +205,51 @@ def _list_program_candidates_in_dirs(name: str, directories: Iterable[Path]) -> 
 def warn_of_missing_interpreter(
     agent: AgentSection, spec: AgentSpec, *, environ: Mapping[str, str], report: ConfigReport
 ) -> None:
-    """Warn of a script whose `#!` line names a program that the members would not find."""
+    """Warn of a script that has no `#!` line, or whose line names a program that the members would not find."""
     if spec.executable is None or spec.places:
         return
-    search_path = {**environ, **dict(spec.secrets), **dict(spec.environment)}.get("PATH", os.defpath)
+    if problem := _describe_script_problem(spec.executable, spec, _get_member_search_path(spec, environ)):
+        report.warn(agent.parsed_section.locate_key("executablePath"), escape_unprintable(problem))
+
+
+def warn_of_missing_probe_program(
+    agent: AgentSection, spec: AgentSpec, *, environ: Mapping[str, str], report: ConfigReport
+) -> None:
+    """Warn of a `probeCommand` whose program cannot be started. A member may still create it, so it is no error."""
+    if spec.executable is None or not spec.probe.command:
+        return
+    search_path = _get_member_search_path(spec, environ)
+    # An unclosed quote is reported elsewhere, and a file system that does not answer shows nothing.
+    with suppress(ValueError, OSError):
+        name, *_ = shlex.split(spec.probe.command)
+        if "{" in name or "{" in search_path:
+            # Each member has its own value for a placeholder.
+            return
+        directory = Path(spec.working_directory or find_current_directory())
+        places = [""] if os.sep in name else search_path.split(os.pathsep)
+        candidates = (make_absolute(directory / place / name) for place in places)
+        found = next((path for path in candidates if bounded.read_with_timeout(path, _stat_executable, path)[1]), None)
+        if found is None:
+            missing = make_absolute(directory / name) if os.sep in name else f"{name} in PATH"
+            problem = f"there is no executable file {missing}; install that program, or correct this"
+        else:
+            problem = _describe_script_problem(found, spec, search_path)
+        if problem:
+            report.warn(agent.parsed_section.locate_key("probeCommand"), escape_unprintable(problem))
+
+
+def _get_member_search_path(spec: AgentSpec, environ: Mapping[str, str]) -> str:
+    return {**environ, **dict(spec.secrets), **dict(spec.environment)}.get("PATH", os.defpath)
+
+
+def _describe_script_problem(path: str, spec: AgentSpec, search_path: str) -> str:
+    """Return what is wrong with the first line of an agent's program, with the remedy, or "" if nothing is known."""
     # The member's user may be able to read the script.
     with suppress(OSError):
-        if problem := describe_missing_interpreter(
-            spec.executable, directory=spec.working_directory, search_path=search_path
-        ):
-            message = f"{escape_unprintable(problem)}; {suggest_interpreter_remedy(problem)}"
-            report.warn(agent.parsed_section.locate_key("executablePath"), message)
+        if problem := describe_missing_interpreter(path, directory=spec.working_directory, search_path=search_path):
+            return f"{problem}; {suggest_interpreter_remedy(problem)}"
+        return describe_missing_shebang(path)
+    return ""
 
 
 def warn_of_stop_that_cuts_off_tasks(agent: AgentSection, report: ConfigReport) -> None:

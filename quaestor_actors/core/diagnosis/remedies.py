@@ -68,6 +68,10 @@ _ANSWER_REMEDIES = (
         r"^the command cannot be run",
         "correct `probeCommand` of {agent}, or install its program",
     ),
+    (
+        r"^the command exited with code 12[67]\b",
+        "probably `probeCommand` of {agent} needs a program that is missing or not executable: run it by hand",
+    ),
 )
 """The remedies for a health check that does not fit the program."""
 
@@ -95,6 +99,10 @@ _LATE_START_REMEDIES = (
         _SLOW_START_REMEDY + "; if it never sends that, choose another `probe`",
     ),
     (
+        r"^the command ",
+        _SLOW_START_REMEDY + "; else see its output, and run its `probeCommand` by hand",
+    ),
+    (
         r"",
         _SLOW_START_REMEDY + "; else its output may say what it waits for",
     ),
@@ -111,7 +119,7 @@ _FAILED_CHECK_REMEDIES = (
         "{agent} hangs or has too much to do: its output says what it did last",
     ),
     (
-        r"^the command (exits|was killed|did not end)",
+        r"^the command (exited|was killed|did not end)",
         "either {agent} is unhealthy, or its `probeCommand` is wrong: run that by hand",
     ),
     (
@@ -170,6 +178,10 @@ _CLUSTER_REMEDIES = (
     (
         r"reached its memoryLimitMegabytes",
         "raise `memoryLimitMegabytes` of {agent}, or have it use less; its children and its files in memory count, too",
+    ),
+    (
+        r" of CPU time, and its limit is ",
+        "probably the kernel has ended it at that limit: raise or remove `cpu` in `rlimits` of {agent}",
     ),
     (
         r"killed for memory",
@@ -233,8 +245,11 @@ _OUTPUT_REMEDIES = (
         "install the packages of {agent}, or correct that name",
     ),
     (
-        r"port( \d+)? is taken|address already in use|EADDRINUSE",
-        "end the process that has the port (`ss -ltnp` as root names it), or give {agent} other `ports`",
+        r"port( \d+)? is taken|(address|port \d+ (is|was)) already in use|Connection in use|EADDRINUSE",
+        (
+            "either a process has the port (`ss -ltnp` as root names it), or a Unix socket's file is left over: end "
+            "or remove that, or give {agent} other `ports`; a port that is fixed in the program must become {{Port}}"
+        ),
     ),
     (
         r"Failed to bind",
@@ -253,7 +268,11 @@ _OUTPUT_REMEDIES = (
         "raise `rlimits: {{nofile: N}}` of {agent}, unless it forgets to close files",
     ),
     (
-        r"command not found",
+        r"\benv: ['\u2018][^\s'\u2019]+\s[^'\u2019]*['\u2019]: No such file",
+        "`env` takes all those words as one name: in the first line of a script, write `env -S` before them",
+    ),
+    (
+        r"command not found|\benv: \S+: No such file",
         "install that program, or add its directory to PATH (`environmentVariables` of {agent})",
     ),
     (

@@ -42,6 +42,12 @@ def test__options__reach_the_process(cluster: Cluster) -> None:
     assert log_of(cluster).read_text().splitlines() == [str(cluster.directory / "place"), "0027", "123", "red"]
 
 
+def test__kill_at_the_limit_of_cpu_time__names_the_limit(cluster: Cluster) -> None:
+    cluster.write(printer(cluster, "while :; do :; done", "rlimits: {cpu: 1}\n    restart: temporary"))
+    cluster.start_launcher("cluster", "-c", cluster.directory)
+    wait_until(lambda: "`cpu` in `rlimits`" in cluster.run("explain", "Job/1").stdout, 60, "the remedy")
+
+
 @pytest.mark.skipif(os.getuid() != 0, reason="only root may start processes as somebody else")
 def test__user__is_who_the_process_runs_as(cluster: Cluster) -> None:
     cluster.write(

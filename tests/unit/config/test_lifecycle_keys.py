@@ -169,7 +169,7 @@ def test__intensity__alone__has_the_default_period(tmp_path: Path) -> None:
 
 
 def test__probe__command_that_looks_like_a_number__is_text(tmp_path: Path) -> None:
-    probe = one_agent(tmp_path, "probe: exec\n    probeCommand: 5").probe
+    probe = with_agent(tmp_path, "probe: exec\n    probeCommand: 5").spec.agents[0].probe
     assert probe == ProbeSpec(kind=ProbeKind.EXEC, command="5")
 
 

@@ -36,7 +36,7 @@ def warnings(folder: Path, keys: str) -> list[str]:
 )
 def test__arguments__that_change_when_split__are_warnings(tmp_path: Path, arguments: str, expected: str) -> None:
     assert warnings(tmp_path, f"commandLineArguments: {arguments}")[0] == expected
-    assert warnings(tmp_path, f"probe: exec\n    probeCommand: {arguments}")[0].endswith(expected)
+    assert warnings(tmp_path, f"probe: exec\n    probeCommand: sh {arguments}")[0].endswith(expected)
 
 
 @pytest.mark.parametrize(

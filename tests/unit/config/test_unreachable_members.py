@@ -25,7 +25,7 @@ def list_warnings(folder, keys):
         ("#!/no/such -e", "there is no program /no/such, which the first line"),
         ("#!/usr/bin/env missing", "there is no program missing, which"),
         ("#!/usr/bin/env -S missing -e", "there is no program missing, which"),
-        ("#!/usr/bin/env sh -e", "there is no program sh -e, which"),
+        ("#!/usr/bin/env sh -e", "as the name of one program; write `env -S` there"),
         ("#!/bin/sh\r", "save it with LF line ends"),
         ("#!/usr/bin/env sh\r", "save it with LF line ends"),
     ],
@@ -38,6 +38,29 @@ def test__first_line_of_a_script__is_a_warning_if_the_system_cannot_run_it(tmp_p
     assert bool(ran.returncode) == bool(message)
     warnings = list_warnings(tmp_path, "executablePath: run, workingDirectory: ., environmentVariables: {PATH: /bin}")
     assert [message in each for each in warnings] == ([True] if message else [])
+
+
+@pytest.mark.parametrize(
+    ("content", "message"), [(b"sleep 9\n", "is a text without `#!`"), (b"\xef\xbb\xbf#!/bin/sh\n", "byte order mark")]
+)
+@pytest.mark.parametrize("keys", ["executablePath: run", "executablePath: /bin/sh, probe: exec, probeCommand: ./run"])
+def test__script_that_does_not_begin_with_its_interpreter__is_a_warning(tmp_path, keys, content, message):
+    (tmp_path / "run").write_bytes(content)
+    (tmp_path / "run").chmod(0o755)
+    with pytest.raises(OSError, match="Exec format error"):
+        subprocess.run([tmp_path / "run"], check=False)
+    (warning,) = list_warnings(tmp_path, f"{keys}, workingDirectory: .")
+    assert message in warning
+
+
+@pytest.mark.parametrize(
+    ("command", "is_missing"),
+    [("nosuch -q", True), ("./sh", True), ("sh -c true", False), ("/bin/sh", False), ("./check-{MemberNumber}", False)],
+)
+def test__probe_command__is_a_warning_if_its_program_is_missing(tmp_path, command, is_missing):
+    keys = "executablePath: /bin/sh, workingDirectory: ., environmentVariables: {PATH: /bin}, probe: exec"
+    warnings = list_warnings(tmp_path, f"{keys}, probeCommand: '{command}'")
+    assert ["probeCommand: there is no executable file" in each for each in warnings] == ([True] if is_missing else [])
 
 
 def test__first_line_of_a_file_that_our_python_runs__does_not_count(tmp_path):

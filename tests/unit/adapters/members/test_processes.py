@@ -183,7 +183,7 @@ def test__end__makes_the_descriptor_readable(nursery: Nursery) -> None:
     ],
 )
 def test__ending__has_the_exit_code_or_the_signal(nursery: Nursery, script: str, reason: str, code: int) -> None:
-    assert replace(ending(nursery.spawn(script)), peak_bytes=None) == ProcessExit(
+    assert replace(ending(nursery.spawn(script)), peak_bytes=None, cpu_s=None) == ProcessExit(
         reason=reason, normal=code == 0, code=code
     )
 
