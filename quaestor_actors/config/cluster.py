@@ -165,6 +165,7 @@ def load_cluster(
     is_tolerant: bool = False,
     previous: Configuration | None = None,
     find_in_force: Callable[[str], Configuration | None] | None = None,
+    find_running_host: Callable[[Path, str | None], str | None] | None = None,
 ) -> LoadedClusterConfig:
     """Load a cluster's configuration for one host, including the file of the built-in balancer.
 
@@ -179,6 +180,7 @@ def load_cluster(
         is_tolerant: run the parts that can run. Something that this machine lacks for one part is then only a warning.
         previous: load this configuration, whatever is in the directory now.
         find_in_force: returns the configuration in force of a cluster, for files that do not answer.
+        find_running_host: returns the host as which the cluster of a file and a name runs here, if it does.
 
     Raises:
         ConfigError: with all errors of both files, in file order.
@@ -196,9 +198,12 @@ def load_cluster(
     section = _read_cluster_section(root, entries.get("clusterConfig"), report)
     if find_in_force is not None and section.keys.name:
         files.configuration_in_force_getter = partial(find_in_force, section.keys.name)
+    running_host = (
+        find_running_host(file, section.keys.name) if find_running_host and "hosts" in section.entries else None
+    )
     context = _ClusterLoadContext(
         cluster=section.keys.name or "",
-        hosts=read_hosts(section, chosen_host=host, report=report),
+        hosts=read_hosts(section, chosen_host=host, report=report, running_host=running_host),
         ca_file=check_ca_file(section, section.keys.ca_certificate_file, directory=config_directory, report=report),
         directory=config_directory,
         symlink_targets=files.symlink_targets,

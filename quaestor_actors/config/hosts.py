@@ -60,7 +60,11 @@ class ConfiguredHosts:
 
 
 def read_hosts(
-    section: ConfigSection[ClusterKeys], *, chosen_host: str | None, report: ConfigReport
+    section: ConfigSection[ClusterKeys],
+    *,
+    chosen_host: str | None,
+    report: ConfigReport,
+    running_host: str | None = None,
 ) -> ConfiguredHosts:
     """Read `hosts` of `clusterConfig`, and report errors or that this machine is not among them.
 
@@ -68,6 +72,7 @@ def read_hosts(
         section: the keys of `clusterConfig`.
         chosen_host: the name of this host, if the user gave it.
         report: collects the errors and warnings.
+        running_host: as for `identify_this_host`.
     """
     entry = section.entries.get("hosts")
     if entry is None:
@@ -111,7 +116,11 @@ def read_hosts(
             addresses = {spec.name: (spec.address,) for spec in specs}
             remedy = "choose one with --host"
             name, _ = identify_this_host(
-                addresses, chosen_host=chosen_host, local_ips=list_local_addresses(), remedy=remedy
+                addresses,
+                chosen_host=chosen_host,
+                local_ips=list_local_addresses(),
+                remedy=remedy,
+                running_host=running_host,
             )
             own = next(spec for spec in specs if spec.name == name)
         except HostIdentificationError as error:

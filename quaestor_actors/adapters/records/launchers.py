@@ -62,6 +62,21 @@ def find_launched_cluster(environ: Mapping[str, str], file: Path, name: str | No
     return None
 
 
+def find_running_host(environ: Mapping[str, str], file: Path, name: str | None) -> str | None:
+    """Return the host as which the cluster of a configuration runs here, or None if it does not, or has no hosts.
+
+    Args:
+        environ: the environment, which says where this user's clusters are.
+        file: the configuration. A cluster that was started from it counts before one that only has its name.
+        name: the cluster's name in the configuration.
+    """
+    running = list(_iter_running_clusters(environ))
+    of_file = [directory for directory, known in running if known is not None and _is_same_file(known, file)]
+    of_name = [directory for directory, _ in running if directory.name == name]
+    records = map(runtime_directory.read_system_record, of_file or of_name)
+    return next((record.configured_host_name for record in records if record and record.configured_host_name), None)
+
+
 def find_config_directory(environ: Mapping[str, str], name: str | None) -> Path | None:
     """Return the directory of a running cluster's configuration.
 

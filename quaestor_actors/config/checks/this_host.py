@@ -77,6 +77,7 @@ def identify_this_host(
     chosen_host: str | None,
     local_ips: tuple[str, ...],
     remedy: str = "choose one in hostName",
+    running_host: str | None = None,
 ) -> tuple[str, str]:
     """Return the name of the configured host that is this machine, and the address to listen on.
 
@@ -85,12 +86,13 @@ def identify_this_host(
         chosen_host: the host that the user chose, if any.
         local_ips: the addresses of this machine, from `list_local_addresses`.
         remedy: the advice to the user if several hosts are this machine.
+        running_host: the host as which the cluster runs here, if any. It counts if several hosts are this machine.
 
     Raises:
         HostIdentificationError: no host is this machine, several are, or the other hosts cannot reach its address.
     """
     if chosen_host is None:
-        host, address = _find_single_local_host(hosts, local_ips, remedy)
+        host, address = _find_single_local_host(hosts, local_ips, remedy, running_host)
     else:
         host = next((name for name in hosts if name.lower() == chosen_host.lower()), "")
         if not host:
@@ -103,7 +105,7 @@ def identify_this_host(
 
 
 def _find_single_local_host(
-    hosts: Mapping[str, tuple[str, ...]], local_ips: tuple[str, ...], remedy: str
+    hosts: Mapping[str, tuple[str, ...]], local_ips: tuple[str, ...], remedy: str, running_host: str | None
 ) -> tuple[str, str]:
     own = {
         host: address
@@ -115,6 +117,8 @@ def _find_single_local_host(
         also = f"; this machine cannot resolve {format_name_list(unknown)}" if unknown else ""
         message = f"none of these hosts is this machine; {_describe_local_addresses(local_ips)}{also}"
         raise HostIdentificationError(message, may_be_temporary=bool(unknown) or _has_only_loopback(local_ips))
+    if running_host is not None and running_host in own:
+        return running_host, own[running_host]
     if len(own) > 1:
         raise HostIdentificationError(f"{' and '.join(own)} are all this machine; {remedy}")
     return next(iter(own.items()))

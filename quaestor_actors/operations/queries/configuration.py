@@ -15,6 +15,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from typing import NoReturn
@@ -271,6 +272,7 @@ def read_cluster_config(
     environ: Mapping[str, str] | None = None,
     is_tolerant: bool = False,
     previous: Configuration | None = None,
+    find_running_host: Callable[[Path, str | None], str | None] | None = None,
 ) -> ConfigurationReadResult:
     """Read a cluster's configuration files from a directory or the default locations.
 
@@ -280,6 +282,7 @@ def read_cluster_config(
         environ: the environment, or None for that of this process.
         is_tolerant: warn if this machine lacks something for a part of the cluster, and continue.
         previous: read this configuration, whatever the files are now.
+        find_running_host: as for `load_cluster`.
     """
     # Only the child process needs the memory for this.
     from quaestor_actors.config import (
@@ -298,6 +301,7 @@ def read_cluster_config(
         is_tolerant=is_tolerant,
         previous=previous,
         find_in_force=_find_config_in_force,
+        find_running_host=find_running_host,
     )
     return ConfigurationReadResult(
         spec=loaded.spec,
@@ -336,13 +340,15 @@ def _find_config_directory(directory: Path | None, file_name: str, previous: Con
 def read_cluster_or_balancer_config(directory: Path | None, *, host: str | None = None) -> ConfigurationReadResult:
     """Read a cluster's configuration files, or else those of a standalone balancer.
 
-    The arguments are those of `read_cluster_config`.
+    The arguments are those of `read_cluster_config`. If several hosts are this machine and none is named, the one that
+    the cluster runs as counts.
     """
+    from quaestor_actors.adapters.records.launchers import find_running_host
     from quaestor_actors.config import CLUSTER_FILE, find_main_config_file
 
     found_directory, leading = find_main_config_file(directory, cwd=find_current_directory())
     return (
-        read_cluster_config(found_directory, host=host)
+        read_cluster_config(found_directory, host=host, find_running_host=partial(find_running_host, os.environ))
         if leading == CLUSTER_FILE
         else read_load_balancer_config(found_directory)
     )

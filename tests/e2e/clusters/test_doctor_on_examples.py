@@ -88,6 +88,7 @@ def localise(document: Document, directory: Path, ports: dict[int, int]) -> Docu
 def assert_doctor_is_content(host: Cluster, *options: object) -> None:
     answer = host.run("doctor", *map(str, options))
     assert answer.returncode == 0, answer.stdout + answer.stderr
+    assert "no configuration found" not in answer.stdout + answer.stderr
 
 
 def run_doctor_on(original: Path, tmp_path: Path, documents: dict[str, Document], *, top: Path) -> None:
@@ -122,11 +123,15 @@ def run_doctor_on(original: Path, tmp_path: Path, documents: dict[str, Document]
             hosts.append((host, ("-c", directory, *(("--host", name) if name else ()))))
         assert_doctor_is_content(hosts[0][0], *hosts[0][1])
         for host, options in hosts:
+            # `doctor` takes on the launcher's environment, which /proc shows only for a process that was started anew.
+            host.prefix = ("env",)
             host.start_launcher("cluster", *options)
-        for host, options in hosts:
+            host.prefix = ()
+        for host, _ in hosts:
             wait_until(lambda host=host: is_up(host), 60, "all actors to run")
             assert host.run("wait").returncode == 0, host.output
-            assert_doctor_is_content(host, *options)
+            # The running cluster knows its files and its host.
+            assert_doctor_is_content(host)
 
 
 def is_up(host: Cluster) -> bool:
