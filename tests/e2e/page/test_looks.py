@@ -36,6 +36,8 @@ IN_THE_DOCUMENTATION = {
     "4-job-phone": "page-phone",
 }
 CHECKED_ROWS = 40
+USUAL_SIZES = {4: ("laptop", "desktop", "phone"), 40: ("laptop", "tablet"), 300: ("laptop", "phone")}
+"""By the number of members. `make screenshots` takes all sizes with each number."""
 AXE_SIZES = {4: ("laptop", "phone"), 40: ("laptop",), 300: ()}
 """Where axe checks, by the number of members. It takes most of the time, and more members only repeat the markup."""
 AXE = ROOT / ".venv" / "node" / "node_modules" / "axe-core" / "axe.min.js"
@@ -68,7 +70,7 @@ class Views:
             self.check(page, scene, size)
 
     def open_pages(self, scheme: str = "light") -> Iterator[tuple[str, Page]]:
-        for size in SIZES:
+        for size in SIZES if "QUAESTOR_PICTURES" in os.environ else USUAL_SIZES[self.members]:
             with opened(self.browser, self.shop.url, size=size, color_scheme=scheme) as page:
                 yield size, page
 
