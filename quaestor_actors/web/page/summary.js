@@ -60,6 +60,8 @@ export function showHosts() {
  * @param {ReturnType<typeof selectMembers>} members
  */
 function buildHostCard(host, members) {
+  // A narrow card breaks its line between them.
+  const clauses = formatShortCount(countMembers(members)).split(/(?<=, )/);
   const silentState = host.state === "lost" || host.state === "awaited" ? host.state : "does not answer";
   /** @type {(label: string, value: number | null) => import("./dom.js").View} */
   const buildUsage = (label, value) =>
@@ -71,7 +73,7 @@ function buildHostCard(host, members) {
       "div",
       { class: "line" },
       h("h2", {}, host.name ? h("a", { href: buildHostUrl(host.name) }, host.name) : "Host"),
-      h("span", { class: "state" }, host.is_current ? formatShortCount(countMembers(members)) : silentState),
+      h("span", { class: "state" }, host.is_current ? clauses.map((each) => h("span", {}, each)) : silentState),
       host.is_current &&
         h(
           "span",
