@@ -215,6 +215,7 @@ def _find_job_conditions(one: MemberView, *, subject: str) -> ConditionsOrUncert
             reason=one.last_failure,
             agent=one.agent,
             member=one.member,
+            number=one.job.verdict.number if one.job and one.job.verdict else None,
         )
 
 
@@ -346,7 +347,7 @@ def find_cluster_conditions(
     elif configuration is not None and failed:
         reason = configuration.differs or configuration.reason
         condition = _build_config_condition(reason, configuration.at, stage=str(configuration.number), is_delayed=False)
-        yield replace(condition, configuration_number=configuration.number)
+        yield replace(condition, number=configuration.number)
     elif configuration is not None and configuration.result in {
         ConfigurationOutcome.TRIAL,
         ConfigurationOutcome.CANARY,

@@ -65,8 +65,8 @@ class AlertCondition:
     """The member whose output may explain the condition."""
     stage: str = ""
     """The stage that the problem has reached; each new stage causes another alert."""
-    configuration_number: int | None = None
-    """The number in the history of the configuration that has failed."""
+    number: int | None = None
+    """The number of the configuration, or of the job's run, that has failed."""
 
     @property
     def escalation_stage(self) -> str:
@@ -80,7 +80,7 @@ class AlertCondition:
             host=self.host or own_host,
             agent=self.agent,
             member=self.member,
-            number=self.configuration_number,
+            number=self.number,
         )
 
 

@@ -55,12 +55,12 @@ def format_view_address(
         host: where it is; empty on a single machine.
         agent: the agent or actor, if it concerns one.
         member: the member, if it concerns one.
-        number: of the configuration that has failed, if the history has it.
+        number: of the job's run that has failed, or of the configuration if the history has it.
     """
     query: dict[str, str | int | None]
     match kind:
         case IncidentKind.JOB_FAILED:
-            query = {"view": "job", "job": append_host_to_member_name(agent, host)}
+            query = {"view": "job", "job": append_host_to_member_name(agent, host), "run": number}
         case IncidentKind.DEPLOY_FAILED:
             query = {"view": "deploys", "number": number, "host": host}
         case IncidentKind.HOST_LOST:
@@ -70,5 +70,5 @@ def format_view_address(
         case _ if agent and member:
             query = {"member": append_host_to_member_name(member, host)}
         case _:
-            query = {"view": "tree"} if agent else {}
+            query = {"view": "tree", "agent": append_host_to_member_name(agent, host)} if agent else {}
     return urlencode({name: value for name, value in query.items() if value}, safe="/@")

@@ -18,10 +18,10 @@ HOSTS = (HostSpec(name="a1", address="10.0.0.1"), HostSpec(name="a2", address="1
     [
         ("unhealthy", {"agent": "Worker", "member": "Worker/2", "host": "a3"}, "a3", "member=Worker/2@a3"),
         ("given_up", {"agent": "A&B", "member": "A&B/2"}, "", "member=A%26B/2"),
-        ("given_up", {"agent": "Worker", "host": "a3"}, "a3", "view=tree"),
+        ("given_up", {"agent": "Worker", "host": "a3"}, "a3", "view=tree&agent=Worker@a3"),
         ("given_up", {"member": "Worker/2"}, "", ""),
-        ("job_failed", {"agent": "Backup", "member": "Backup/1", "host": "a1"}, "a1", "view=job&job=Backup@a1"),
-        ("deploy_failed", {"configuration_number": 7}, "a1", "view=deploys&number=7&host=a1"),
+        ("job_failed", {"agent": "Backup", "number": 12, "host": "a1"}, "a1", "view=job&job=Backup@a1&run=12"),
+        ("deploy_failed", {"number": 7}, "a1", "view=deploys&number=7&host=a1"),
         ("deploy_failed", {}, "", "view=deploys"),
         ("host_lost", {"host": "a3"}, "a1", "view=events&host=a3"),
         ("etcd_away", {}, "a1", "view=events&select=registry"),
