@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import takewhile
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.loads import LoadsReply
@@ -12,6 +13,7 @@ from quaestor_actors.actors.messages.view import (
     ActorView,
     AgentView,
     ConfigurationView,
+    CoordinationView,
     HostView,
     MemberView,
     RegistryView,
@@ -24,6 +26,7 @@ from quaestor_actors.core.alerts.crashes import CrashSeries, describe_crash_loop
 from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, AlertCondition
 from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.core.states import (
     ActorState,
@@ -54,6 +57,7 @@ _RESTING_STATES = frozenset(
     }
 )
 """The states of members and actors that end a series of crashes: it was given up, or taken out of service."""
+_FAILED_OUTCOMES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
 ConditionsOrUncertainSubjects = Iterator[AlertCondition | str]
 """An iterator that yields an `AlertCondition` for each problem, and a string for each uncertain case.
@@ -80,6 +84,30 @@ class LatestClusterViews:
     crashes: dict[str, CrashSeries] = field(default_factory=dict)
     """The recent crashes, by the name of the member or actor."""
     silences: tuple[SilenceView, ...] = ()
+    floating: tuple[str, ...] = ()
+    """The floating members of the cluster, wherever they run."""
+    nowhere_since: dict[str, float] = field(default_factory=dict)
+    """Since when each floating member that runs nowhere does so, in seconds since the epoch."""
+
+    @property
+    def floating_agents(self) -> frozenset[str]:
+        """The agents of the floating members."""
+        return frozenset(MemberName.parse(name).agent for name in self.floating)
+
+    @property
+    def joined_hosts(self) -> dict[str, HostView]:
+        """The other hosts that are up."""
+        return {name: host for name, host in self.hosts.items() if host.state == HostConnectionState.JOINED}
+
+    def list_floating_members_on(self, host: HostView) -> dict[str, MemberView]:
+        """Return the floating members in another host's last answer, unless they have moved here."""
+        elsewhere = set(self.floating) - self.members.keys()
+        return {one.member: one for one in (host.tree.members if host.tree else ()) if one.member in elsewhere}
+
+    def list_followed_members(self) -> dict[str, MemberView]:
+        """Return this host's members, and the floating ones of the other hosts."""
+        others = (self.list_floating_members_on(host) for host in self.joined_hosts.values())
+        return {name: one for members in (*others, self.members) for name, one in members.items()}
 
     def replace_from_snapshot(self, tree: TreeView) -> None:
         """Replace the stored views with a full snapshot of the supervision tree."""
@@ -87,7 +115,7 @@ class LatestClusterViews:
         self.agents = {each.agent: each for each in tree.agents}
         self.actors = {each.name: each for each in tree.actors}
         self.registry, self.configuration = tree.registry, tree.change
-        self.silences = tree.silences
+        self.silences, self.floating = tree.silences, tree.floating
 
     def apply_change(self, change: TreeChanged) -> None:
         """Update the stored views with an incremental change of the supervision tree."""
@@ -106,10 +134,28 @@ class LatestClusterViews:
         """Add the latest crash of each member and actor to its series, and drop the series that are over."""
         # One that is missing may have a supervisor that has not reported yet.
         latest: dict[str, float | None] = {name: series.last_at for name, series in self.crashes.items()}
-        latest |= {name: None if one.state in _RESTING_STATES else one.crashed_at for name, one in self.members.items()}
+        members = self.list_followed_members()
+        latest |= {name: None if one.state in _RESTING_STATES else one.crashed_at for name, one in members.items()}
         latest |= {name: None if one.state in _RESTING_STATES else one.crashed_at for name, one in self.actors.items()}
         updated = ((name, update_crash_series(self.crashes.get(name), last, at=at)) for name, last in latest.items())
         self.crashes = {name: series for name, series in updated if series is not None}
+
+    def update_floating_members(self, *, own: str, at: float) -> None:
+        """Note which floating members run nowhere."""
+        joined, coordination = self.joined_hosts, self.get_coordination(own)
+        absent = set(self.floating) - self.list_followed_members().keys()
+        if any(host.tree is None for host in joined.values()):
+            # Such a host may run them.
+            absent &= self.nowhere_since.keys()
+        if coordination is not None and not coordination.trouble:
+            # A host that this one does not hear runs its members for as long as it reaches etcd.
+            absent -= {each.member for each in coordination.places if each.claimed_by not in {"", own, *joined}}
+        self.nowhere_since = {name: self.nowhere_since.get(name, at) for name in absent}
+
+    def get_coordination(self, own: str) -> CoordinationView | None:
+        """Return what this host last knew from etcd about the floating members."""
+        host = self.hosts.get(own)
+        return host.tree.coordination if host and host.tree else None
 
     def update_ejections(self, reply: LoadsReply, *, at: float) -> None:
         """Update the list of ejected members from the balancers' load report.
@@ -117,7 +163,7 @@ class LatestClusterViews:
         A member counts as recovered only after `RECOVERY_PERIOD_S` without an ejection, because a restarted balancer
         must see new calls before it ejects the member again.
         """
-        members = add_error_rates(self.members.values(), reply.loads)
+        members = add_error_rates(self.list_followed_members().values(), reply.loads)
         self.ejected_members = {each.member: each for each in members if each.ejected_at is not None}
         earlier = self.last_ejected_at if reply.is_complete else dict.fromkeys(self.last_ejected_at, at)
         recent = {name: seen_at for name, seen_at in earlier.items() if at < seen_at + RECOVERY_PERIOD_S}
@@ -125,23 +171,102 @@ class LatestClusterViews:
 
 
 def find_host_alert_conditions(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
-    """Yield the alert conditions of the members, agents and actors of a host.
+    """Yield the alert conditions of the members, agents and actors of a host, and of all floating members.
 
     Args:
         views: the latest views of the host's tree.
         host: the host's name, if the cluster has several.
         at: the current time, in seconds since the epoch.
     """
+    floating = views.floating_agents
+    # Of two conditions of one subject, the later counts. So this host's own come last.
+    for each in (
+        *_find_floating_conditions_elsewhere(views, own=host, at=at),
+        *_find_conditions_of_absent_members(views, own=host),
+        *_find_conditions_on_host(views, host=host, at=at),
+    ):
+        if isinstance(each, AlertCondition):
+            yield replace(each, is_floating=each.agent in floating)
+        else:
+            # A floating agent that was given up has not recovered just because its members move.
+            yield from (each, MemberName.parse(each).agent) if each in views.floating else (each,)
+
+
+def _find_floating_conditions_elsewhere(
+    views: LatestClusterViews, *, own: str, at: float
+) -> ConditionsOrUncertainSubjects:
+    """Yield the conditions of the floating members on other hosts, which those report."""
+    followers = _list_earlier_followers(own, views.hosts)
+    for name, host in views.joined_hosts.items():
+        if host.tree is not None and (members := views.list_floating_members_on(host)):
+            held = {one.agent for one in members.values()}
+            agents = {each.agent: each for each in host.tree.agents if each.agent in held}
+            there = replace(views, members=members, agents=agents, actors={})
+            for each in _find_conditions_on_host(there, host=name, at=at):
+                yield each if isinstance(each, str) else _assign_reporters(each, [host, *followers])
+
+
+def _find_conditions_of_absent_members(views: LatestClusterViews, *, own: str) -> ConditionsOrUncertainSubjects:
+    """Yield the conditions of the floating members that no host is known to run."""
+    coordination, followed = views.get_coordination(own), views.list_followed_members()
+    problem = f"; {own} cannot use etcd: {coordination.trouble}" if coordination and coordination.trouble else ""
+    followers = _list_earlier_followers(own, views.hosts)
+    for name in views.floating:
+        if name in followed or (coordination is not None and name in coordination.withheld):
+            continue
+        yield name
+        if name in views.nowhere_since:
+            condition = AlertCondition(
+                subject=name,
+                kind=IncidentKind.UNHEALTHY,
+                since=views.nowhere_since[name],
+                reason=f"no host that answers runs it{problem}",
+                agent=MemberName.parse(name).agent,
+                has_grace_period=True,
+            )
+            yield _assign_reporters(condition, [host for host in followers if host.tree and name in host.tree.floating])
+
+
+def _list_earlier_hosts(own: str, hosts: Mapping[str, HostView]) -> list[HostView]:
+    """Return the joined hosts that come before this host in the configuration."""
+    earlier = takewhile(lambda host: host.name != own, hosts.values())
+    return [host for host in earlier if host.state == HostConnectionState.JOINED]
+
+
+def _list_earlier_followers(own: str, hosts: Mapping[str, HostView]) -> list[HostView]:
+    """Return the earlier hosts that follow the floating members of others, which one of 0.2.0 does not."""
+    return [host for host in _list_earlier_hosts(own, hosts) if host.tree is not None and host.tree.protocol]
+
+
+def _assign_reporters(condition: AlertCondition, reporters: Sequence[HostView]) -> AlertCondition:
+    """Return the condition as one that the first of these hosts reports, or this host if there is none."""
+    heard_at = reporters[0].tree_at if reporters else None
+    return replace(condition, reporters=tuple(host.name for host in reporters), reporter_heard_at=heard_at or 0.0)
+
+
+def _format_subject(name: str, host: str, *, is_floating: bool) -> str:
+    """Return the subject of a member or an agent. That of a floating one is the same on all hosts."""
+    return name if is_floating else append_host_to_member_name(name, host)
+
+
+def map_old_subjects(views: LatestClusterViews, *, host: str) -> dict[str, str]:
+    """Return the subjects of the floating members and agents by their names in 0.2.0, which have the host."""
+    return {append_host_to_member_name(name, host): name for name in (*views.floating, *views.floating_agents)}
+
+
+def _find_conditions_on_host(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
     for each in _find_conditions_of_tree(views, host=host, at=at):
         yield each if isinstance(each, str) else replace(each, host=host)
 
 
 def _find_conditions_of_tree(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
+    floating = views.floating_agents
     given_up = {name for name, agent in views.agents.items() if agent.phase == AgentPhase.GAVE_UP}
-    for name in given_up:
+    moved_away = floating - {one.agent for one in views.members.values()}
+    for name in given_up - moved_away:
         last = find_last_failed_member(one for one in views.members.values() if one.agent == name)
         yield AlertCondition(
-            subject=append_host_to_member_name(name, host),
+            subject=_format_subject(name, host, is_floating=name in floating),
             kind=IncidentKind.GIVEN_UP,
             since=at if last is None else last.since,
             reason=views.agents[name].reason,
@@ -149,7 +274,7 @@ def _find_conditions_of_tree(views: LatestClusterViews, *, host: str, at: float)
             member="" if last is None else last.member,
         )
     for one in views.members.values():
-        subject = append_host_to_member_name(one.member, host)
+        subject = _format_subject(one.member, host, is_floating=one.agent in floating)
         # One message covers all members of an agent.
         if one.agent in given_up or (one.job is not None and one.job.awaits_record):
             yield subject
@@ -193,8 +318,9 @@ def list_observed_subjects(views: LatestClusterViews, *, host: str) -> frozenset
 
     A member that serves may yet be ejected again by a balancer that has only just started.
     """
+    floating = views.floating_agents
     return frozenset(
-        append_host_to_member_name(name, host)
+        _format_subject(name, host, is_floating=one.agent in floating)
         for name, one in views.members.items()
         if (one.state == MemberState.STOPPED if one.job is None else one.job.verdict is not None)
     )
@@ -268,7 +394,10 @@ def _find_member_conditions(
         case MemberState.DEGRADED | DisplayState.UNKNOWN:
             yield build_condition(IncidentKind.UNHEALTHY, one.failing_since or one.since, one.reason)
         case MemberState.PENDING if (
-            agent is not None and agent.phase == AgentPhase.WAITING and agent.reason and not agent.waits_for
+            agent is not None
+            and agent.reason
+            and not agent.waits_for
+            and (agent.phase == AgentPhase.WAITING or one.reason.startswith(agent.reason))
         ):
             # A prerequisite of its start is missing on this machine.
             yield build_condition(IncidentKind.UNHEALTHY, one.failing_since or one.since, agent.reason)
@@ -336,10 +465,7 @@ def find_cluster_conditions(
         case _:
             yield ETCD_ALERT_SUBJECT
     yield from _find_etcd_space_conditions(registry, at=at)
-    failed = configuration is not None and configuration.result in {
-        ConfigurationOutcome.ROLLED_BACK,
-        ConfigurationOutcome.PAUSED,
-    }
+    failed = configuration is not None and configuration.result in _FAILED_OUTCOMES
     if refusal is not None:
         reason, since = refusal
         # Someone who is editing the files probably corrects them soon.
@@ -378,6 +504,7 @@ def _build_config_condition(reason: str, since: float, *, stage: str, is_delayed
         reason=reason,
         stage=stage,
         has_grace_period=is_delayed,
+        is_per_host=True,
     )
 
 
@@ -386,38 +513,50 @@ def suppress_duplicate_conditions(
 ) -> ConditionsOrUncertainSubjects:
     """Suppress the cluster-wide alert conditions that another host already reports.
 
-    Of the hosts that see a condition, the one listed first in the configuration reports it. For a suppressed condition,
-    only the name of its subject is yielded, which marks its state as uncertain.
+    For a suppressed condition, only the name of its subject is yielded, which marks its state as uncertain. It is not
+    counted as reported, because it may outlast that of the other host.
     """
-    elsewhere = [
-        condition
-        for tree in _iter_status_of_hosts_listed_earlier(own, views.hosts)
-        for condition in find_cluster_conditions(tree.registry, tree.change, None, at=at)
-        if isinstance(condition, AlertCondition)
-    ]
     for each in conditions:
-        is_repeated = isinstance(each, AlertCondition) and any(
-            each.subject == other.subject and abs(each.since - other.since) < SAME_INCIDENT_WINDOW_S
-            for other in elsewhere
-        )
-        yield each.subject if isinstance(each, AlertCondition) and is_repeated else each
+        if isinstance(each, str):
+            yield each
+        elif each.kind is IncidentKind.DEPLOY_FAILED:
+            yield each.subject if each.number is not None and _has_failed_elsewhere_first(views, own) else each
+        else:
+            yield each.subject if _is_seen_by_earlier_host(each, views, own=own, at=at) else each
 
 
-def _iter_status_of_hosts_listed_earlier(own: str, hosts: Mapping[str, HostView]) -> Iterator[TreeView]:
-    """Yield the tree views of the joined hosts that come before this host in the configuration."""
-    for name, host in hosts.items():
-        if name == own:
-            return
-        if host.state == HostConnectionState.JOINED and host.is_current and host.tree is not None:
-            yield host.tree
+def _is_seen_by_earlier_host(condition: AlertCondition, views: LatestClusterViews, *, own: str, at: float) -> bool:
+    return any(
+        isinstance(other, AlertCondition)
+        and other.subject == condition.subject
+        and abs(other.since - condition.since) < SAME_INCIDENT_WINDOW_S
+        for host in _list_earlier_hosts(own, views.hosts)
+        if host.is_current and host.tree is not None
+        for other in find_cluster_conditions(host.tree.registry, None, None, at=at)
+    )
+
+
+def _has_failed_elsewhere_first(views: LatestClusterViews, own: str) -> bool:
+    """Return whether the files of this host's latest configuration have failed on a host that got them before."""
+    mine = views.configuration
+    if mine is None or not mine.digest:
+        return False
+    return any(
+        other.digest == mine.digest
+        and other.result in _FAILED_OUTCOMES
+        and mine.at - SAME_INCIDENT_WINDOW_S < other.at
+        and (other.at, name) < (mine.at, own)
+        for name, host in views.joined_hosts.items()
+        if host.tree is not None and (other := host.tree.change) is not None
+    )
 
 
 def find_lost_host_conditions(
     hosts: Mapping[str, HostView], known: frozenset[str], *, own: str, at: float
 ) -> ConditionsOrUncertainSubjects:
-    """Yield an alert condition for each lost host, if this host is responsible for reporting it.
+    """Yield an alert condition for each lost host.
 
-    The first host that is up is responsible.
+    The first host that is up reports it, and the others stand by.
 
     Args:
         hosts: in the order of the configuration.
@@ -425,23 +564,25 @@ def find_lost_host_conditions(
         own: the name of this host.
         at: the current time, in seconds since the epoch.
     """
-    there = (
-        name for name, host in hosts.items() if host.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
-    )
-    is_first = next(there, own) == own
+    reporters = _list_earlier_hosts(own, hosts)
     for name, host in hosts.items():
-        is_lost = name in known and host.state in {HostConnectionState.LOST, HostConnectionState.AWAITED}
-        if is_lost and is_first:
-            yield AlertCondition(
-                subject=f"host {name}",
+        if name in known and host.state in {HostConnectionState.LOST, HostConnectionState.AWAITED}:
+            condition = AlertCondition(
+                subject=format_host_subject(name),
                 kind=IncidentKind.HOST_LOST,
                 since=host.since,
                 reason=f"{own} does not hear it any more",
                 host=name,
                 has_grace_period=True,
             )
-        elif is_lost or (host.state == HostConnectionState.JOINED and at < host.since + RECOVERY_PERIOD_S):
-            yield f"host {name}"
+            yield _assign_reporters(condition, reporters)
+        elif host.state == HostConnectionState.JOINED and at < host.since + RECOVERY_PERIOD_S:
+            yield format_host_subject(name)
+
+
+def format_host_subject(name: str) -> str:
+    """Return the subject of the alerts about a host."""
+    return f"host {name}"
 
 
 def compute_expected_hosts(hosts: Mapping[str, HostView], before: frozenset[str]) -> frozenset[str]:

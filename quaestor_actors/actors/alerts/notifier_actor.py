@@ -7,6 +7,7 @@ Each decision is on disk before anything is sent. So a message may arrive twice 
 
 from __future__ import annotations
 
+import math
 import os
 import platform
 from collections.abc import Iterator
@@ -58,6 +59,8 @@ These are other hosts, balancers, refused configuration files and the clock.
 PENDING_ALERT_POLL_INTERVAL_S = 1.0
 """The seconds between two polls while an alert condition is waiting to be reported."""
 CERTIFICATE_CHECK_INTERVAL_S = 3600.0
+RENEWAL_CHECK_INTERVAL_S = 60.0
+"""The seconds between two checks of the certificates while one has to be renewed."""
 FINAL_SEND_TIMEOUT_S = 10.0
 """The seconds for which the notifier keeps sending alerts after a failure has stopped the cluster."""
 
@@ -93,6 +96,8 @@ class NotifierActor(ProcessActor):
         self._certificate_conditions: tuple[AlertCondition, ...] = ()
         self._next_certificate_check_at = 0.0
         """The monotonic time of the next check of the certificates."""
+        self._next_poll_at = math.inf
+        """The monotonic time of the next poll. Updates that arrive meanwhile do not put it off."""
         self._saved_state = alert_file.SavedAlerts()
         self._is_state_file_writable = True
         self._is_cluster_ending = False
@@ -118,6 +123,7 @@ class NotifierActor(ProcessActor):
         """Handle a timer by checking alert conditions, sending due notifications or aborting a slow send."""
         match key.split(maxsplit=1):
             case ["check"]:
+                self._next_poll_at = math.inf
                 self._request_host_states()
                 self._check_alert_conditions()
             case ["loads"]:
@@ -168,6 +174,9 @@ class NotifierActor(ProcessActor):
             case StatusReply(tree=tree):
                 self._views.replace_from_snapshot(tree)
                 self._has_tree_snapshot = True
+                new_names = alert_conditions.map_old_subjects(self._views, host=self._start_message.host)
+                for receiver in self._receivers.values():
+                    receiver.incident_state = incidents.rename_subjects(receiver.incident_state, new_names)
                 self._request_host_states()
                 self._request_ejected_members()
             case LoadsReply():
@@ -186,7 +195,11 @@ class NotifierActor(ProcessActor):
         if not self._start_message.host:
             return
         at = self.env.wall_clock()
-        has_shared = any(isinstance(each, AlertCondition) for each in self._find_cluster_conditions(at))
+        views, own = self._views, self._start_message.host
+        lost = alert_conditions.find_lost_host_conditions(views.hosts, self._expected_hosts, own=own, at=at)
+        has_shared = bool(views.floating) or any(
+            isinstance(each, AlertCondition) for each in (*self._find_cluster_conditions(at), *lost)
+        )
         asks = ((ALL_HOSTS_WILDCARD, StatusRequest(request_id="")),) if has_shared else ()
         self.send(self.parent, HostsRequest(request_id="", asks=asks))
 
@@ -206,6 +219,7 @@ class NotifierActor(ProcessActor):
         at, host = self.env.wall_clock(), self._start_message.host
         self._expected_hosts = alert_conditions.compute_expected_hosts(self._views.hosts, self._expected_hosts)
         self._views.update_crashes(at=at)
+        self._views.update_floating_members(own=host, at=at)
         found = [
             *alert_conditions.find_host_alert_conditions(self._views, host=host, at=at),
             *alert_conditions.suppress_duplicate_conditions(
@@ -221,6 +235,7 @@ class NotifierActor(ProcessActor):
                 observed_subjects=alert_conditions.list_observed_subjects(self._views, host=host),
                 silences=self._views.silences,
                 own_host=host,
+                live_hosts=frozenset(self._views.joined_hosts),
                 observed_at=at,
             )
         )
@@ -229,9 +244,9 @@ class NotifierActor(ProcessActor):
             for receiver in self._receivers.values()
             for pending in receiver.incident_state.pending_alerts.values()
         )
-        self.wake_at(
-            "check", self.env.clock() + (PENDING_ALERT_POLL_INTERVAL_S if is_soon else CONDITION_POLL_INTERVAL_S)
-        )
+        interval_s = PENDING_ALERT_POLL_INTERVAL_S if is_soon else CONDITION_POLL_INTERVAL_S
+        self._next_poll_at = min(self._next_poll_at, self.env.clock() + interval_s)
+        self.wake_at("check", self._next_poll_at)
 
     def _find_cluster_conditions(self, at: float) -> alert_conditions.ConditionsOrUncertainSubjects:
         views = self._views
@@ -251,8 +266,9 @@ class NotifierActor(ProcessActor):
     def _list_expiring_certificates(self, at: float) -> tuple[AlertCondition, ...]:
         now = self.env.clock()
         if now >= self._next_certificate_check_at:
-            self._next_certificate_check_at = now + CERTIFICATE_CHECK_INTERVAL_S
             self._certificate_conditions = tuple(self._check_certificates(at))
+            interval_s = RENEWAL_CHECK_INTERVAL_S if self._certificate_conditions else CERTIFICATE_CHECK_INTERVAL_S
+            self._next_certificate_check_at = now + interval_s
         return self._certificate_conditions
 
     def _check_certificates(self, at: float) -> Iterator[AlertCondition]:
@@ -269,6 +285,7 @@ class NotifierActor(ProcessActor):
                     since=at,
                     reason=f"{finding.what}; {finding.remedy}",
                     stage=finding.severity.value,
+                    is_per_host=True,
                 )
 
     def _on_cluster_ending(self, ending: ClusterEnding) -> None:
@@ -283,22 +300,26 @@ class NotifierActor(ProcessActor):
                 since=at,
                 reason=ending.reason,
                 member="" if last is None else last.member,
+                is_per_host=True,
             )
-            known = {
-                each
-                for one in self._receivers.values()
-                for it in one.incident_state.incidents
-                for each in it.reported_stages
-            }
             self._notify_receivers(
                 ConditionsObserved(
                     conditions=(condition,),
-                    subjects_with_unknown_health=frozenset(known),
+                    subjects_with_unknown_health=self._list_open_subjects(),
                     silences=self._views.silences,
+                    own_host=self._start_message.host,
                     observed_at=at,
                     is_cluster_stopping=True,
                 )
             )
+
+    def _list_open_subjects(self) -> frozenset[str]:
+        return frozenset(
+            subject
+            for receiver in self._receivers.values()
+            for incident in receiver.incident_state.incidents
+            for subject in incident.reported_stages
+        )
 
     # Messages
 
@@ -451,8 +472,11 @@ class NotifierActor(ProcessActor):
                 receiver.send_process.finish()
                 receiver.send_process = None
         if not self._has_cluster_failed:
-            # At the next start, the hosts may come up one after the other.
-            self._expected_hosts = frozenset()
+            # At the next start, the hosts may come up one after the other. One that was reported lost is still missed.
+            reported = self._list_open_subjects()
+            self._expected_hosts = frozenset(
+                name for name in self._expected_hosts if alert_conditions.format_host_subject(name) in reported
+            )
             self._save_state()
         self.send(self.parent, ActorStopped(identity=self.identity))
         self.end()

@@ -415,6 +415,8 @@ class ConfigurationView(WireMessage):
     """The reason why the configuration files are not in force, or empty if they are."""
     step: str = ""
     """A description of the current step of the configuration change, or empty if there is none."""
+    digest: str = ""
+    """A digest of the configuration's files, which is the same on all hosts, or empty if it is not known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

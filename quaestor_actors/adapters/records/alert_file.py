@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from quaestor_actors.core.alerts.crashes import CrashSeries
 from quaestor_actors.core.alerts.delivery import PendingNotification
-from quaestor_actors.core.alerts.incidents import Incident
+from quaestor_actors.core.alerts.incidents import Incident, add_implied_stages
 from quaestor_actors.core.alerts.message import AlertMessage, serialize_message
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.errors import OperationError
@@ -54,6 +54,7 @@ if TYPE_CHECKING:
         name: NotRequired[str]
         open: NotRequired[dict[str, list[str]]]
         view: NotRequired[str]
+        reporters: NotRequired[Sequence[str]]
 
     class _NotificationJson(TypedDict):
         number: int
@@ -139,6 +140,7 @@ def _serialize_incident(incident: Incident) -> _IncidentJson:
         "name": incident.name,
         "open": {subject: sorted(stages) for subject, stages in incident.reported_stages.items()},
         "view": incident.view,
+        "reporters": incident.reporters,
     }
 
 
@@ -173,7 +175,8 @@ def _parse_crash_series(document: _CrashSeriesJson) -> CrashSeries:
 
 def _parse_incident(document: _IncidentJson) -> Incident:
     subjects = tuple(document["subjects"])
-    stages = document.get("open", dict.fromkeys(subjects, document["stages"]))
+    # 0.2.0 knows no crash loops.
+    stages = document.get("open", dict.fromkeys(subjects, add_implied_stages(document["stages"])))
     return Incident(
         name=document.get("name", subjects[0]),
         subjects=subjects,
@@ -181,6 +184,7 @@ def _parse_incident(document: _IncidentJson) -> Incident:
         since=float(document["since"]),
         reported_stages={subject: frozenset(each) for subject, each in stages.items()},
         view=document.get("view", ""),
+        reporters=tuple(map(str, document.get("reporters", ()))),
     )
 
 

@@ -8,6 +8,8 @@ restart: the next observation leads to the same messages.
 - Something that fails again and again, and recovers briefly in between, stays in its incident.
 - A second message about an open incident only tells that a subject has become worse.
 - A silence only delays: a failure that is still there afterwards is reported then.
+- A host that stands by for another keeps the same incidents without sending anything. So it repeats no alert when the
+  other one goes, and can send the end.
 """
 
 from __future__ import annotations
@@ -17,9 +19,11 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import count
+from typing import NamedTuple
 
 from quaestor_actors.core.alerts.links import format_view_address
 from quaestor_actors.core.alerts.silences import SilenceView
+from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 
 GROUPING_WINDOW_S = 5.0
@@ -36,6 +40,18 @@ The supervisors and balancers may not have reported the others yet.
 """
 CRASH_LOOP_STAGE = "crash loop"
 """The stage of a member or an actor that keeps crashing. It lasts while that serves between its crashes."""
+
+
+class AlertBatch(NamedTuple):
+    """What the conditions of one message have in common.
+
+    Other hosts follow the floating members only. They must form the same incidents, so those mix with no others.
+    """
+
+    kind: IncidentKind
+    is_floating: bool
+    reporter: str
+    """The host that sends the message, or "" for this one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +83,19 @@ class AlertCondition:
     """The stage that the problem has reached; each new stage causes another alert."""
     number: int | None = None
     """The number of the configuration, or of the job's run, that has failed."""
+    is_per_host: bool = False
+    """Whether each host has its own subject of this name, so that the incident's name must tell them apart."""
+    is_floating: bool = False
+    """Whether it is about a floating agent, which all hosts follow."""
+    reporters: tuple[str, ...] = ()
+    """The live hosts for which this one stands by. The first reports the condition; without any, this host does."""
+    reporter_heard_at: float = 0.0
+    """When the first of `reporters` last answered, in seconds since the epoch."""
+
+    @property
+    def batch(self) -> AlertBatch:
+        """What another condition must have to share a message with this one."""
+        return AlertBatch(self.kind, self.is_floating, self.reporters[0] if self.reporters else "")
 
     @property
     def escalation_stage(self) -> str:
@@ -99,6 +128,8 @@ class ConditionsObserved:
     silences: tuple[SilenceView, ...] = ()
     own_host: str = ""
     """The name of the observing host, or "" on a single machine."""
+    live_hosts: frozenset[str] = frozenset()
+    """The other hosts that are up."""
     observed_at: float
     """The time of the observation, in seconds since the epoch."""
     is_cluster_stopping: bool = False
@@ -120,6 +151,8 @@ class Incident:
     """The subjects that have not recovered, each with the escalation stages that the receiver has heard of."""
     view: str = ""
     """The address of the page's view that shows the incident, or "" for the overview."""
+    reporters: tuple[str, ...] = ()
+    """The hosts for which this one stood by at the last alert. It sends the end only if none of them is up."""
 
 
 class AlertAction(StrEnum):
@@ -149,8 +182,10 @@ class PendingAlert:
     condition: AlertCondition
     due_at: float
     """The monotonic time from which the condition may be reported."""
+    updated_at: float
+    """The monotonic time of the last observation."""
     is_active: bool = True
-    """Whether the condition was in the last observation; if not, it may have passed."""
+    """Whether the condition is a reason to send a message; if not, it may have passed."""
     is_silenced: bool = False
 
 
@@ -161,8 +196,8 @@ class IncidentState:
     incidents: tuple[Incident, ...] = ()
     pending_alerts: Mapping[tuple[str, str], PendingAlert] = field(default_factory=dict)
     """The conditions that are not reported yet, by subject and escalation stage."""
-    last_sent_at: Mapping[IncidentKind, float] = field(default_factory=dict)
-    """When a condition of each kind was last reported, in monotonic seconds."""
+    last_sent_at: Mapping[AlertBatch, float] = field(default_factory=dict)
+    """When a condition of each batch was last reported, in monotonic seconds."""
     loaded_from_file_at: float = -math.inf
     """The monotonic time at which this state was loaded from its file after a restart."""
 
@@ -183,12 +218,14 @@ def decide_alerts(
     is_early = now < state.loaded_from_file_at + RESTART_GRACE_S
     incidents, resolutions = _release_recovered_subjects(state.incidents, observation, is_early=is_early)
     pending_alerts = _update_pending_alerts(state.pending_alerts, incidents, observation, now, receiver)
-    due_conditions = _select_due_conditions(
-        pending_alerts.values(), state.last_sent_at, now, is_last=observation.is_cluster_stopping
-    )
+    due_conditions = _select_due_conditions(pending_alerts.values(), state.last_sent_at, observation, now)
     triggers = _build_trigger_alerts(due_conditions, incidents, observation.own_host)
     after = {each.name: each for each in (*incidents, *(alert.incident for alert in triggers))}
     reported = _index_reported_stages(after.values())
+    own_alerts = (
+        *(each for each in resolutions if observation.live_hosts.isdisjoint(each.incident.reporters)),
+        *(each for each in triggers if not each.incident.reporters),
+    )
     return replace(
         state,
         incidents=tuple(after.values()),
@@ -197,8 +234,17 @@ def decide_alerts(
             for (subject, stage), pending in pending_alerts.items()
             if stage not in reported.get(subject, ())
         },
-        last_sent_at={**state.last_sent_at, **dict.fromkeys((condition.kind for condition in due_conditions), now)},
-    ), (*resolutions, *triggers)
+        last_sent_at={**state.last_sent_at, **dict.fromkeys((condition.batch for condition in due_conditions), now)},
+    ), own_alerts
+
+
+def rename_subjects(state: IncidentState, new_names: Mapping[str, str]) -> IncidentState:
+    """Return the state with new names for subjects that have not recovered. Their incidents keep their ids."""
+    renamed = (
+        replace(each, reported_stages={new_names.get(old, old): told for old, told in each.reported_stages.items()})
+        for each in state.incidents
+    )
+    return replace(state, incidents=tuple(renamed))
 
 
 def _concerns_receiver(receiver: ReceiverSpec, condition: AlertCondition) -> bool:
@@ -209,14 +255,14 @@ def _index_reported_stages(incidents: Iterable[Incident]) -> dict[str, frozenset
     return {subject: stages for each in incidents for subject, stages in each.reported_stages.items()}
 
 
-def _list_implied_escalation_stages(condition: AlertCondition) -> frozenset[str]:
-    """Return the stages that count as reported once an alert about this condition is sent.
+def add_implied_stages(stages: Collection[str]) -> frozenset[str]:
+    """Return the escalation stages that count as reported once these are.
 
     A receiver that knows that a member is given up, unhealthy or crashing needs no word that it is one of the last two.
     """
-    is_of_member = condition.kind in {IncidentKind.GIVEN_UP, IncidentKind.UNHEALTHY}
+    is_of_member = any(each.startswith((IncidentKind.GIVEN_UP, IncidentKind.UNHEALTHY)) for each in stages)
     implied = (f"{IncidentKind.UNHEALTHY} {stage}" for stage in ("", CRASH_LOOP_STAGE) if is_of_member)
-    return frozenset({condition.escalation_stage, *implied})
+    return frozenset({*stages, *implied})
 
 
 def _release_recovered_subjects(
@@ -255,25 +301,48 @@ def _update_pending_alerts(
 ) -> dict[tuple[str, str], PendingAlert]:
     """Return the conditions of which the receiver has not heard yet, each with the time from which it may."""
     reported = _index_reported_stages(incidents)
-    unsure = observation.subjects_with_unknown_health
-    # It may fail again at once. What was given up is started by somebody, and an incident covers short failures.
+    before = {key: _advance_pending_alert(pending, now) for key, pending in before.items()}
     found = {
-        (subject, stage): replace(pending, is_active=False)
+        (subject, stage): kept
         for (subject, stage), pending in before.items()
-        if subject in unsure and subject not in reported and pending.condition.has_grace_period
+        if subject not in reported and (kept := _keep_without_condition(pending, observation)) is not None
     }
     for condition in observation.conditions:
         key = (condition.subject, condition.escalation_stage)
         if not _concerns_receiver(receiver, condition) or key[1] in reported.get(condition.subject, ()):
             continue
-        due_at = now
-        if condition.has_grace_period:
-            due_at = max(now, now - max(0.0, observation.observed_at - condition.since) + receiver.unhealthy_s)
+        due_at = now - max(0.0, observation.observed_at - condition.since)
+        due_at += receiver.unhealthy_s if condition.has_grace_period else 0.0
+        if not condition.reporters:
+            # Another host may have seen it earlier than this one, but this one waits for further failures from now.
+            due_at = max(now, due_at)
         if key in before:
             # Between two failures it may have recovered for a moment.
             due_at = min(due_at, before[key].due_at)
-        found[key] = PendingAlert(condition=condition, due_at=due_at)
+        found[key] = PendingAlert(condition=condition, due_at=due_at, updated_at=now)
     return {key: replace(each, is_silenced=_is_silenced(each, observation)) for key, each in found.items()}
+
+
+def _advance_pending_alert(pending: PendingAlert, now: float) -> PendingAlert:
+    """Return a pending alert at a later time.
+
+    The time between two outages does not count, except for a member that stays on its host and keeps failing. A
+    floating one has a short outage with each move.
+    """
+    condition = pending.condition
+    is_paused = not pending.is_active and (condition.kind is not IncidentKind.UNHEALTHY or condition.is_floating)
+    return replace(pending, due_at=pending.due_at + (now - pending.updated_at if is_paused else 0.0), updated_at=now)
+
+
+def _keep_without_condition(pending: PendingAlert, observation: ConditionsObserved) -> PendingAlert | None:
+    """Return what remains of a pending alert if its condition is no longer observed."""
+    condition = pending.condition
+    if condition.kind is IncidentKind.JOB_FAILED:
+        # A later run does not undo a failed one.
+        return None if pending.is_silenced or condition.reporters else pending
+    # It may fail again at once. What was given up is started by somebody, and an incident covers short failures.
+    is_unsure = condition.has_grace_period and condition.subject in observation.subjects_with_unknown_health
+    return replace(pending, is_active=False) if is_unsure else None
 
 
 def _is_silenced(pending: PendingAlert, observation: ConditionsObserved) -> bool:
@@ -288,33 +357,39 @@ def _is_silenced(pending: PendingAlert, observation: ConditionsObserved) -> bool
 
 
 def _select_due_conditions(
-    pending_alerts: Iterable[PendingAlert], last_sent_at: Mapping[IncidentKind, float], now: float, *, is_last: bool
+    pending_alerts: Iterable[PendingAlert],
+    last_sent_at: Mapping[AlertBatch, float],
+    observation: ConditionsObserved,
+    now: float,
 ) -> tuple[AlertCondition, ...]:
     """Return the alert conditions to report now.
 
     A due condition that has passed is still reported along with active ones of its kind, because some of the members
     that crash together may serve for a moment.
     """
-    due: dict[IncidentKind, list[PendingAlert]] = {}
+    due: dict[AlertBatch, list[PendingAlert]] = {}
     for pending in pending_alerts:
         if pending.due_at <= now and not pending.is_silenced:
-            due.setdefault(pending.condition.kind, []).append(pending)
-    return tuple(
-        pending.condition
-        for kind, group in due.items()
-        if is_last
-        or (any(pending.is_active for pending in group) and now >= _compute_send_time(kind, group, last_sent_at))
-        for pending in group
-    )
+            due.setdefault(pending.condition.batch, []).append(pending)
+    selected: list[AlertCondition] = []
+    for batch, group in due.items():
+        # Another host has sent the alert only if it has lived until then.
+        heard_at = max(pending.condition.reporter_heard_at for pending in group)
+        lived_until = now - max(0.0, observation.observed_at - heard_at) if batch.reporter else now
+        is_time = lived_until >= _compute_send_time(batch, group, last_sent_at)
+        is_last = observation.is_cluster_stopping and not batch.reporter
+        if is_last or (is_time and any(pending.is_active for pending in group)):
+            selected += (pending.condition for pending in group)
+    return tuple(selected)
 
 
 def _compute_send_time(
-    kind: IncidentKind, group: Iterable[PendingAlert], last_sent_at: Mapping[IncidentKind, float]
+    batch: AlertBatch, group: Iterable[PendingAlert], last_sent_at: Mapping[AlertBatch, float]
 ) -> float:
-    """Return the time at which to send the alert for the due conditions of one kind."""
+    """Return the time at which to send the alert for the due conditions of one batch."""
     return max(
         min(pending.due_at for pending in group) + GROUPING_WINDOW_S,
-        last_sent_at.get(kind, -math.inf) + MIN_ALERT_INTERVAL_S,
+        last_sent_at.get(batch, -math.inf) + MIN_ALERT_INTERVAL_S,
     )
 
 
@@ -330,33 +405,37 @@ def _rank_by_severity(condition: AlertCondition) -> tuple[bool, bool]:
 def _build_trigger_alerts(
     due_conditions: Iterable[AlertCondition], incidents: Collection[Incident], own_host: str
 ) -> list[SendAlert]:
-    """Return an alert for each incident that has become worse, and one per kind of new condition."""
+    """Return an alert for each incident that has become worse, and one per batch of new conditions."""
     worst = {each.subject: each for each in sorted(due_conditions, key=_rank_by_severity)}
     by_name = {each.name: each for each in incidents}
     name_by_subject = {subject: each.name for each in incidents for subject in each.reported_stages}
-    groups: dict[tuple[str | None, IncidentKind], list[AlertCondition]] = {}
+    groups: dict[tuple[str | None, AlertBatch], list[AlertCondition]] = {}
     for condition in sorted(worst.values(), key=_build_condition_sort_key):
-        groups.setdefault((name_by_subject.get(condition.subject), condition.kind), []).append(condition)
+        groups.setdefault((name_by_subject.get(condition.subject), condition.batch), []).append(condition)
     alerts = []
     for (name, _), conditions in groups.items():
-        incident = _open_incident(conditions, by_name) if name is None else by_name[name]
+        incident = _open_incident(conditions, by_name, own_host) if name is None else by_name[name]
         stages = {
-            each.subject: _list_implied_escalation_stages(each).union(incident.reported_stages.get(each.subject, ()))
+            each.subject: add_implied_stages([each.escalation_stage]).union(
+                incident.reported_stages.get(each.subject, ())
+            )
             for each in conditions
         }
         incident = by_name[incident.name] = replace(
             incident,
             reported_stages={**incident.reported_stages, **stages},
             view=conditions[0].format_view(own_host),
+            reporters=conditions[0].reporters,
         )
         alerts.append(SendAlert(action=AlertAction.TRIGGER, incident=incident, conditions=tuple(conditions)))
     return alerts
 
 
-def _open_incident(conditions: list[AlertCondition], taken_names: Collection[str]) -> Incident:
+def _open_incident(conditions: list[AlertCondition], taken_names: Collection[str], own_host: str) -> Incident:
     """Return a new incident. An open one may still be named after its first subject, which has left that."""
     first = conditions[0]
-    names = (first.subject if number == 1 else f"{first.subject} ({number})" for number in count(1))
+    base = append_host_to_member_name(first.subject, own_host if first.is_per_host else "")
+    names = (base if number == 1 else f"{base} ({number})" for number in count(1))
     return Incident(
         name=next(name for name in names if name not in taken_names),
         subjects=tuple(each.subject for each in conditions),

@@ -646,4 +646,5 @@ class ConfigurationTracker(EventSource):
             former=None if self._last_good_entry is None else self._last_good_entry.number,
             canary="" if canary is None else str(canary),
             differs=self.why_config_files_are_not_applied,
+            digest=self._latest_entry.configuration.digest,
         )

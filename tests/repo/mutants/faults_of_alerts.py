@@ -87,12 +87,12 @@ FAULTS_OF_ALERTS = (
         old=(
             "return max(\n"
             "        min(pending.due_at for pending in group) + GROUPING_WINDOW_S,\n"
-            "        last_sent_at.get(kind, -math.inf) + MIN_ALERT_INTERVAL_S,\n"
+            "        last_sent_at.get(batch, -math.inf) + MIN_ALERT_INTERVAL_S,\n"
             "    )"
         ),
         new=(
             "return max(min(pending.due_at for pending in group) + GROUPING_WINDOW_S, last_sent_at.get("
-            "kind, -math.inf))"
+            "batch, -math.inf))"
         ),
         tests=_DECIDED,
     ),
@@ -131,12 +131,8 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: the end of a cluster waits for others that may fail",
         file="core/alerts/incidents.py",
-        old=(
-            "due_conditions = _select_due_conditions(\n"
-            "        pending_alerts.values(), state.last_sent_at, now, is_last=observation.is_cluster_stopping\n"
-            "    )"
-        ),
-        new="due_conditions = _select_due_conditions(pending_alerts.values(), state.last_sent_at, now, is_last=False)",
+        old="is_last = observation.is_cluster_stopping and not batch.reporter",
+        new="is_last = False",
         tests=_DECIDED,
     ),
     Fault(
@@ -163,8 +159,8 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: every host reports a lost one",
         file="actors/alerts/alert_conditions.py",
-        old="    is_first = next(there, own) == own\n",
-        new="    is_first = True\n",
+        old="    reporters = _list_earlier_hosts(own, hosts)\n",
+        new="    reporters = []\n",
         tests=_OF_HOSTS,
     ),
 )

@@ -33,9 +33,9 @@ def hosts(*states: str, since: float = 0.0, reason: str = "") -> dict[str, HostV
 
 
 def found(*states: str, own: str, known: str = "a1 a2 a3", since: float = 0.0) -> list[str]:
-    """Return what a host reports of others, and with a question mark what it cannot tell."""
+    """Return what a host reports of others, and with a question mark what it leaves open."""
     told = find_lost_host_conditions(hosts(*states, since=since), frozenset(known.split()), own=own, at=NOW)
-    return [each.subject if isinstance(each, AlertCondition) else f"{each}?" for each in told]
+    return [f"{each}?" if isinstance(each, str) else each.subject + "?" * bool(each.reporters) for each in told]
 
 
 def test__lost_hosts__are_reported_by_the_first_that_is_there() -> None:

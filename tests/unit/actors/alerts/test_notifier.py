@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from support.simple_tree import SimpleTree, agent
 from unit.actors.told_people import People, receiver
 
+from quaestor_actors.actors.alerts import notifier_actor
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.launcher import UpdateConfigurationView
 from quaestor_actors.actors.messages.silences import SilenceRequest
@@ -17,7 +19,8 @@ from quaestor_actors.actors.messages.view import ConfigurationView, SilenceView
 from quaestor_actors.core.alerts.links import PageAddresses
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
-from quaestor_actors.core.spec import ActorSpec, RestartSpec
+from quaestor_actors.core.spec import ActorSpec, Floating, HostSpec, RestartSpec, StoreSpec
+from quaestor_actors.core.store import StoreUnavailableError
 from quaestor_actors.daemon.root import child_plans
 
 Start = Callable[..., SimpleTree]
@@ -162,6 +165,56 @@ def test__machine_without_processes__sends_later(start: Start, monkeypatch: pyte
     monkeypatch.undo()
     tree.pass_time(10.0)
     assert people.heard == ["trigger: Worker/1 was given up"]
+
+
+def test__member_whose_program_is_gone__is_told_with_that_reason(start: Start) -> None:
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(unhealthy_s=5.0),))
+    people = People(tree)
+    tree.world.lacking["Worker"] = "there is no program /mnt/service"
+    tree.processes.crash(tree.member("Worker/1"))
+    tree.pass_time(20.0)
+    assert [each.reason for each in people.messages] == ["there is no program /mnt/service"]
+
+
+def test__floating_member_that_is_fenced__is_told_to_the_receiver_of_its_agent(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tree = start(
+        agent("Cron", count=1, floating=Floating(agent="Cron", count=1), numbers=()),
+        hosts=(HostSpec(name="a1", address="10.0.0.1"), HostSpec(name="a2", address="10.0.0.2")),
+        host="a1",
+        stores=(StoreSpec(endpoints=(("etcd", 2379),), lease_ttl_s=10.0),),
+        notify=(receiver(agents=("Cron",), unhealthy_s=5.0),),
+    )
+    people = People(tree)
+    tree.pass_time(2.0)
+
+    async def silent(_: object) -> float:
+        raise StoreUnavailableError("no answer")
+
+    for call in ("keep_alive", "grant"):
+        monkeypatch.setattr(tree.world.store, call, silent)
+    tree.pass_time(12.0)
+    assert people.heard == []
+    tree.pass_time(13.0)
+    assert people.heard == ["trigger: Cron/1 is unhealthy"]
+    assert people.messages[0].reason == "no host that answers runs it; a1 cannot use etcd: no answer"
+
+
+def test__renewed_certificate__ends_its_incident_within_a_minute(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),))
+    people, now = People(tree), datetime.fromtimestamp(tree.clock.wall_clock(), UTC)
+    validity = [now - timedelta(days=89), now + timedelta(days=1)]
+    monkeypatch.setattr(child_plans, "list_certificates", lambda _: (("own.pem", "own.key"),))
+    monkeypatch.setattr(notifier_actor, "read_validity_period", lambda *_: validity)
+    tree.kill("notifier")
+    tree.pass_time(10.0)
+    validity[:] = now, now + timedelta(days=90)
+    tree.pass_time(60.0)
+    assert [(each.action, each.kind) for each in people.messages] == [
+        ("trigger", "certificate"),
+        ("resolve", "certificate"),
+    ]
 
 
 # Restarts

@@ -105,7 +105,8 @@ def test__file_of_0_2_0__opens_whole_and_its_incident_ends_under_the_same_id(tmp
     (tmp_path / alert_file.ALERT_FILE_NAME).write_text(FILE_OF_0_2_0)
     saved = alert_file.load_alerts(tmp_path)
     (incident,), (unsent,) = saved.incidents["ops"], saved.pending_notifications["ops"]
-    assert incident.reported_stages == dict.fromkeys(("W/1", "W/2"), frozenset({"given_up ", "unhealthy "}))
+    stages = frozenset({"given_up ", "unhealthy ", "unhealthy crash loop"})
+    assert incident.reported_stages == dict.fromkeys(("W/1", "W/2"), stages)
     assert (saved.hosts, unsent.sequence_number, unsent.tries, unsent.message.link) == ({"a2"}, 4, 2, "")
     end = build_message(SendAlert(action=AlertAction.RESOLVE, incident=incident), cluster="shop", host="a1", at=9.0)
     assert (end.id, end.since) == (unsent.message.id, unsent.message.since)
@@ -120,6 +121,7 @@ def test__file__keeps_what_was_decided_and_says_if_it_is_damaged(tmp_path: Path)
         since=1.0,
         reported_stages={"W/2": frozenset({"given_up "})},
         view="member=W/1",
+        reporters=("a1",),
     )
     remembered = SavedAlerts(
         incidents={"ops": (incident,)},

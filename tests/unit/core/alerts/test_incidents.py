@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from quaestor_actors.core.alerts.incidents import (
     GROUPING_WINDOW_S,
@@ -131,6 +132,26 @@ def test__member_that_crashes_again_and_again__is_one_incident() -> None:
         heard += story.see(unsure=["W/1"])
         story.wait(5)
     assert heard == ["trigger W/1"]
+
+
+def test__etcd_that_answers_in_between__is_told_when_its_outages_add_up() -> None:
+    story, heard = Story(), []
+    for _ in range(7):
+        assert heard == []
+        away = replace(trouble("etcd", IncidentKind.ETCD_AWAY, since=story.now), has_grace_period=True)
+        for second in range(30):
+            heard += story.see(away) if second < 10 else story.see(unsure=["etcd"])
+            story.wait(1)
+    assert heard == ["trigger etcd"]
+
+
+def test__failed_run__is_told_although_the_next_one_succeeds_at_once() -> None:
+    story = Story()
+    assert story.see(trouble("J/1", IncidentKind.JOB_FAILED)) == []
+    story.wait(2)
+    assert story.see() == []
+    story.wait(GROUPING_WINDOW_S)
+    assert [story.see(), story.see(), story.see()] == [["trigger J/1"], ["resolve J/1"], []]
 
 
 def test__unhealthy_member_that_is_given_up__is_told_once_more() -> None:
