@@ -227,7 +227,7 @@ class JobRunManager:
             verdict=record.last_succeeded_or_failed_run,
             succeeded_at=record.last_success_at,
             totals=tuple(sorted(record.totals.items())),
-            awaits_record=bool(self._history_read_error),
+            awaits_record=bool(self._history_read_error) or self._job_state_if_up_to_date is None,
             is_held=self._job_rules.is_held,
         )
 

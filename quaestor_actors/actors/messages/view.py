@@ -49,7 +49,7 @@ class JobView(WireMessage):
     totals: tuple[tuple[str, int], ...] = ()
     """The total number of the job's runs for each outcome."""
     awaits_record: bool = False
-    """Whether the job's history file cannot be read yet, so that its runs are not known."""
+    """Whether the job's history cannot be read yet, from its file or from etcd, so that its runs are not known."""
     is_held: bool = False
     """Whether no scheduled run may begin, because the job is about to move, or its host is drained."""
 

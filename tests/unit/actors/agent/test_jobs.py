@@ -11,6 +11,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from support.simple_tree import agent, cluster, simple_tree
 from testbed.event_rings import events_in
+from unit.actors.told_people import People, receiver
 
 from quaestor_actors.actors.agent.job_runs import JobRunManager
 from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews, find_host_alert_conditions
@@ -417,6 +418,19 @@ def test__host_that_takes_over_with_a_slow_clock__repeats_no_time_and_reports_th
     assert (tree.spawned, tree.shown(JOB).last_failure) == ([], "run 1 failed: lost with its host a2")
     work(tree, 3, step_s=3)
     assert outcomes(tree) == ["failed", "succeeded"]
+
+
+def test__floating_job_that_waits_for_its_record__has_not_recovered_from_a_failed_run(start):
+    tree = start(job("0 0 1 1 *", of_agent=FLOATS), notify=(receiver(),), **ON_HOSTS)
+    people = People(tree)
+    tree.pass_time(31)
+    tree.command(MemberCommand.RUN_NOW, "Backup")
+    tree.pass_time(1)
+    finish(tree, 3)
+    tree.pass_time(7)
+    lose_lease(tree)
+    tree.pass_time(10)
+    assert people.heard == ["trigger: Backup/1 has failed"]
 
 
 def test__floating_job__starts_no_run_that_the_store_does_not_have(start):
