@@ -2,6 +2,7 @@
 // Alerts link to these addresses, and people keep them: they must stay valid.
 
 import { cluster, qualifyAgent } from "./cluster.js";
+import { requestDraw } from "./dom.js";
 
 /** Return the values in the page's address. */
 export function getAddress() {
@@ -57,8 +58,9 @@ export function splitSelectors(text) {
  * Make a form write its fields into the address of a view. Return the function that fills it from the address.
  * @param {HTMLElement} element
  * @param {string} view
+ * @param {() => void} close Ends the view's request, so that the same values are read again.
  */
-export function bindFormToAddress(element, view) {
+export function bindFormToAddress(element, view, close) {
   const form = /** @type {HTMLFormElement} */ (element);
   const fields = /** @type {HTMLInputElement[]} */ ([...form.querySelectorAll("[name]")]);
   /** @param {HTMLInputElement} field */
@@ -70,6 +72,8 @@ export function bindFormToAddress(element, view) {
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     submit();
+    close();
+    requestDraw();
   });
   /** @type {Map<HTMLInputElement, string | null>} */
   const filledValues = new Map();

@@ -35,7 +35,7 @@ const STATES_BY_TONE = [
   ["busy", ["starting", "stopping", "draining", "on_trial", "canary", "connecting"]],
 ];
 
-const fillForm = bindFormToAddress(getElement("events-form"), "events");
+const fillForm = bindFormToAddress(getElement("events-form"), "events", closeEvents);
 let events = /** @type {ClusterEvent[]} */ ([]);
 let remarks = /** @type {string[]} */ ([]);
 /** The entries that name all their subjects. */

@@ -48,7 +48,7 @@ export class LogPane {
         this.#draw();
       },
       onLines: (lines) => {
-        // Remarks come first, and must outlast a flood of lines. Only they have no member.
+        // Remarks come first, and must outlast a flood of lines. Only their JSON ends with a list.
         const isRemark = (/** @type {string} */ line) => line.endsWith("]}");
         const remarks = lines.filter(isRemark).flatMap((each) => JSON.parse(each).remarks);
         this.#remarks = [...new Set([...this.#remarks, ...remarks])].slice(-MAX_REMARKS);

@@ -13,7 +13,7 @@ const MAX_DOWNLOADED_LINES = 100_000;
 const CONTEXT_MS = 2000;
 
 const pane = new LogPane("merged-log");
-const fillForm = bindFormToAddress(getElement("logs-form"), "logs");
+const fillForm = bindFormToAddress(getElement("logs-form"), "logs", closeLogs);
 let memberCount = 0;
 
 /** Return the parameters of the API for the lines that the address names. */

@@ -146,6 +146,7 @@ getElement("sign-out").addEventListener("click", () => {
 document.addEventListener("keydown", (event) => {
   const isTyping = event.target instanceof HTMLInputElement || event.target instanceof HTMLSelectElement;
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey || getElement("question").hasAttribute("open")) return;
+  if (getElement("cluster").hidden) return;
   if (event.key === "Escape") leaveMember();
   if (event.key === "/") {
     event.preventDefault();

@@ -105,10 +105,15 @@ def test__logs__are_merged_searched_followed_and_downloaded(page, shop):
     expect(lines).to_have_count(1)
 
 
-def test__logs__time_range_and_wrong_input(page):
+def test__logs__time_range_and_wrong_input(page, shop):
     view = open_view(page, "Logs")
     search(view, Members="Web", From="1h")
     expect(view.locator(".log b")).to_have_count(4)
+    view.get_by_label("Follow").uncheck()
+    expect(view.locator("#merged-log-state")).to_be_empty()
+    say(shop, "Web", "after the first reading")
+    press(view, "Show")
+    expect(view.get_by_role("log")).to_contain_text("after the first reading")
     search(view, To="30m")
     expect(view.get_by_role("log")).to_have_text("There are no lines.")
     search(view, To="soon")

@@ -70,7 +70,7 @@ def test__each_key_of_a_type__is_in_its_schema(name: str) -> None:
         (view.AgentView, status.AgentDocument, {"is_one_off", "strategy", "restart", "depends_on"}),
         (view.ActorView, status.ActorDocument, {"crashed_at", "last_failure"}),
         (view.RegistryView, status.RegistryStateDocument, set()),
-        (view.ConfigurationView, status.ConfigurationDocument, set()),
+        (view.ConfigurationView, status.ConfigurationDocument, {"digest"}),
         (view.CoordinationView, status.HostCoordinationDocument, set()),
         (view.PlaceView, status.FloatingPlacementDocument, set()),
         (view.RejectionView, listings.XdsRejectionDocument, set()),
