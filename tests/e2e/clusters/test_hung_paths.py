@@ -94,6 +94,8 @@ def test__directory_or_program_hangs__only_its_agent_waits_and_recovers(cluster,
     )
     cluster.launch()
     before = members(cluster)
+    # A shell that still reads its script would hang in the mount itself.
+    wait_until(lambda: len([each for each in cluster.processes() if each.name() == "sleep"]) == len(before))
     mounts.hang(share, is_killable=is_killable)
     for each in before.values():
         os.kill(each["pid"], signal.SIGKILL)

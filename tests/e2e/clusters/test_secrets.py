@@ -67,8 +67,11 @@ def test__secret__changes_member_by_member_goes_back_if_it_fails_and_shows_nowhe
     set_password(cluster, "wrong")
     wait_for_result(cluster, 3, "rolled_back")
     # The next launcher must know the former value, too.
+    root = cluster.actor_pid("root")
     cluster.stop(signal.SIGKILL)
     cluster.launch(wait_for="is in force again")
+    # The previous tree answers until the launcher replaces it.
+    wait_until(lambda: cluster.actor_pid("root") != root, what="the new tree")
     wait_for_result(cluster, 3, "rolled_back")
     cluster.wait_for_member("Web/2", "serving")
     assert cluster.run("restart", "Web/2").returncode == 0
