@@ -49,6 +49,18 @@ It keeps a batch well below the size limit of the transport.
 """
 
 
+class _ActorLogger(logging.Logger):
+    """A logger that ends with its actor. `logging.getLogger` keeps one for each name until the process ends."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self.parent = logging.root
+
+    def isEnabledFor(self, level: int) -> bool:  # noqa: N802 - the standard library's name
+        """Ask the root logger, because a change of the level clears the caches of registered loggers only."""
+        return logging.root.isEnabledFor(level)
+
+
 class TreeActor:
     """The base class of the actors in the supervision tree, each of which reports to its parent.
 
@@ -70,7 +82,7 @@ class TreeActor:
         """
         self.identity = identity
         self.parent = parent
-        self.log = logging.getLogger(identity.name)
+        self.log = _ActorLogger(identity.name)
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle one message. An exception from this method ends the actor."""

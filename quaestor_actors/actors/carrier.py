@@ -44,6 +44,7 @@ class CarriedActor(TreeActor):
         """
         self._handlers_by_fd: dict[int, Callable[[], None]] = {}
         self._wake_keys: set[str] = set()
+        self._releases: dict[Hashable, Callable[[], None]] = {}
 
     def attach_to_carrier(self, carrier: Carrier, identity: ActorIdentity) -> None:
         """Attach this actor to a carrier, before the first message."""
@@ -76,8 +77,24 @@ class CarriedActor(TreeActor):
 
         The time replaces any that was set for the key before.
         """
-        self._wake_keys.add(key)
-        self._carrier.wake_at((self, key), at)
+        if self._carrier.is_running_actor(self):
+            self._wake_keys.add(key)
+            self._carrier.wake_at((self.identity.name, key), at)
+
+    def hold(self, key: Hashable, release: Callable[[], None]) -> None:
+        """Register something that must not outlive this actor, such as its entry in a table of a shared part.
+
+        `release` is called once: by `release(key)`, or when the actor ends. The key must not be held already.
+        """
+        if self._carrier.is_running_actor(self):
+            self._releases[key] = release
+        else:
+            release()
+
+    def release(self, key: Hashable) -> None:
+        """Release what this actor holds under a key, if anything."""
+        if (release := self._releases.pop(key, None)) is not None:
+            release()
 
     def cache_result_during_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
         """Return a function's result, cached for all actors of the carrier while it handles one message.
@@ -99,11 +116,15 @@ class CarriedActor(TreeActor):
 
         For an actor with its own process, the end of the process does that.
         """
-        self.on_exit()
-        for descriptor in list(self._handlers_by_fd):
-            self.unwatch(descriptor)
-        for key in self._wake_keys:
-            self._carrier.wake_at((self, key), None)
+        try:
+            self.on_exit()
+        finally:
+            for descriptor in list(self._handlers_by_fd):
+                self.unwatch(descriptor)
+            for key in self._wake_keys:
+                self._carrier.wake_at((self.identity.name, key), None)
+            while self._releases:
+                self._releases.popitem()[1]()
 
 
 class Carrier(ProcessActor):
@@ -165,8 +186,9 @@ class Carrier(ProcessActor):
         if callable(key):
             key()
             return
-        actor, own_key = key
-        self._run_for_actor(actor, partial(actor.on_wake, own_key))
+        name, own_key = key
+        if (actor := self._carried_actors.get(name)) is not None:
+            self._run_for_actor(actor, partial(actor.on_wake, own_key))
 
     def run_descriptor_handler(self, actor: CarriedActor, handler: Callable[[], None]) -> None:
         """Call a carried actor's handler for a readable file descriptor."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 from quaestor_actors.actors.carrier import CarriedActor, Carrier
@@ -50,7 +51,7 @@ class _WatchedDirectory:
 class SharedHostMonitor:
     """Watches files and directories for all supervisors in a carrier.
 
-    `CarriedActor.get_shared_part` returns it.
+    `CarriedActor.get_shared_part` returns it. Each entry is held by its supervisor, and ends with it.
     """
 
     def __init__(self, carrier: Carrier) -> None:
@@ -87,10 +88,23 @@ class SharedHostMonitor:
                 again.
             on_change: called once.
         """
-        if (number := self._file_watch.watch_file(path)) is None or _read_file_state(path) != state:
+        self.stop_watching_file(actor, path)
+        if (number := self._file_watch.watch_file(path)) is None:
             return False
         self._watched_files[number] = _WatchedFile(path, state, actor, on_change)
+        actor.hold((_WatchedFile, path), partial(self._remove_file_watch, number))
+        if _read_file_state(path) != state:
+            self.stop_watching_file(actor, path)
+            return False
         return True
+
+    def stop_watching_file(self, actor: CarriedActor, path: Path) -> None:
+        """Cancel a supervisor's `notify_on_file_change`, if it is still pending."""
+        actor.release((_WatchedFile, path))
+
+    def _remove_file_watch(self, number: int) -> None:
+        if self._watched_files.pop(number, None) is not None:
+            self._file_watch.remove_watch(number)
 
     def follow_directory(
         self, actor: CarriedActor, path: Path, on_change: Callable[[], None], *, with_names: bool = False
@@ -103,6 +117,13 @@ class SharedHostMonitor:
         if key not in self._directories:
             self._directories[key] = _WatchedDirectory(_read_directory_state(*key))
         self._directories[key].change_callbacks[actor] = on_change
+        actor.hold((_WatchedDirectory, key), partial(self._stop_following_directory, actor, key))
+
+    def _stop_following_directory(self, actor: CarriedActor, key: tuple[Path, bool]) -> None:
+        followers = self._directories[key].change_callbacks
+        del followers[actor]
+        if not followers:
+            del self._directories[key]
 
     def _report_changed_files(self) -> None:
         changed, is_incomplete = self._file_watch.read_triggered_watches()
@@ -110,14 +131,15 @@ class SharedHostMonitor:
             self._report_file_change(number)
 
     def _report_file_change(self, number: int) -> None:
-        if (file := self._watched_files.pop(number, None)) is not None:
+        if (file := self._watched_files.get(number)) is not None:
+            self.stop_watching_file(file.actor, file.path)
             self._carrier.run_descriptor_handler(file.actor, file.on_change)
 
     def _poll_host(self) -> None:
         self.oom_kill_detector.refresh_kill_count()
         for groups in self._control_groups.values():
             groups.remove_empty_cgroups()
-        for key, directory in self._directories.items():
+        for key, directory in list(self._directories.items()):
             before, directory.state = directory.state, _read_directory_state(*key)
             if not directory.state or directory.state != before:
                 self._report_directory_change(directory)
@@ -130,9 +152,6 @@ class SharedHostMonitor:
         self._schedule_poll()
 
     def _report_directory_change(self, directory: _WatchedDirectory) -> None:
-        directory.change_callbacks = {
-            actor: act for actor, act in directory.change_callbacks.items() if self._carrier.is_running_actor(actor)
-        }
         for actor, on_change in list(directory.change_callbacks.items()):
             self._carrier.run_descriptor_handler(actor, on_change)
 

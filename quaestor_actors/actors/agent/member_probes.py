@@ -9,6 +9,7 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.prober import (
     HealthUpdate,
     ProberAvailable,
+    UnwatchAgent,
     UnwatchMember,
     WatchAgent,
     WatchIdleness,
@@ -148,9 +149,11 @@ class MemberProbes:
         """Tell the prober to stop watching one process of a member."""
         self._send_to_prober(UnwatchMember(member_id=member_id, incarnation=incarnation))
 
-    def unwatch_all(self) -> None:
-        """Tell the prober to stop watching all members of the agent."""
-        self._replace_watches(())
+    def detach_prober(self, *, is_removed_for_good: bool) -> None:
+        """Tell the prober to forget the agent, and send it nothing more."""
+        agent = self._agent_specs.plan.spec.agent_type
+        self._send_to_prober(UnwatchAgent(agent=agent, is_removed_for_good=is_removed_for_good))
+        self._prober = None
 
     def _replace_watches(self, members: tuple[WatchMember, ...]) -> None:
         agent = self._agent_specs.plan.spec.agent_type
@@ -184,7 +187,7 @@ class MemberProbes:
             member_value=self._agent_specs.select_running_member_spec(member, group).find_member_value(number),
         )
 
-    def _send_to_prober(self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember) -> None:
+    def _send_to_prober(self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember | UnwatchAgent) -> None:
         if self._prober is not None:
             self._supervisor.send(self._prober.prober, request)
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
+from weakref import WeakValueDictionary
 
 from thespian.actors import ActorAddress
 
@@ -22,6 +23,7 @@ from quaestor_actors.actors.messages.prober import (
     MemberIdle,
     ProbePlan,
     StartProber,
+    UnwatchAgent,
     UnwatchMember,
     WatchAgent,
     WatchIdleness,
@@ -34,7 +36,7 @@ from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarg
 from quaestor_actors.adapters.health.idleness import IDLE_DETAIL, IdlenessPoller, IdlenessTarget, count_running_requests
 from quaestor_actors.adapters.health.plain_probes import NonGrpcHealthChecker, NonGrpcProbeTarget
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
-from quaestor_actors.adapters.records.counter_file import MetricCounterFile
+from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_counter_files_of_agent
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import strip_successor_suffix
 from quaestor_actors.core.member_name import MemberName
@@ -63,6 +65,19 @@ class _WatchedMember:
         return self.watch_request.member_id, self.watch_request.incarnation
 
 
+@dataclass(slots=True, kw_only=True)
+class _WatchedAgent:
+    """Everything that the prober keeps of one agent."""
+
+    supervisor: CarriedActorAddress
+    members: dict[str, _WatchedMember] = field(default_factory=dict)
+    check_counters: MetricCounterFile | None = None
+    """The metrics file for the durations of its health checks, from the first one on.
+
+    Only the background thread uses it.
+    """
+
+
 class ProberActor(ProcessActor):
     """The actor that runs the health checks of all members, on one background thread.
 
@@ -77,20 +92,13 @@ class ProberActor(ProcessActor):
         super().__init__()
         self._reports: PollableQueue[ProbeReport] = self.env.create_adapter(PollableQueue)
         self._event_loop_thread = self.env.create_adapter(LoopThread, name="prober", on_crash=self._reports.post)
-        self._supervisors: dict[str, CarriedActorAddress] = {}
-        """The address of each agent's supervisor, by agent name."""
-        self._members: dict[str, _WatchedMember] = {}
-        self._health_watches: dict[HealthTiming, HealthWatch[ProbeTarget]] = {}
-        """The gRPC health watchers, one for each combination of timeout and intervals.
+        self._agents: dict[str, _WatchedAgent] = {}
+        self._health_watches: WeakValueDictionary[HealthTiming, HealthWatch[ProbeTarget]] = WeakValueDictionary()
+        """The gRPC health watchers, one for each combination of timeout and intervals that a member has.
 
         Members with the same timing share connections and limits.
         """
         self._non_grpc_probes: NonGrpcHealthChecker[ProbeTarget] | None = None
-        self._check_counters: dict[str, MetricCounterFile] = {}
-        """The metrics file for the durations of each agent's health checks.
-
-        Only the background thread uses these files.
-        """
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle the messages of the root and of supervisors."""
@@ -107,10 +115,10 @@ class ProberActor(ProcessActor):
                 self._event_loop_thread.post(partial(self._begin_counting_calls, message))
             case UnwatchMember(member_id=member_id, incarnation=incarnation):
                 self._event_loop_thread.post(lambda: self._idleness_watch.remove((member_id, incarnation)))
-                if (watched := self._members.get(member_id)) is not None and watched.member_id_and_incarnation[
-                    1
-                ] == incarnation:
+                if (watched := self._find_member((member_id, incarnation))) is not None:
                     self._unwatch_member(watched)
+            case UnwatchAgent():
+                self._unwatch_agent(message, sender)
             case StopActor():
                 self._event_loop_thread.stop()
                 self.send(self.parent, ActorStopped(identity=self.identity))
@@ -131,28 +139,55 @@ class ProberActor(ProcessActor):
     # Members
 
     def _watch_agent(self, message: WatchAgent, sender: ActorAddress) -> None:
-        self._supervisors[message.agent] = CarriedActorAddress(carrier_address=sender, name=message.supervisor)
+        supervisor = CarriedActorAddress(carrier_address=sender, name=message.supervisor)
+        agent = self._agents.setdefault(message.agent, _WatchedAgent(supervisor=supervisor))
+        agent.supervisor = supervisor
         wanted = {each.member_id for each in message.members}
-        for name, watched in list(self._members.items()):
-            if MemberName.parse(name).agent == message.agent and name not in wanted:
+        for name, watched in list(agent.members.items()):
+            if name not in wanted:
                 self._unwatch_member(watched)
         for each in message.members:
             self._watch_member(each)
         # A new supervisor does not know the reports to its predecessor.
-        known = (self._members[name].last_health for name in wanted)
+        known = (each.last_health for each in agent.members.values())
         self._report_to_supervisor(message.agent, [each for each in known if each is not None], [])
 
+    def _unwatch_agent(self, message: UnwatchAgent, sender: ActorAddress) -> None:
+        agent = self._agents.get(message.agent)
+        # The last message of a dead carrier may arrive after the first of the next one.
+        if agent is None or agent.supervisor.carrier_address != sender:
+            return
+        for watched in list(agent.members.values()):
+            self._unwatch_member(watched)
+        del self._agents[message.agent]
+        self._event_loop_thread.post(partial(self._close_check_counters, agent, message))
+
+    def _close_check_counters(self, agent: _WatchedAgent, message: UnwatchAgent) -> None:
+        if agent.check_counters is None:
+            return
+        agent.check_counters.close()
+        if message.is_removed_for_good and message.agent not in self._agents:
+            # A last check may have written the file again after the supervisor removed it.
+            remove_counter_files_of_agent(self._metrics_directory, message.agent)
+
+    def _find_member(self, target: ProbeTarget) -> _WatchedMember | None:
+        agent = self._agents.get(MemberName.parse(target[0]).agent)
+        watched = None if agent is None else agent.members.get(target[0])
+        return watched if watched is not None and watched.member_id_and_incarnation == target else None
+
     def _watch_member(self, request: WatchMember) -> None:
-        if (before := self._members.get(request.member_id)) is not None:
+        members = self._agents[MemberName.parse(request.member_id).agent].members
+        if (before := members.get(request.member_id)) is not None:
             if before.watch_request == request:
                 return
             self._unwatch_member(before)
         probes = self._select_probes(request.plan)
-        watched = self._members[request.member_id] = _WatchedMember(watch_request=request, probes=probes)
+        watched = members[request.member_id] = _WatchedMember(watch_request=request, probes=probes)
         self._event_loop_thread.post(_build_start_watch_callback(probes, watched.member_id_and_incarnation, request))
 
     def _unwatch_member(self, watched: _WatchedMember) -> None:
-        del self._members[watched.watch_request.member_id]
+        member_id = watched.watch_request.member_id
+        del self._agents[MemberName.parse(member_id).agent].members[member_id]
         self._event_loop_thread.post(partial(watched.probes.remove, watched.member_id_and_incarnation))
 
     def _select_probes(self, plan: ProbePlan) -> HealthWatch[ProbeTarget] | NonGrpcHealthChecker[ProbeTarget]:
@@ -170,27 +205,27 @@ class ProberActor(ProcessActor):
             heartbeat_interval_s=plan.interval_s,
             poll_interval_s=min(1.0, plan.interval_s),
         )
-        if timing not in self._health_watches:
-            self._health_watches[timing] = self.env.create_adapter(
+        if (watch := self._health_watches.get(timing)) is None:
+            watch = self._health_watches[timing] = self.env.create_adapter(
                 HealthWatch,
                 loop=self._event_loop_thread,
                 timing=timing,
                 on_report=self._reports.post,
                 on_check=self._record_check_duration,
             )
-        return self._health_watches[timing]
+        return watch
 
     def _record_check_duration(self, target: ProbeTarget, duration_s: float) -> None:
         """Add a health check's duration to its agent's metrics.
 
         This runs on the background thread.
         """
-        agent = MemberName.parse(target[0]).agent
-        if agent not in self._check_counters:
-            self._check_counters[agent] = MetricCounterFile(
-                self._metrics_directory / build_probe_counter_file_name(agent)
-            )
-        self._check_counters[agent].record_duration_in_histogram(PROBE_LATENCY_BUCKETS, duration_s)
+        name = MemberName.parse(target[0]).agent
+        if (agent := self._agents.get(name)) is None:
+            return
+        if agent.check_counters is None:
+            agent.check_counters = MetricCounterFile(self._metrics_directory / build_probe_counter_file_name(name))
+        agent.check_counters.record_duration_in_histogram(PROBE_LATENCY_BUCKETS, duration_s)
 
     def _watch_idleness(self, message: WatchIdleness) -> None:
         target, where = (message.member_id, message.incarnation), _build_idleness_target(message)
@@ -226,8 +261,7 @@ class ProberActor(ProcessActor):
                 idle.setdefault(MemberName.parse(report.member_id).agent, []).append(report)
                 continue
             member_id, incarnation = report.key
-            watched = self._members.get(member_id)
-            if watched is not None and watched.member_id_and_incarnation == report.key:
+            if (watched := self._find_member(report.key)) is not None:
                 detail = f"{report.detail}; {_UNKNOWN_HEALTH_HINT}" if report.is_unknown else report.detail
                 watched.last_health = MemberHealthChanged(
                     member_id=member_id, incarnation=incarnation, health=report.health, detail=detail
@@ -237,11 +271,11 @@ class ProberActor(ProcessActor):
             self._report_to_supervisor(agent, changes.get(agent, []), idle.get(agent, []))
 
     def _report_to_supervisor(self, agent: str, changes: list[MemberHealthChanged], idle: list[MemberIdle]) -> None:
-        if changes or idle:
+        if (changes or idle) and agent in self._agents:
             update = HealthUpdate(
                 prober_incarnation=self.identity.incarnation, changes=tuple(changes), idle_members=tuple(idle)
             )
-            self.send(self._supervisors[agent], update)
+            self.send(self._agents[agent].supervisor, update)
 
 
 def _build_idleness_target(member: WatchIdleness) -> IdlenessTarget:

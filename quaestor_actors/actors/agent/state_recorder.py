@@ -6,9 +6,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.event_ring import EventRecorder
-from quaestor_actors.adapters.records.counter_file import MetricCounterFile
+from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_counter_files_of_agent
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent import restart_kind
 from quaestor_actors.core.agent.events import list_state_change_events
@@ -20,7 +20,9 @@ from quaestor_actors.core.metrics.counter_files import build_restart_counter_fil
 class AgentStateAndEventWriter:
     """Writes the state file, the event log and the restart counters of one agent."""
 
-    def __init__(self, owner: TreeActor, specs: AgentSpecifications, *, state_path: Path, log_directory: Path) -> None:
+    def __init__(
+        self, owner: CarriedActor, specs: AgentSpecifications, *, state_path: Path, log_directory: Path
+    ) -> None:
         """Create the recorder without reading or writing any file."""
         agent = specs.plan.spec.agent_type
         self._supervisor = owner
@@ -32,6 +34,7 @@ class AgentStateAndEventWriter:
         """
         self._state_file = owner.env.create_adapter(AgentStateFile, state_path)
         self._restart_counters = MetricCounterFile(state_path.with_name(build_restart_counter_file_name(agent)))
+        owner.hold(MetricCounterFile, self._restart_counters.close)
         self._last_saved_state = AgentState()
         self._has_write_failed = False
 
@@ -83,3 +86,7 @@ class AgentStateAndEventWriter:
         The event log stays.
         """
         self._state_file.remove()
+
+    def remove_counters(self) -> None:
+        """Remove the agent's counter files, when it is no longer configured."""
+        remove_counter_files_of_agent(self._state_file.path.parent, self._agent_specs.plan.spec.agent_type)

@@ -80,6 +80,8 @@ class AgentSupervisor(CarriedActor):
     It holds their state, and passes events and effects between its components.
     """
 
+    _is_removed_for_good = False
+
     def _start_agent(self, message: StartAgent) -> None:
         """Set up the supervisor, adopt the members that already run, and start the others.
 
@@ -294,6 +296,7 @@ class AgentSupervisor(CarriedActor):
     # Stopping
 
     def _stop(self, message: StopActor) -> None:
+        self._is_removed_for_good = message.is_removed_for_good
         if message.is_removed_for_good or self._agent_specs.plan.spec.shutdown_action is ShutdownAction.KILL:
             reason = "no longer configured" if message.is_removed_for_good else "cluster stop"
             self._apply_events(AgentStopRequested(reason=reason, force=message.force))
@@ -304,7 +307,9 @@ class AgentSupervisor(CarriedActor):
             self._finish_stop()
 
     def _finish_stop(self) -> None:
-        self._probes.unwatch_all()
+        self._probes.detach_prober(is_removed_for_good=self._is_removed_for_good)
+        if self._is_removed_for_good:
+            self._state_recorder.remove_counters()
         group = self._agent_state
         # Only the state file leads a later stop to the helpers that ended work has left.
         if are_all_members_stopped(group) and (

@@ -106,6 +106,15 @@ class UnwatchMember:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class UnwatchAgent:
+    """A supervisor's last message to the prober, which then keeps nothing of the agent."""
+
+    agent: str
+    is_removed_for_good: bool
+    """Whether the agent is no longer configured, so that its counters are removed, too."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class MemberHealthChanged:
     """The result of a member's last health check."""
 

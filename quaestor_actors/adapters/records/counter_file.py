@@ -14,7 +14,12 @@ import struct
 import time
 from pathlib import Path
 
-from quaestor_actors.core.metrics.counter_files import COUNTER_FILE_SUFFIX, LatencyHistogramLayout
+from quaestor_actors.core.metrics.counter_files import (
+    COUNTER_FILE_SUFFIX,
+    LatencyHistogramLayout,
+    build_probe_counter_file_name,
+    build_restart_counter_file_name,
+)
 
 _COUNTER_LAYOUT = struct.Struct("d")
 _FILE_CHECK_INTERVAL_S = 1.0
@@ -68,6 +73,11 @@ class MetricCounterFile:
         self._next_check_at = time.monotonic() + _FILE_CHECK_INTERVAL_S
         if self._path is not None and (self._inode is None or _read_inode(self._path) != self._inode):
             self._reopen_with_size(len(self._counter_memory))
+
+    def close(self) -> None:
+        """Unmap the file, which also closes the descriptor that the mapping holds."""
+        self._path = None
+        self._counter_memory.close()
 
     def _grow_to_include_offset(self, at: int) -> None:
         self._reopen_with_size((at // mmap.PAGESIZE + 1) * mmap.PAGESIZE)
@@ -124,6 +134,15 @@ def read_counters(path: Path) -> tuple[float, ...]:
         return ()
     whole = len(content) // _COUNTER_LAYOUT.size * _COUNTER_LAYOUT.size
     return tuple(number for (number,) in _COUNTER_LAYOUT.iter_unpack(content[:whole]))
+
+
+def remove_counter_files_of_agent(directory: Path, agent: str) -> None:
+    """Remove the counters of an agent that is no longer configured."""
+    for name in (build_restart_counter_file_name(agent), build_probe_counter_file_name(agent)):
+        try:
+            (directory / name).unlink(missing_ok=True)
+        except OSError as error:
+            log.warning("cannot remove %s: %s", directory / name, error.strerror or error)
 
 
 def remove_counter_files(directory: Path) -> None:
