@@ -37,6 +37,8 @@ _CHANNEL_OPTIONS = (
     ("grpc.enable_http_proxy", 0),
     # Health and load reports are tiny, so larger messages come from a broken peer.
     ("grpc.max_receive_message_length", 65_536),
+    # So they need no estimate of the bandwidth, whose pings and timers wake gRPC's threads after each answer.
+    ("grpc.http2.bdp_probe", 0),
 )
 
 _CONNECT_RESULT_STATES = frozenset({grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE})

@@ -16,6 +16,7 @@ from collections import OrderedDict
 from collections.abc import Hashable
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import islice
 from typing import Generic, TypeVar
 
 CLIENT_DEMAND_WINDOW_S = 3.0
@@ -54,6 +55,12 @@ MAX_SILENT_LOCATION_POLLS_IDLE_PER_S = 5
 
 Idle locations are silent, and polling a thousand of them every second would take a whole CPU. Their repeated reports
 (every 30 s, see `load_reporting.proto`) show that they are alive, too.
+"""
+
+MAX_POLLS_PER_ROUND = 10
+"""The maximum number of silent locations that are polled at the same moment, while no client asks.
+
+After any call, gRPC's idle threads wake about 40 times in the next seconds. Calls at the same moment share that cost.
 """
 
 FIRST_REPORT_TIMEOUT_S = 1.0
@@ -162,6 +169,7 @@ class _LoadCallQueue(Generic[Key]):
         "enqueued_at",
         "is_for_watch_load_calls",
         "last_call_at",
+        "next_call_without_clients_at",
         "wait_with_clients_s",
         "wait_without_clients_s",
     )
@@ -191,6 +199,7 @@ class _LoadCallQueue(Generic[Key]):
         self.is_for_watch_load_calls = is_for_watching
         self.enqueued_at: OrderedDict[Key, float] = OrderedDict()
         self.last_call_at = -math.inf
+        self.next_call_without_clients_at = -math.inf
 
 
 class _LoadWatchState(StrEnum):
@@ -439,7 +448,10 @@ class LoadSchedule(Generic[Key]):
             if queue is None:
                 break
             self._last_call_at = at
-            effects.append(self._dequeue_call(queue, now=now))
+            if queue is self._poll_after_silence_queue and not is_busy:
+                effects += self._dequeue_round_of_polls(queue, now=now)
+            else:
+                effects.append(self._dequeue_call(queue, now=now))
         dues = [due for due in (_compute_due_time(each, is_busy) for each in self._queues) if due is not None]
         if dues:
             wake_at = max(min(dues), self._last_call_at + gap_s)
@@ -448,10 +460,23 @@ class LoadSchedule(Generic[Key]):
                 effects.append(SetWakeUpTimer(wake_at))
         return effects
 
+    def _dequeue_round_of_polls(self, queue: _LoadCallQueue[Key], *, now: float) -> list[Effect[Key]]:
+        """Return the polls of a queue's first location, and of the next ones that have waited half of their time.
+
+        The rounds are of equal size, so that no location waits longer than it would with evenly spaced polls.
+        """
+        size = len(queue.enqueued_at) / math.ceil(len(queue.enqueued_at) / MAX_POLLS_PER_ROUND)
+        first = islice(queue.enqueued_at.values(), math.ceil(size))
+        count = sum(now >= since + queue.wait_without_clients_s / 2 for since in first)
+        polls = [self._dequeue_call(queue, now=now) for _ in range(count)]
+        queue.next_call_without_clients_at = now + min(count, size) * queue.call_interval_without_clients_s
+        return polls
+
     def _dequeue_call(self, queue: _LoadCallQueue[Key], *, now: float) -> Effect[Key]:
         self._queues.remove(queue)
         self._queues.append(queue)
         queue.last_call_at = now
+        queue.next_call_without_clients_at = now + queue.call_interval_without_clients_s
         key, _ = queue.enqueued_at.popitem(last=False)
         location = self._locations[key]
         if not queue.is_for_watch_load_calls:
@@ -470,7 +495,7 @@ def _compute_due_time(queue: _LoadCallQueue[Key], is_busy: bool) -> float | None
     for since in queue.enqueued_at.values():
         if is_busy:
             return max(since + queue.wait_with_clients_s, queue.last_call_at + queue.call_interval_with_clients_s)
-        return max(since + queue.wait_without_clients_s, queue.last_call_at + queue.call_interval_without_clients_s)
+        return max(since + queue.wait_without_clients_s, queue.next_call_without_clients_at)
     return None
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -9,7 +12,7 @@ from support.profiles import examples
 from unit.core.balancing.load_schedule_world import EPSILON_S, World
 
 from quaestor_actors.core.balancing import load_schedule
-from quaestor_actors.core.balancing.load_schedule import LoadPollResult, WatchEndReason, WatchLoad
+from quaestor_actors.core.balancing.load_schedule import LoadPollResult, PollLoad, WatchEndReason, WatchLoad
 
 SLACK_S = 0.15
 """More than the time for two calls to each of a few locations at the lower rate."""
@@ -268,6 +271,25 @@ def test__a_thousand_silent_watched_locations__are_asked_at_a_low_rate_without_d
     world.pass_time(60.0, answers=True)
     assert 0 < sum(world.asks(since=begin).values()) <= 60.0 * load_schedule.MAX_SILENT_LOCATION_POLLS_IDLE_PER_S + 1
     assert max(world.asks(since=begin).values()) - min(world.asks(since=begin)[key] for key in MANY) <= 1
+
+
+@pytest.mark.parametrize(("count", "rounds"), [(4, 1), (10, 1), (11, 2), (25, 3)])
+def test__silent_locations_without_demand__are_asked_in_rounds_and_none_waits_longer_for_it(
+    count: int, rounds: int
+) -> None:
+    world = world_of(*range(count))
+    for key in range(count):
+        world.hear(key)
+        world.pass_time(0.37, answers=True)
+    period_s = max(load_schedule.IDLE_SILENCE_TIMEOUT_S, count / load_schedule.MAX_SILENT_LOCATION_POLLS_IDLE_PER_S)
+    world.pass_time(3 * period_s, answers=True)
+    begin = world.now
+    world.pass_time(10 * period_s, answers=True)
+    polls = [(at, call.key) for at, call in world.calls if at >= begin and isinstance(call, PollLoad)]
+    assert len({at for at, _ in polls}) <= 10 * rounds + 1
+    for key in range(count):
+        times = [begin, *(at for at, polled in polls if polled == key), world.now]
+        assert max(later - earlier for earlier, later in pairwise(times)) <= period_s + SLACK_S
 
 
 def test__demand_begins__silent_locations_are_asked_at_the_bounded_rate() -> None:
