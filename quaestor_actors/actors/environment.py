@@ -12,7 +12,6 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ParamSpec, Protocol, TypeVar
 
@@ -29,6 +28,7 @@ from quaestor_actors.core.member.process_tags import Orphan
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import ports
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.ports import ListeningProcess
 
 AdapterParams = ParamSpec("AdapterParams")

@@ -17,7 +17,6 @@ import sys
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import NoReturn, Protocol, TextIO
 
 import setproctitle
@@ -27,6 +26,7 @@ from quaestor_actors.cli.loaded_code import LoadedCodeSnapshot
 from quaestor_actors.daemon.launcher.command_socket import is_from_same_user
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.util import system_calls
+from quaestor_actors.util.data_classes import dataclass
 
 IDLE_TIMEOUT_S = 10.0
 """The seconds without a command after which this process exits.

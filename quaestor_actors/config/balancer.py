@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.agent_spec import build_agent_spec
@@ -50,6 +49,7 @@ from quaestor_actors.core.spec import (
 )
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.util import running_code
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -95,6 +95,7 @@ from quaestor_actors.core.spec import (
     StoreSpec,
 )
 from quaestor_actors.errors import ConfigError
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

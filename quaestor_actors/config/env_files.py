@@ -6,7 +6,6 @@ No message shows any text of these files.
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
@@ -17,6 +16,7 @@ from quaestor_actors.core.keys.value_types import EnvFileFormat
 from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.secrets.variable_files import VariableFile, parse_variable_file
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import replace_symlinks_with_targets
 from quaestor_actors.util.paths import make_absolute, require_responsive_file_system
 from quaestor_actors.util.secret_file import ENV_FILE_RULES

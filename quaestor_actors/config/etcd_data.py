@@ -6,13 +6,13 @@ import os
 import shlex
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.etcd.flags import START_RECORD_FILE, convert_variable_to_flag, parse_flags
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_current_directory
 from quaestor_actors.util.paths import is_directory, make_absolute, require_responsive_file_system
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ipaddress
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import PortClaim
@@ -14,6 +13,7 @@ from quaestor_actors.config.keys.sections import ConfigSection, read_entries, re
 from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.core.keys.cluster import ClusterKeys, HostKeys
 from quaestor_actors.core.spec import HostSpec
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport

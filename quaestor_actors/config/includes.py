@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import glob
 import os
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import yaml
@@ -16,6 +15,7 @@ from quaestor_actors.config.yaml.lists import to_list_node
 from quaestor_actors.config.yaml.report import locate_node
 from quaestor_actors.config.yaml.values import describe_node, format_safe_excerpt, is_null
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,7 +10,7 @@ with generated arguments. They are also generated for the agent that `clusterCon
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import PortClaim, check_port_count
@@ -45,6 +45,7 @@ from quaestor_actors.core.etcd.flags import (
 from quaestor_actors.core.etcd.known_bugs import list_workaround_arguments
 from quaestor_actors.core.etcd.upkeep import list_auto_compaction_arguments
 from quaestor_actors.core.location import ClientTls
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.etcd_program import detect_etcd_version
 
 if TYPE_CHECKING:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from fnmatch import fnmatchcase
+
+from quaestor_actors.util.data_classes import dataclass
 
 CLUSTER_FILE = "quaestor.cluster.config.yml"
 LOAD_BALANCER_FILE = "quaestor.loadbalancer.config.yml"

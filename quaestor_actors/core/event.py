@@ -5,11 +5,12 @@ The log, `quaestor events`, `quaestor explain` and the counters use these events
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, Required, TypedDict, cast
 
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 
 class EventKind(StrEnum):

@@ -15,7 +15,7 @@ returns.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Enum, auto
 from typing import Protocol, assert_never
 
@@ -36,6 +36,7 @@ from quaestor_actors.core.store_requests import (
     WatchKeys,
 )
 from quaestor_actors.core.table import PersistentMap
+from quaestor_actors.util.data_classes import dataclass
 
 MIN_ETCD_RETRY_DELAY_S = 0.05
 MAX_ETCD_RETRY_DELAY_S = 0.5

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import ipaddress
-from dataclasses import dataclass, field
+from dataclasses import field
+
+from quaestor_actors.util.data_classes import dataclass
 
 UNIX_SOCKET_PREFIX = "unix:"
 """The prefix of a host name that is the path of a Unix socket."""

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_OLD_ADDRESSES_PER_OFFER_QUERY = 16
 """The most addresses of old processes that one `IsSuccessorOfferedQuery` sends to a balancer.

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import StrEnum
 
 from quaestor_actors.core.placeholders import PORT_PLACEHOLDER
+from quaestor_actors.util.data_classes import dataclass
 
 
 class ProbeKind(StrEnum):

@@ -6,10 +6,10 @@ Source: https://www.erlang.org/doc/apps/stdlib/supervisor (child specification, 
 from __future__ import annotations
 
 import zlib
-from dataclasses import dataclass
 from enum import StrEnum
 
 from quaestor_actors.util.backoff import grow_delay
+from quaestor_actors.util.data_classes import dataclass
 
 
 class RestartType(StrEnum):

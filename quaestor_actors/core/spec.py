@@ -10,7 +10,7 @@ comes last, and has a default.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import Any
 
@@ -21,6 +21,7 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.placeholders import MEMBER_NUMBER_PLACEHOLDER, has_placeholder
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
+from quaestor_actors.util.data_classes import dataclass
 
 LOAD_BALANCER = "LoadBalancer"
 """The agent type of the load balancer.

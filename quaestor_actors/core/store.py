@@ -10,10 +10,10 @@ under a lease vanish when the lease ends. `adapters.etcd.store` and `adapters.et
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
-from dataclasses import dataclass
 from typing import Protocol
 
 from quaestor_actors.errors import QuaestorError
+from quaestor_actors.util.data_classes import dataclass
 
 NO_LEASE = 0
 

@@ -6,9 +6,8 @@ the writes. `adapters.etcd.store_thread` sends all requests to etcd.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from quaestor_actors.core.store import NO_LEASE, Condition, Listing, Operation, WatchBatch
+from quaestor_actors.util.data_classes import dataclass
 
 
 def compute_lease_renewal_interval_s(ttl_s: float) -> float:

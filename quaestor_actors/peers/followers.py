@@ -13,7 +13,7 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import TYPE_CHECKING, TypeVar
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
@@ -31,6 +31,7 @@ from quaestor_actors.core.store_requests import (
     WatchKeys,
 )
 from quaestor_actors.peers.connection import ControlConnection
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind, StateEntryFields, StateUpdateFields

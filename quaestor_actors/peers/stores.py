@@ -10,7 +10,7 @@ import socket
 import threading
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import own_etcd
 from quaestor_actors.peers.environment_tag import find_runtime_directory
+from quaestor_actors.util.data_classes import dataclass
 
 _CLUSTER_FILES_COPY_LOCK = threading.Lock()
 """The lock held while a cluster's files are copied.

@@ -10,8 +10,10 @@ import mmap
 import pickle
 import struct
 import zlib
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Network, IPv6Network
+
+from quaestor_actors.util.data_classes import dataclass
 
 _HEADER = struct.Struct("=QII")
 """The number of the change, and the length and checksum of the value that follows."""

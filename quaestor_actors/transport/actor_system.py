@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 import uuid
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any
@@ -20,6 +19,7 @@ from quaestor_actors.core.hosts.membership import Capabilities
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import convention, settings
 from quaestor_actors.transport.transport import SealedTCPTransport
+from quaestor_actors.util.data_classes import dataclass
 
 ADMIN_ANSWER_TIMEOUT = timedelta(seconds=10)
 """The time that Thespian's administrator process may take to answer on a busy machine."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Address, IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 
@@ -14,6 +14,7 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.transport.cookie import load_cookie, load_or_create_cookie
 from quaestor_actors.transport.settings import LOOPBACK, NetworkInterface
 from quaestor_actors.util import ports, running_code
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_HOST_CLOCK_SKEW_S = 10.0
 """The maximum tolerated difference between the clocks of two hosts, in seconds.

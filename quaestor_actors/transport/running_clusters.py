@@ -7,7 +7,6 @@ import shlex
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
@@ -23,6 +22,7 @@ from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import cookie
+from quaestor_actors.util.data_classes import dataclass
 
 DIRECTORY_RESTORE_TIMEOUT_S = 3.0
 """The seconds to wait for a launcher to recreate its runtime directory after someone has deleted it.

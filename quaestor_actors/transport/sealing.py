@@ -23,7 +23,6 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import IntEnum
 from functools import lru_cache
 
@@ -33,6 +32,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
+from quaestor_actors.util.data_classes import dataclass
 
 FRAME_FORMAT_VERSION = b"\x02"
 NONCE_BYTES = 12

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from thespian.system.utilis import thesplog_control
 
 from quaestor_actors.transport.access import SharedAccess, TransportAccess
 from quaestor_actors.transport.sealing import CLOCK_SKEW_S
+from quaestor_actors.util.data_classes import dataclass
 
 LOOPBACK = "127.0.0.1"
 

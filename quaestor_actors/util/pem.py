@@ -13,7 +13,7 @@ import codecs
 import re
 import ssl
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Final
@@ -29,6 +29,8 @@ from cryptography.hazmat.primitives.serialization import (
     load_der_private_key,
 )
 from cryptography.x509.oid import PublicKeyAlgorithmOID
+
+from quaestor_actors.util.data_classes import dataclass
 
 SUPPORTED_KEY_TYPES = "RSA keys and the elliptic curves P-256 and P-384"
 """The key types that gRPC supports in certificates, as text for messages.

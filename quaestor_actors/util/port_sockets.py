@@ -6,9 +6,10 @@ import os
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
+
+from quaestor_actors.util.data_classes import dataclass
 
 _TCP_LISTEN_STATE = "0A"
 

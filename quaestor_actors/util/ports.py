@@ -7,9 +7,9 @@ import os
 import re
 import socket
 from contextlib import suppress
-from dataclasses import dataclass
 
 from quaestor_actors.util import bounded
+from quaestor_actors.util.data_classes import dataclass
 
 _IP_LITERAL = re.compile(r"[0-9.]+|.*:.*")
 

@@ -11,13 +11,14 @@ import os
 import shlex
 import stat
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Flag, auto
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
 from quaestor_actors.util import bounded
+from quaestor_actors.util.data_classes import dataclass
 
 _log = logging.getLogger(__name__)
 

@@ -6,7 +6,6 @@ That is `core.agent.group` for a service, and `core.job.runs` for a job.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,6 +18,7 @@ from quaestor_actors.adapters.records.job_file import JobHistoryFile
 from quaestor_actors.core.agent import start_slots
 from quaestor_actors.core.agent.group import AgentStateAndEffects, apply_agent_events, find_next_agent_deadline
 from quaestor_actors.core.agent.state import AgentState, Event
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.agent.job_runs import JobRunManager

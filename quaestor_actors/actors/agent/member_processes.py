@@ -6,7 +6,7 @@ import os
 import re
 import signal
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -46,6 +46,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, Slot, StopSpec
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.errors import SpawnError
+from quaestor_actors.util.data_classes import dataclass
 
 KILLED_GROUP_TIMEOUT_S = 10.0
 """The seconds for which a start waits for the killed children of its previous process to release its port."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.agent.deferred_starts import MemberStarter
@@ -20,6 +20,7 @@ from quaestor_actors.core.member.notifications import choose_displayed_reason
 from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.tree.cluster_agents import AgentReport
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.agent.job_runs import JobRunManager

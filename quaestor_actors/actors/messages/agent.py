@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, assert_never
@@ -37,6 +37,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.tree.cluster_agents import AgentReport
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.core.xds.bootstrap import ControlPlaneTarget

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 
 from thespian.actors import ActorAddress
@@ -10,6 +9,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import LocationUpdateView, XdsClientView
 from quaestor_actors.core.spec import BalancerSpec
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceReply
 from quaestor_actors.core.access.cookie_rotation import CookieStatus
 from quaestor_actors.core.access.keyring import CookiePhase
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

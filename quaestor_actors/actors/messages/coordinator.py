@@ -6,12 +6,12 @@ The two actors also exchange classes of `core.hosts.coordination`. The root send
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import CoordinationView
 from quaestor_actors.core.spec import Floating, StoreSpec
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.core.spec import AgentSpec, StoreSpec
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from quaestor_actors.util.data_classes import dataclass
 
 # Only for annotations: a command that loads this module starts faster without them.
 if TYPE_CHECKING:

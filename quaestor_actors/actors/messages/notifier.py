@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.core.alerts.links import PageAddresses
 from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.spec import ReceiverSpec
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,11 +5,11 @@ Requests for status, loads, events and output are in other modules of this packa
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:

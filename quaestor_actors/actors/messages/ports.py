@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceReply
 from quaestor_actors.core.diagnosis.blocked_ports import PortProbe
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from types import MappingProxyType
 
@@ -14,6 +14,7 @@ from quaestor_actors.actors.messages.view import RegistryView
 from quaestor_actors.core.etcd.space import EtcdQuotaSettings
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.spec import HostSpec, StoreSpec
+from quaestor_actors.util.data_classes import dataclass
 
 STATIC_REGISTRATIONS_OWNER = "static"
 """The owner name under which configured services that run outside of the cluster are registered."""

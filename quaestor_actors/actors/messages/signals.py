@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from quaestor_actors.core.member.signals import SignalResult
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 FIRST_PROTOCOL_VERSION_WITH_SIGNALS = 3
 

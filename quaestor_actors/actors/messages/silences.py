@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from quaestor_actors.actors.messages.hosts import MaintenanceRequest
 from quaestor_actors.core.alerts.silences import SilenceView
+from quaestor_actors.util.data_classes import dataclass
 
 FIRST_PROTOCOL_VERSION_WITH_SILENCES = 3
 

@@ -6,12 +6,13 @@ The content of a message is pickled separately and travels as bytes, so only its
 from __future__ import annotations
 
 import pickle
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.actor import LARGEST_MESSAGE
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.errors import MessageError
+from quaestor_actors.util.data_classes import dataclass
 
 # Only for annotations: a program that asks an actor starts faster without them.
 if TYPE_CHECKING:

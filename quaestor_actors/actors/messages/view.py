@@ -6,7 +6,7 @@ Times are seconds since the epoch, as other processes read them.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.alerts.silences import SilenceView as SilenceView  # noqa: PLC0414 - one of the views
@@ -18,6 +18,7 @@ from quaestor_actors.core.states import (
     MemberState,
 )
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.adapters.machine.host_usage import HostUsage
@@ -41,6 +41,7 @@ from quaestor_actors.core.states import (
     MemberState,
     StoreConnectionState,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 REGISTRY_CONNECTION_STATES = (
     StoreConnectionState.CONNECTING,

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import os
 import platform
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from thespian.actors import ActorAddress
@@ -32,6 +31,7 @@ from quaestor_actors.adapters.records.counter_file import read_counters
 from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.metrics.exposition import CONTENT_TYPE, render_metrics
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.peers_directory import find_peers_directory, has_control_socket
 
 if TYPE_CHECKING:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import logging
-from dataclasses import dataclass
 from functools import lru_cache
 
 from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
 from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.adapters.connections.tcp import describe_connection_error, open_tcp_connection, resolve_host_name
+from quaestor_actors.util.data_classes import dataclass
 
 ADDRESS_TTL_S = 30.0
 """The seconds for which a resolved IP address is cached as fresh.

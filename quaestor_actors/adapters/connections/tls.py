@@ -14,7 +14,6 @@ import ssl
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
 from pathlib import Path
@@ -25,6 +24,7 @@ from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.secret_file import (
     ALLOW_ALL_FLAWS_RULES,
     PRIVATE_KEY_FILE_RULES,

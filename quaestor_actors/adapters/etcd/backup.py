@@ -7,7 +7,6 @@ import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
-from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
@@ -28,6 +27,7 @@ from quaestor_actors.core.store import (
     StoreFullError,
     StoreUnavailableError,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 T = TypeVar("T")
 

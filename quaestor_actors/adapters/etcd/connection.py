@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import Any, TypeVar
 
@@ -33,6 +33,7 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
 )
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.secret_file import PASSWORD_FILE_LOGIN_RULES, describe_read_error, load_secret
 
 KEEPALIVE_S = 6.0

@@ -24,7 +24,7 @@ import random
 import re
 import time
 from collections.abc import Awaitable, Callable, Collection, Hashable
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import Any, Generic, TypeVar
 
@@ -51,6 +51,7 @@ from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util.backoff import grow_delay
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_CONNECTING_SERVICES = 128
 """The maximum number of services whose first health check may run at the same time.

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable
-from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 import grpc
@@ -25,6 +24,7 @@ from quaestor_actors.adapters.connections.server_connection import (
 )
 from quaestor_actors.errors import OperationError
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
+from quaestor_actors.util.data_classes import dataclass
 
 REPORT_LOAD_TIMEOUT_S = 1.0
 """The timeout of one `ReportLoad` call, which asks a server for its load."""

@@ -24,7 +24,7 @@ import time
 import zlib
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, field, replace
 from functools import partial
 from typing import Generic, TypeVar
 from urllib.parse import quote
@@ -50,6 +50,7 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, system_calls
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_retargeted_links, replace_symlinks_with_targets
 
 MAX_CONCURRENT_CHECKS = 32

@@ -5,11 +5,11 @@ from __future__ import annotations
 import functools
 import os
 import re
-from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
 
 from quaestor_actors.adapters.machine import proc_stat
+from quaestor_actors.util.data_classes import dataclass
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _IDLE_FIELDS = slice(3, 5)

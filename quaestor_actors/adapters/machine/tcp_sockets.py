@@ -9,7 +9,8 @@ import os
 import socket
 import struct
 from collections.abc import Iterator
-from dataclasses import dataclass
+
+from quaestor_actors.util.data_classes import dataclass
 
 _SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20

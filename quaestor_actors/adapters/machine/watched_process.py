@@ -6,11 +6,11 @@ A process is identified by its pid and its start time.
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import system_calls
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

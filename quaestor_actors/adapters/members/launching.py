@@ -20,7 +20,7 @@ import subprocess
 import sys
 import uuid
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import spawning
@@ -36,6 +36,7 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE, UNLIMITED
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_replaced_cwd, find_retargeted_links, replace_symlinks_with_targets
 from quaestor_actors.util.interpreter import describe_missing_interpreter, suggest_interpreter_remedy
 from quaestor_actors.util.mounts import is_on_root_disk

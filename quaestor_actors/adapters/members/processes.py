@@ -13,7 +13,6 @@ import select
 import signal
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat, watched_process
@@ -26,6 +25,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import StopSignalTarget
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import system_calls
+from quaestor_actors.util.data_classes import dataclass
 
 MEMBER_TAG_VARIABLE = environment_tags.MEMBER_TAG_VARIABLE
 find_tagged_processes = environment_tags.find_tagged_processes

@@ -8,9 +8,9 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 
 from quaestor_actors.adapters.machine import proc_stat
+from quaestor_actors.util.data_classes import dataclass
 
 MIN_MEASUREMENT_PERIOD_S = 0.3
 """The shortest period to measure. Below it, the kernel's ticks of 10 ms make CPU time too coarse."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
@@ -14,6 +14,7 @@ from quaestor_actors.adapters.output.line_times import LogLineTimes, load_line_t
 from quaestor_actors.adapters.output.rotation import build_rotated_path, read_file_size
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import paths
+from quaestor_actors.util.data_classes import dataclass
 
 _READ_BLOCK_BYTES = 65536
 """The number of bytes to read from a log at a time.

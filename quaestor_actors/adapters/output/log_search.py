@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from math import inf
 from pathlib import Path
 
 from quaestor_actors.adapters.output.log_parts import LineBlock, LogLineQuery, RotatedAwayError, read_lines_newest_first
 from quaestor_actors.core.member.newest_lines import GapCause, OutputGap, OutputLines, can_continue_from, measure_lines
+from quaestor_actors.util.data_classes import dataclass
 
 SEARCH_TIME_LIMIT_S = 10.0
 """The seconds for which one host searches."""

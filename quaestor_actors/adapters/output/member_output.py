@@ -6,7 +6,7 @@ import os
 import re
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 from itertools import islice
 from pathlib import Path
@@ -17,6 +17,7 @@ from quaestor_actors.core.member.last_error import find_error_line
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.data_classes import dataclass
 
 TimedLine = tuple[float | None, bytes]
 """A log line with the time at which it was written.

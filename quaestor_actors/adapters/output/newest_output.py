@@ -6,7 +6,7 @@ import os
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,6 +20,7 @@ from quaestor_actors.adapters.output.log_search import (
 from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition
 from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, compute_time_share_s
 from quaestor_actors.core.member.rotated_files import find_unread_file_names
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.output.search_process import SearchProcess

@@ -15,7 +15,6 @@ import fcntl
 import os
 import stat
 import threading
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
@@ -26,6 +25,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import bounded, mounts, system_calls
 from quaestor_actors.util.atomic_file import PRIVATE_MODE
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 
 _STDOUT_AND_STDERR_FDS = (1, 2)
 _QUIET_CHECKS_UNTIL_NO_RECENT_OUTPUT = 10

@@ -17,7 +17,7 @@ import struct
 import time
 from array import array
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from math import inf
 from pathlib import Path
 
@@ -26,6 +26,7 @@ from quaestor_actors.adapters.output.rotation import LOG_OPEN_FLAGS, build_rotat
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_TIME_BETWEEN_LOG_CHECKS_S = 10.0
 """The longest normal time between two checks of a log's size, in seconds.

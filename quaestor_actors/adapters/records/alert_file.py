@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import TYPE_CHECKING, NotRequired, TypedDict
 
@@ -19,6 +19,7 @@ from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.atomic_file import write_atomically
+from quaestor_actors.util.data_classes import dataclass
 
 ALERT_FILE_NAME = "alerts.json"
 """The name of the file with the alerts' state, in the cluster's log directory."""

@@ -9,11 +9,11 @@ import contextlib
 import os
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import make_absolute_keeping_symlinks
 
 BALANCER_ONLY_CLUSTER_NAME_PATTERN = re.compile(r"loadbalancer-[0-9]+")

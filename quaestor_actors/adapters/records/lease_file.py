@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from quaestor_actors.util.atomic_file import write_atomically
+from quaestor_actors.util.data_classes import dataclass
 
 LEASE_FILE_NAME = "registry.lease"
 

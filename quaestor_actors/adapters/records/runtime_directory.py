@@ -17,7 +17,7 @@ import stat
 import struct
 import tempfile
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Required, TypedDict
 
@@ -27,6 +27,7 @@ from quaestor_actors.adapters.records import process_locks
 from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.running_code import QuaestorInstallation
 
 LOCK_FILE_NAME = "launcher.lock"

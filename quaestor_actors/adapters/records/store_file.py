@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, NotRequired, TypedDict
 
@@ -18,6 +18,7 @@ from quaestor_actors.core.etcd.agent import manages_etcd
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.port_numbers import derive_peers_port, parse_port_range
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
+from quaestor_actors.util.data_classes import dataclass
 
 STORES_FILE_NAME = "stores.json"
 IDENTITY_FILE_NAME = "groups.identity"

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 
@@ -17,6 +17,7 @@ from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.core.hosts.grants import HostLease
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.util.atomic_file import write_atomically
+from quaestor_actors.util.data_classes import dataclass
 
 TERM_FILE_NAME = "floating.term"
 

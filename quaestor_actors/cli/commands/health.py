@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import click
@@ -19,6 +18,7 @@ from quaestor_actors.operations.views.listing import (
     TableDetailLevel,
     choose_state_colour,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     import grpc

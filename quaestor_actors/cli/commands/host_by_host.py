@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 import click
 
@@ -32,6 +31,7 @@ from quaestor_actors.operations.views.plan import (
     qualify_actions_with_host,
 )
 from quaestor_actors.operations.waiting.outcome import RequestedChange
+from quaestor_actors.util.data_classes import dataclass
 
 DEFAULT_CONFIG_CHANGE_TIMEOUT_S = 300.0
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
@@ -14,6 +13,7 @@ from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableDetailLevel
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import LoadCommandDocument, ServiceLoadDocument

@@ -7,7 +7,7 @@ import platform
 import select
 import time
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -31,6 +31,7 @@ from quaestor_actors.operations.queries.configuration import (
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableDetailLevel
 from quaestor_actors.operations.views.silences import build_silence_document, format_silence_lines
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.core.alerts.message import AlertMessage

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import wraps
 from typing import Any, TypeVar
 
@@ -14,6 +13,7 @@ import click
 from quaestor_actors.cli.options import SecondsParamType
 from quaestor_actors.cli.terminal.screen import ColourChoice, TerminalProperties, inspect_screen
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_listing
+from quaestor_actors.util.data_classes import dataclass
 
 Row = TypeVar("Row")
 

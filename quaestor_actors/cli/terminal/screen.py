@@ -7,10 +7,11 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any, Self, TextIO
+
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.cli.terminal.keyboard import Keyboard

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import ipaddress
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.port_numbers import parse_port_range
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -9,7 +9,6 @@ import re
 import resource
 import shlex
 from contextlib import suppress
-from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -23,6 +22,7 @@ from quaestor_actors.core.member.limits import CgroupController
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_current_directory, replace_symlinks_with_targets
 from quaestor_actors.util.etcd_program import find_any_etcd
 from quaestor_actors.util.interpreter import (

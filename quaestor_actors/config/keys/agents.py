@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING
@@ -16,6 +15,7 @@ from quaestor_actors.config.keys.value_rules import find_name_error
 from quaestor_actors.config.yaml.values import describe_node, format_safe_excerpt, is_null
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.spec import LOAD_BALANCER, Floating
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

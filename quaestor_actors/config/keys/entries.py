@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import yaml
 
 from quaestor_actors.config.yaml.report import PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import format_safe_excerpt
+from quaestor_actors.util.data_classes import dataclass
 
 
 def join_key_path(path: str, key: str) -> str:

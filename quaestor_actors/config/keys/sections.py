@@ -6,7 +6,7 @@ reports all errors.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 import yaml
@@ -25,6 +25,7 @@ from quaestor_actors.config.yaml.lists import expand_port_ranges, to_env_file_li
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import Value, describe_node, is_null, to_plain_value
 from quaestor_actors.core.keys.declaration import SectionKeys
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.errors import ConfigError, ConfigFault
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     import yaml

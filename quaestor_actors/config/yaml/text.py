@@ -6,12 +6,12 @@ import json
 import re
 import sys
 from bisect import bisect_left
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import yaml
 
 from quaestor_actors.config.yaml.report import PlaceInFile
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport

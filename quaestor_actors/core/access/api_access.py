@@ -11,7 +11,6 @@ import io
 import json
 import re
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from hashlib import sha256
 from itertools import takewhile
@@ -24,6 +23,7 @@ from quaestor_actors.core.hosts.selector import (
     split_selector,
 )
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.util.data_classes import dataclass
 
 MIN_TOKEN_LENGTH = 20
 """The minimum length of a token, in characters. A shorter one can be guessed."""

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from quaestor_actors.core.access.keyring import CookiePhase
 from quaestor_actors.core.etcd.voters import EtcdVoter, explain_lost_majority
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.errors import ConflictError
+from quaestor_actors.util.data_classes import dataclass
 
 MIN_VOTERS_TO_SPARE_ONE: Final = 3
 

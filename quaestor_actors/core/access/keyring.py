@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import IntEnum
 from hashlib import sha256
 
 from quaestor_actors.errors import ConflictError
+from quaestor_actors.util.data_classes import dataclass
 
 
 class CookiePhase(IntEnum):

@@ -9,7 +9,7 @@ Thus a damaged state file never causes a member to be started twice.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from operator import attrgetter
 from types import MappingProxyType
 
@@ -22,6 +22,7 @@ from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, Supervis
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
 from quaestor_actors.core.states import MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Enum, auto
 from functools import reduce
 from types import MappingProxyType
@@ -34,6 +34,7 @@ from quaestor_actors.core.offer_question import (
     ServiceAddress,
 )
 from quaestor_actors.core.states import MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 CALL_COUNT_POLL_INTERVAL_S = 0.5
 

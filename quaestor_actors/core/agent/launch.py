@@ -9,7 +9,7 @@ as its field in `AgentSpec`.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import MISSING, dataclass, field, fields, replace
+from dataclasses import MISSING, field, fields, replace
 from typing import Final
 
 from quaestor_actors.core.etcd.flags import strip_other_members
@@ -18,6 +18,7 @@ from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.placeholders import fill_placeholders
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

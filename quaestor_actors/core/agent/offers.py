@@ -10,11 +10,12 @@ new process.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from types import MappingProxyType
 
 from quaestor_actors.core.member.state import TERMINAL_STATES, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.states import MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 MIN_OFFER_TIMEOUT_S = 10.0
 """The minimum time that a rollout waits for the balancers to offer a new process to clients.

@@ -14,11 +14,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from types import MappingProxyType
 
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember
 from quaestor_actors.core.states import MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 CONFIGURATION_CHANGED_REASON = "its configuration changed"
 MANUAL_RESTART_REASON = "restarted by hand, one after the other"

@@ -7,12 +7,13 @@ its start slot only for some seconds: after that it is slow for another reason, 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member.state import strip_successor_suffix
 from quaestor_actors.core.states import AgentPhase, MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_START_SLOT_HOLD_S = 5.0
 

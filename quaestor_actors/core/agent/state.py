@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.failing_calls import CallCountSnapshot, CallMonitorState
@@ -12,6 +12,7 @@ from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import MemberEvent, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.states import AgentPhase
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

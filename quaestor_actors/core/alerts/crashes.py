@@ -6,9 +6,10 @@ The time for which it must stay up to count as recovered follows from its own cr
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from quaestor_actors.core.duration import format_duration
+from quaestor_actors.util.data_classes import dataclass
 
 MIN_CRASHES_OF_LOOP = 3
 MIN_CRASH_INTERVAL_S = 30.0

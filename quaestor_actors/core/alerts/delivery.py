@@ -6,12 +6,13 @@ Messages about one incident arrive in their order. Those about others do not wai
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from quaestor_actors.core.alerts.incidents import AlertAction
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.spec import ReceiverSpec
 from quaestor_actors.util.backoff import grow_delay
+from quaestor_actors.util.data_classes import dataclass
 
 FIRST_RETRY_DELAY_S = 5.0
 MAX_RETRY_DELAY_S = 300.0

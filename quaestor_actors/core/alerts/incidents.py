@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import StrEnum
 from itertools import count
 from typing import NamedTuple
@@ -25,6 +25,7 @@ from quaestor_actors.core.alerts.links import format_view_address
 from quaestor_actors.core.alerts.silences import SilenceView
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
+from quaestor_actors.util.data_classes import dataclass
 
 GROUPING_WINDOW_S = 5.0
 """The seconds to wait for further failures that belong in the same message."""

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
-from dataclasses import dataclass
 from urllib.parse import urlencode, urlsplit
 
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.spec import ClusterSpec, IncidentKind
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,7 +6,7 @@ import re
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NotRequired, TypedDict
 
@@ -14,6 +14,7 @@ from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, S
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import IncidentKind
+from quaestor_actors.util.data_classes import dataclass
 
 WHOLE_CLUSTER_SUBJECT: Final = "the cluster"
 """The subject of an alert condition that stops the whole cluster."""

@@ -7,9 +7,10 @@ so a host that was away cannot bring back the one before.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import astuple, dataclass, replace
+from dataclasses import astuple, replace
 
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 _MIN_VERSION_STEP_S = 0.001
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import NamedTuple
 
 from quaestor_actors.core.job.record import JobHistory
 from quaestor_actors.core.peers.keys import GroupDataKey
+from quaestor_actors.util.data_classes import dataclass
 
 
 class JobHistoryKey(NamedTuple):

@@ -19,7 +19,7 @@ import math
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import StrEnum
 from functools import partial
 from itertools import chain
@@ -30,6 +30,7 @@ from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import Candidate, KeyedRanking, Ranking, RankingCache, RankingUpdate
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.util.data_classes import dataclass
 
 _SHARD_COUNT = 32
 """The number of shards of a service's locations.

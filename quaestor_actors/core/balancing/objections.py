@@ -8,7 +8,6 @@ another host.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Sequence
-from dataclasses import dataclass
 
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import (
@@ -25,6 +24,7 @@ from quaestor_actors.core.offer_question import (
     LocationCallCounts,
     ServiceAddress,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 IsLocationPublishedCheck = Callable[[Registration], bool]
 

@@ -14,7 +14,6 @@ from abc import ABC, abstractmethod
 from bisect import bisect_left, insort
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from heapq import heappop, heappush, heapreplace
 from typing import Any, NamedTuple, Protocol
@@ -22,6 +21,7 @@ from zlib import crc32
 
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import Location
+from quaestor_actors.util.data_classes import dataclass
 
 Key = tuple[Any, ...]
 """The sort key of a candidate; the smallest is the best. It must not contain NaN, which does not compare."""

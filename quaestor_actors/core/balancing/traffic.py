@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -30,6 +30,7 @@ from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.orca import OrcaLoad, compute_weights
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.spec import ServiceSpec
+from quaestor_actors.util.data_classes import dataclass
 
 DEFAULT_REQUEST_CAPACITY = 4
 """The default number of concurrent calls at which a member is full.

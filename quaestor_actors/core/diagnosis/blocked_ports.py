@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
@@ -12,6 +11,7 @@ from quaestor_actors.core.etcd.majority import format_address_list
 from quaestor_actors.core.port_numbers import derive_peers_port
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 ACTORS, GROUPS, ETCD_CLIENTS, ETCD_MEMBERS = "actors", "messages of groups", "etcd's clients", "etcd's members"
 

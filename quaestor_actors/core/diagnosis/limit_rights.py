@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Container, Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import PurePath
 
 from quaestor_actors.core.member.limits import LAUNCHER_CGROUP_NAME, CgroupController, CgroupLimits
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.util.data_classes import dataclass
 
 SYSTEMD_DELEGATE_SETTING = "Delegate=cpu memory"
 _MAX_NAMED_PROCESSES = 3

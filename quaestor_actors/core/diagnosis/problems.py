@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
 from quaestor_actors.core.etcd import known_bugs
 from quaestor_actors.core.etcd.advice import ETCD_RELEASES_URL
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_CLOCK_SKEW_S = 2.0
 """The maximum seconds by which this machine's clock may differ from etcd's without a warning.

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, list_usable_entries
 from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_LOCATIONS_PER_ANSWER = 100
 """The maximum number of locations in an answer. No client tries more, and each may need a host name lookup."""

@@ -11,10 +11,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
+
+from quaestor_actors.util.data_classes import dataclass
 
 ServiceKey = tuple[str, str]
 """A scope and the name of a service in it."""

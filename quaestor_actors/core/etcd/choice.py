@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util.data_classes import dataclass
 
 MIN_ETCD_VERSION: Final = (3, 4)
 """The oldest supported version. Earlier ones lack arguments and requests that are used here."""

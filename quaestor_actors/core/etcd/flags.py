@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
 from quaestor_actors.core.etcd.known_bugs import STANDALONE_WORKAROUND_ARGUMENTS
 from quaestor_actors.core.location import join_address
+from quaestor_actors.util.data_classes import dataclass
 
 ETCD_VARIABLE_PREFIX: Final = "ETCD_"
 """The prefix of the environment variables that set etcd's flags.

@@ -13,11 +13,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple, TypedDict, cast
 
 from quaestor_actors.core.etcd.majority import compute_majority, describe_missing_majority, format_address_list
+from quaestor_actors.util.data_classes import dataclass
 
 
 class EtcdMemberHost(NamedTuple):

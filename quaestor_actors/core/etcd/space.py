@@ -6,11 +6,11 @@ The quota limits the file. The file grows only when it has no free space, and sh
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypedDict, cast
 
 from quaestor_actors.core.etcd.agent import find_etcd_agent, manages_etcd, read_etcd_flags
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.util.data_classes import dataclass
 
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
 QUOTA_WARNING_FRACTION: Final = 0.8

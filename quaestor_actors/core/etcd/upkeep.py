@@ -7,10 +7,11 @@ change has been compacted away, it gets all current values again.
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_HISTORY_REVISIONS: Final = 10_000
 """The maximum number of changes in the history."""

@@ -6,9 +6,11 @@ import base64
 import hmac
 import struct
 import zlib
-from dataclasses import dataclass, field
+from dataclasses import field
 from ipaddress import IPv4Address
 from typing import Final
+
+from quaestor_actors.util.data_classes import dataclass
 
 _PREFIX: Final = "qj1-"
 _SECRET_BYTES: Final = 21

@@ -16,10 +16,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from hashlib import sha256
 
 from quaestor_actors.core.spec import Floating, Slot
+from quaestor_actors.util.data_classes import dataclass
 
 _HOST_KEY_PREFIX, _AGENT_KEY_PREFIX = "hosts/", "agents/"
 

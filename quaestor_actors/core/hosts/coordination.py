@@ -24,7 +24,7 @@ Leases and fencing: https://etcd.io/docs/v3.5/learning/why/#using-etcd-for-distr
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import assert_never
 
 from quaestor_actors.core import follower
@@ -67,6 +67,7 @@ from quaestor_actors.core.store import (
     WatchBatch,
 )
 from quaestor_actors.core.store_requests import ChangeStore, RevokeLease, TransactionFailed, TransactionFinished
+from quaestor_actors.util.data_classes import dataclass
 
 _MAX_JOB_RECORDS_PER_WRITE = MAX_OPERATIONS // 3
 """The maximum number of job records that one etcd transaction writes.

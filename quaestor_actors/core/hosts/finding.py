@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 
 from quaestor_actors.core.hosts.membership import KnownHost
 from quaestor_actors.core.states import ActorState, HostConnectionState
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 _MAX_LISTED_NAMES = 8
 """The maximum number of actor names that a message lists."""

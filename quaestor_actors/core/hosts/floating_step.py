@@ -7,7 +7,7 @@ difference is that its start waits until `core.hosts.step_claims` has decided wh
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from quaestor_actors.core.agent import one_off
 from quaestor_actors.core.agent.state import Event, MemberEventReported, RestartMember, RollingRestartRequested
@@ -25,6 +25,7 @@ from quaestor_actors.core.member.state import (
     SupervisedMember,
 )
 from quaestor_actors.core.states import MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

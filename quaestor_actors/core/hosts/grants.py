@@ -7,11 +7,12 @@ module takes 0.7 MB in each actor, and only clusters with several hosts need it.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 
 from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.spec import Slot
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from types import MappingProxyType
 from typing import Any, TypeAlias
 
 from quaestor_actors.core import wire_message
 from quaestor_actors.core.states import HostConnectionState
+from quaestor_actors.util.data_classes import dataclass
 
 Capabilities: TypeAlias = dict[str, Any]
 """The capabilities of an actor system, by name.

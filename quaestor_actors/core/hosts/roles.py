@@ -7,7 +7,6 @@ A host does not decide by its own configuration, which may be outdated, but by t
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.agreement import (
@@ -21,6 +20,7 @@ from quaestor_actors.core.hosts.placement import place_members
 from quaestor_actors.core.hosts.step_claims import EtcdOperationsAndConditions
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasLease, KeyValue, Operation, Put
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,9 +10,9 @@ all hosts.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.util.data_classes import dataclass
 
 ALL_HOSTS_SELECTOR = "*"
 ALL_SELECTORS = frozenset({"*", "all"})

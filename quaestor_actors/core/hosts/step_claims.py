@@ -9,13 +9,13 @@ that needs the step runs it.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 from quaestor_actors.core.hosts import cluster_keys, step_record
 from quaestor_actors.core.hosts.grants import HostOneOffSteps, OneOffRunAnswer, OneOffRunOutcome, OneOffRunRequest
 from quaestor_actors.core.hosts.step_record import RecordedOneOffRuns
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, KeyValue, Operation, Put
+from quaestor_actors.util.data_classes import dataclass
 
 EtcdOperationsAndConditions = tuple[list[Operation], list[Condition]]
 RequestAndLastRunNumberByStep = Mapping[Slot, tuple[int, int]]

@@ -7,10 +7,11 @@ of the settings with which it was started, and the record keeps the latest succe
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypedDict
 
 from quaestor_actors.core.hosts.grants import OneOffRunAnswer, OneOffRunOutcome, OneOffRunRequest, OneOffRunResult
+from quaestor_actors.util.data_classes import dataclass
 
 RECORD_FORMAT_VERSION: Final = 1
 MAX_KEPT_SUCCESSES: Final = 100

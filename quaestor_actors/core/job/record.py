@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import field, fields, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final, TypedDict, TypeVar, cast
 
 from quaestor_actors.core.job.coverage import HandledSchedulePeriods
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 RECORD_FORMAT_VERSION: Final = 1
 MAX_KEPT_RUNS: Final = 10

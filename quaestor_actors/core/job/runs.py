@@ -10,7 +10,7 @@ happens twice. A floating job waits until the store has that record.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from datetime import datetime, tzinfo
 from typing import Final, assert_never
 
@@ -39,6 +39,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.spec import JobSpec, MissedRuns, OverlappingRuns
 from quaestor_actors.core.states import AgentPhase, MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_START_DELAY_S: Final = 60.0
 """The maximum seconds by which a scheduled run may start late.

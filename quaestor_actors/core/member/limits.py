@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import re
 import zlib
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
+from quaestor_actors.util.data_classes import dataclass
 
 LAUNCHER_CGROUP_NAME: Final = "quaestor-launcher"
 """The name of the cgroup for the launcher, its actors, and members without limits.

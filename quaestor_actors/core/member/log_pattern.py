@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import compress
 from typing import Final
 
 from quaestor_actors.errors import QuaestorError
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_PATTERN_CHARS: Final = 1000
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from math import ceil, inf
 from typing import Final
+
+from quaestor_actors.util.data_classes import dataclass
 
 _BYTES_AROUND_LINE: Final = 64
 """The memory that a line takes beside its text, in bytes."""

@@ -5,11 +5,12 @@ A message has lines such as `READY=1`. Unknown lines are ignored, as systemd ign
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from quaestor_actors.core.member.state import HEALTHY_STATES, Health, SupervisedMember
 from quaestor_actors.core.states import MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 _READY_DETAIL: Final = "it has sent READY=1"
 _NOT_READY_DETAIL: Final = "it has not sent READY=1"

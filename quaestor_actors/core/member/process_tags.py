@@ -11,9 +11,9 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Iterable
-from dataclasses import dataclass
 
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.util.data_classes import dataclass
 
 _PID_BITS = 22
 """The number of bits that any pid fits in; see proc_sys_kernel(5), pid_max."""

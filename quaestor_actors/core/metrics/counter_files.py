@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from dataclasses import dataclass
+
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from operator import attrgetter
 from typing import TypeVar
 
@@ -12,6 +12,7 @@ from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.keys import GroupKey, GroupKeyKind
 from quaestor_actors.core.peers.peer import PeerRecord, decode_peer
 from quaestor_actors.core.store import Deleted, KeyValue
+from quaestor_actors.util.data_classes import dataclass
 
 T = TypeVar("T")
 

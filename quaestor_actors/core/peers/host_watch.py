@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from quaestor_actors.cluster.snapshot_states import EtcdHostState
+from quaestor_actors.util.data_classes import dataclass
 
 MISSED_CHECKS_UNTIL_HOST_LOST = 2
 """The number of missed answers after which a host is lost. On a busy machine, one may come too late."""

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import TYPE_CHECKING, TypeVar, cast
 
 from quaestor_actors.core.location import ClientTls, Location, join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.util.json_types import Json, JsonObject

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import TYPE_CHECKING, TypeVar
 
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry import location_key
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import GroupMemberJson

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -20,6 +20,7 @@ from quaestor_actors.core.store_requests import (
     compute_lease_renewal_interval_s,
 )
 from quaestor_actors.core.table import PersistentMap
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import FailureKind, RefusalKind

@@ -22,10 +22,11 @@ a guard key is created before its first write.
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 
 from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasRevision, KeyValue, Operation, Outcome, Put
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

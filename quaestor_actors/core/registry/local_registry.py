@@ -8,10 +8,11 @@ awaited owners have announced their registrations. Until then subscribers keep t
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from types import MappingProxyType
 
 from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

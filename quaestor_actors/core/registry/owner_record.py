@@ -8,8 +8,9 @@ value must be the service's name, for compatibility with the C# program quaestor
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypedDict
+
+from quaestor_actors.util.data_classes import dataclass
 
 LEASE_OWNER_KEY_PREFIX = "quaestor/owners/"
 

@@ -6,7 +6,7 @@ The module `registrar` has the decision logic.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from types import MappingProxyType
 
 from quaestor_actors.core import follower
@@ -14,6 +14,7 @@ from quaestor_actors.core.follower import KeyWatcherState, StoreOutage
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import KeyWriteFailed, KeyWriteSucceeded, RevokeLease, WriteKeys
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

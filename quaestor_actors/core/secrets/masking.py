@@ -6,13 +6,13 @@ import binascii
 import re
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Final
 
 from quaestor_actors.core.secrets.configuration_masking import SECRET_MASK
 from quaestor_actors.core.secrets.escapes import Span, decode_escape_layers, encode_utf8, map_spans_to_escaped_text
 from quaestor_actors.core.secrets.secret_values import MIN_PASSWORD_LENGTH, MIN_SECRET_LENGTH, split_secret
+from quaestor_actors.util.data_classes import dataclass
 
 _SECRET_LOOKUP_KEY_BYTES: Final = 4
 _SECRET_SEARCH_STEP_BYTES: Final = MIN_SECRET_LENGTH - _SECRET_LOOKUP_KEY_BYTES + 1

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import io
 import re
-from dataclasses import dataclass
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -15,6 +14,7 @@ from dotenv.parser import parse_stream
 
 from quaestor_actors.core.keys.value_types import EnvFileFormat
 from quaestor_actors.core.secrets.configuration_masking import is_last_line_of_base64_secret
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -11,7 +11,7 @@ Third, it has waited too long for a disk, which may never answer.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from quaestor_actors.util.data_classes import dataclass
 
 HANG_CHECK_INTERVAL_S = 1.0
 """The seconds between two checks of an actor that has missed its deadline."""

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final, NotRequired, TypedDict
 
 from quaestor_actors.core.location import ClientTls, join_address, split_address
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, BalancerSpec, ClusterSpec, XdsSpec
 from quaestor_actors.core.xds.names import CERTIFICATE_PROVIDER_NAME
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
 

@@ -19,12 +19,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import Enum, auto
 
 from quaestor_actors.core.location import Location, join_address
 from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.user_agents import ClientDialect
+from quaestor_actors.util.data_classes import dataclass
 
 _BASE_ENDPOINT_WEIGHT = 100
 """The integer xDS weight of the member with the lowest weight, to which all others are scaled.

@@ -6,11 +6,12 @@ A client repeats a rejection with each version, and many clients may be alike.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from itertools import islice
 
 from quaestor_actors.core.location import split_address
 from quaestor_actors.core.xds.clients import Rejection, XdsClient, XdsRejected
+from quaestor_actors.util.data_classes import dataclass
 
 FORGET_REJECTION_AFTER_S = 600.0
 """The seconds without a repetition after which a rejection counts as new again."""

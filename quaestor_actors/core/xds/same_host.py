@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Container, Mapping
-from dataclasses import dataclass
 from functools import reduce
 
 from quaestor_actors.core.balancing.ejection import EJECTION_ERROR_RATE_MARGIN, MIN_FAILURES_TO_EJECT, CallCounts
 from quaestor_actors.core.location import Location, is_loopback
 from quaestor_actors.core.xds.localities import XdsEndpoint
+from quaestor_actors.util.data_classes import dataclass
 
 BALANCER_HOST_ID = ""
 """The host identifier that stands for the machine on which the balancer runs."""

@@ -10,12 +10,13 @@ names exists, so no response ever says that one is missing.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import StrEnum
 from typing import Protocol
 from zlib import crc32
 
 from quaestor_actors.core.xds.clients import Rejection
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_SUBSCRIBED_NAMES = 10_000
 """The maximum number of resources of one kind that an xDS client may subscribe to by name."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Final
+
+from quaestor_actors.util.data_classes import dataclass
 
 _MIN_VERSIONS_WITH_CLIENT_WRR: Final[tuple[tuple[str, tuple[int, ...]], ...]] = (
     # The version of C-core is another one than that of gRPC: this is the one of gRPC 1.56.

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,7 @@ import time
 import traceback
 import warnings
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import UTC, datetime
 from enum import StrEnum
 from types import TracebackType
@@ -24,6 +24,7 @@ from quaestor_actors.core.states import (
     MemberState,
     StoreConnectionState,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 LOG_FORMAT_VARIABLE = "QUAESTOR_LOG_FORMAT"
 LOGGER_NAME = "quaestor"

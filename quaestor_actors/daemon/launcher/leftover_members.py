@@ -11,7 +11,6 @@ import select
 import signal
 import time
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from operator import attrgetter
 from pathlib import Path
 
@@ -28,6 +27,7 @@ from quaestor_actors.daemon.launcher import stop_file
 from quaestor_actors.daemon.launcher.stop_file import StopRecord
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.transport.running_clusters import is_cluster_alive
+from quaestor_actors.util.data_classes import dataclass
 
 LEFTOVER_MEMBER_SIGKILL_DELAY_S = 5.0
 """The seconds between the stop signal and SIGKILL for a member that still runs after the actors have ended.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 from quaestor_actors.actors.messages.configuration import ForwardConfigurationRequest
@@ -20,6 +20,7 @@ from quaestor_actors.daemon.launcher.changes import ChangeRequest
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import bounded
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import read_symlinks
 
 

@@ -10,7 +10,6 @@ import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -24,6 +23,7 @@ from quaestor_actors.daemon.launcher.listening_ports import check_new_balancer_p
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 from quaestor_actors.operations.queries.configuration import ConfigurationReader, ConfigurationReadResult
 from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_current_directory, make_absolute_keeping_symlinks
 
 OPEN_CONFIG_FILE_TIMEOUT_S = 30.0

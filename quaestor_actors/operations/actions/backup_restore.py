@@ -7,7 +7,7 @@ import socket
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.agent import MemberCommand
@@ -29,6 +29,7 @@ from quaestor_actors.operations.queries.backup import list_floating_members, lis
 from quaestor_actors.operations.queries.backup_etcd import EtcdToBackUpOrRestore, find_cluster_etcd, list_daemon_etcds
 from quaestor_actors.operations.queries.hosts import explain_unreachable_host, fetch_host_views, send_requests_to_hosts
 from quaestor_actors.operations.views.backup import RestorePlan
+from quaestor_actors.util.data_classes import dataclass
 
 RESTORE_REQUESTER_NAME = "a restore"
 MAX_RECORDS_PER_REQUEST = 100

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 from quaestor_actors.actors.messages.host_drain import DrainRequest
 from quaestor_actors.actors.messages.offers import OffersRequest
@@ -20,6 +19,7 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import read_own_host_name, send_requests_to_hosts
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.host_drain import HostsSnapshot, explain_floating_trial, plan_rebalance_moves
+from quaestor_actors.util.data_classes import dataclass
 
 RECOVERY_TIME_S = 5.0
 """The time for which a member that has just failed must serve, before it counts as working."""

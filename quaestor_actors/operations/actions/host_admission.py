@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +30,7 @@ from quaestor_actors.operations.queries.cookies import require_no_cookie_change
 from quaestor_actors.operations.queries.hosts import read_own_host_name
 from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
+from quaestor_actors.util.data_classes import dataclass
 
 _COOKIE_FILE: Final = "cookie"
 

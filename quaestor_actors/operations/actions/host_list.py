@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -26,6 +26,7 @@ from quaestor_actors.operations.queries.hosts import (
 )
 from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
 from quaestor_actors.transport.running_clusters import is_cluster_alive
+from quaestor_actors.util.data_classes import dataclass
 
 REPLY_TIMEOUT_S = 30.0
 """The seconds within which a launcher answers a request that changes no configuration."""

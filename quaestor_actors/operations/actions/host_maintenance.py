@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 from quaestor_actors.actors.messages.host_drain import DrainReply, DrainRequest
@@ -15,6 +15,7 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import fetch_host_views, send_requests_to_hosts
 from quaestor_actors.operations.waiting.host_drain import HostsSnapshot
 from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
+from quaestor_actors.util.data_classes import dataclass
 
 SLOW_REPLY_TIMEOUT_S = 5.0
 """The time for a reply that waits for a disk, or for members."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
@@ -39,6 +39,7 @@ from quaestor_actors.operations.waiting.outcome import (
     explain_why_canary_is_too_late,
 )
 from quaestor_actors.operations.waiting.polling import fetch_status_of_affected_hosts
+from quaestor_actors.util.data_classes import dataclass
 
 CONFIG_READ_TIMEOUT_S = 35.0
 """The seconds within which a launcher reads its configuration, or gives up."""

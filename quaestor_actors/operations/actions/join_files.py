@@ -6,7 +6,7 @@ import json
 import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -25,6 +25,7 @@ from quaestor_actors.core.configuration import CLUSTER_FILE
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
+from quaestor_actors.util.data_classes import dataclass
 
 _RECORD_FILE_NAME: Final = ".quaestor-join"
 

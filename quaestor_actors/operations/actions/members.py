@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.agent import MemberCommand
@@ -21,6 +20,7 @@ from quaestor_actors.operations.queries.hosts import (
 from quaestor_actors.operations.queries.selection import build_unknown_member_error
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
+from quaestor_actors.util.data_classes import dataclass
 
 WANTED_STATE_BY_COMMAND = {
     MemberCommand.START: WantedState.SERVING,

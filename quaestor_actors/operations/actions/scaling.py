@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.operator import ScaleReply, ScaleRequest
@@ -20,6 +20,7 @@ from quaestor_actors.operations.queries.hosts import (
     send_requests_to_hosts,
 )
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_plan_goals
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

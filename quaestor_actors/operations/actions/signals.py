@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.signals import (
@@ -25,6 +24,7 @@ from quaestor_actors.operations.queries.hosts import (
     send_requests_to_hosts,
 )
 from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.util.data_classes import dataclass
 
 HOST_SIGNAL_TIMEOUT_S = SUPERVISOR_SIGNAL_TIMEOUT_S + 1.0
 """The seconds within which a host must answer, which first waits for its supervisors."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.launcher import ConfigurationAction
@@ -26,6 +26,7 @@ from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, bu
 from quaestor_actors.operations.waiting.outcome import AwaitedConfiguration, RequestedChange
 from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
 from quaestor_actors.transport.running_clusters import format_launch_command
+from quaestor_actors.util.data_classes import dataclass
 
 LAUNCHER_RELOAD_TIMEOUT_S = 35.0
 """The seconds that a command waits for the launcher to reread the configuration and pass it to the root."""

@@ -7,7 +7,7 @@ import logging
 import os
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import aclosing, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import quote
@@ -19,6 +19,7 @@ from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, ClientTls, join_ad
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.operations.queries.peers import fetch_daemon_status, get_daemon_directory
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.etcd.store import EtcdStore

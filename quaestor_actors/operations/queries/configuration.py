@@ -14,7 +14,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
@@ -25,6 +25,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 from quaestor_actors.util import bounded, running_code, system_calls
 from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_current_directory
 
 REAP_TIMEOUT_S = 1.0

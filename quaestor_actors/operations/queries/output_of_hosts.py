@@ -8,7 +8,7 @@ import resource
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from functools import partial
 from itertools import groupby
 from operator import itemgetter
@@ -32,6 +32,7 @@ from quaestor_actors.operations.queries.records import (
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.output_gaps import describe_gaps
 from quaestor_actors.operations.views.text import format_timestamp
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import MemberOutput, OutputReply

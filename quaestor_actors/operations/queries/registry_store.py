@@ -7,7 +7,7 @@ import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TypeVar
 
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
@@ -38,6 +38,7 @@ from quaestor_actors.operations.views.registry import (
     sort_entries,
 )
 from quaestor_actors.operations.views.text import escape_unprintable
+from quaestor_actors.util.data_classes import dataclass
 
 T = TypeVar("T")
 

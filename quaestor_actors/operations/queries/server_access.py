@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     import grpc

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import time
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.operator import EndReply, EndRequest
@@ -12,6 +11,7 @@ from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import ROOT_REPLY_TIMEOUT_S, connect_to_cluster
+from quaestor_actors.util.data_classes import dataclass
 
 POLL_INTERVAL_S = 0.5
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.operator import XdsClientsReply, XdsClientsRequest
@@ -14,6 +13,7 @@ from quaestor_actors.operations.queries.hosts import (
 )
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.operations.views.xds import XdsClientRow
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

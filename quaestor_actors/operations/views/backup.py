@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import datetime
 
 from quaestor_actors.core.backup.contents import Backup, JobHistoryKey
 from quaestor_actors.core.job.record import JobHistory
 from quaestor_actors.operations.views.text import escape_unprintable
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView, map_loads_to_members
@@ -17,6 +17,7 @@ from quaestor_actors.operations.views.listing import Column, TableDetailLevel, r
 from quaestor_actors.operations.views.status import build_error_rate_column, sort_members
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.operations.views.top import format_decimal
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import CanaryCohortDocument

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime, tzinfo
 from typing import TYPE_CHECKING
 
@@ -30,6 +30,7 @@ from quaestor_actors.operations.views.text import (
     format_state,
     format_timestamp,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import EventDocument, EventsDocument, EventWithHostDocument

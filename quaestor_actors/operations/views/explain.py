@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from dataclasses import dataclass
 from datetime import tzinfo
 from typing import TYPE_CHECKING
 
@@ -69,6 +68,7 @@ from quaestor_actors.operations.views.status import (
 )
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time, format_state, format_timestamp
 from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_client_document, list_rejection_facts
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import (

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from datetime import tzinfo
 from typing import TYPE_CHECKING
 
@@ -26,6 +25,7 @@ from quaestor_actors.operations.views.peers import (
 )
 from quaestor_actors.operations.views.peers_etcd import describe_etcd_error, describe_etcd_host
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.peers_documents import GroupExplanationDocument

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from datetime import tzinfo
 from typing import TYPE_CHECKING
 
@@ -16,6 +15,7 @@ from quaestor_actors.operations.views.listing import SCHEMA_VERSION, OutputListi
 from quaestor_actors.operations.views.registry import RegistryEntry
 from quaestor_actors.operations.views.text import format_optional_timestamp
 from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_client_document, list_rejection_facts
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import ExplainServiceDocument

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 
 from quaestor_actors.core.event import Event
+from quaestor_actors.util.data_classes import dataclass
 
 _DIGITS_PATTERN = re.compile(r"\d+")
 _MIN_LINES_IN_REPEATED_BLOCK = 3

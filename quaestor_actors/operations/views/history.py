@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from datetime import datetime, tzinfo
 from typing import TYPE_CHECKING, Final
 
@@ -24,6 +23,7 @@ from quaestor_actors.operations.views.listing import (
 )
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, escape_unprintable, format_state, format_timestamp
 from quaestor_actors.operations.views.wrapping import wrap_coloured_line
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import HistoryDocument

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import HostView
@@ -26,6 +25,7 @@ from quaestor_actors.operations.views.status import (
     find_coordinator,
 )
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import HostsCommandDocument, HostsTableRowDocument

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 from typing import TYPE_CHECKING, Generic, TypeVar, assert_never
 
@@ -36,6 +35,7 @@ from quaestor_actors.operations.views.text import (
     measure_display_width,
     truncate,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import OptionalHostNameField

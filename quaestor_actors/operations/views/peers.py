@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from quaestor_actors.cluster.snapshot_states import PeerRole
@@ -26,6 +26,7 @@ from quaestor_actors.operations.views.peers_etcd import (
     parse_group_etcd,
 )
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_timestamp
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonSnapshot, GroupSnapshot, LeaderSnapshot, PeerSnapshot

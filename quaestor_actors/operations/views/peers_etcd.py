@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quaestor_actors.cluster.snapshot_states import EtcdHostState
@@ -17,6 +16,7 @@ from quaestor_actors.core.etcd.space import (
 )
 from quaestor_actors.core.peers.space_snapshot import describe_database_space
 from quaestor_actors.operations.views.text import format_timestamp
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonEtcdSnapshot, DaemonSnapshot

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 import textwrap
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, AgentView, MemberView
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
@@ -20,6 +19,7 @@ from quaestor_actors.core.states import (
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_DISPLAYED_PROBLEMS = 3
 """The maximum number of problems that are explained in full. Further problems are only counted."""

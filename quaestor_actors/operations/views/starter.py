@@ -6,10 +6,10 @@ import json
 import re
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from quaestor_actors.core.agent.program_needs import ProgramNeeds
 from quaestor_actors.core.placeholders import MEMBER_NUMBER_PLACEHOLDER, PORT_PLACEHOLDER
+from quaestor_actors.util.data_classes import dataclass
 
 BALANCER_PORT = 5150
 FIRST_EXAMPLE_MEMBER_PORT = 5161

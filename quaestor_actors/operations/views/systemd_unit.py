@@ -6,7 +6,6 @@ import math
 import os
 import pwd
 import re
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.core.diagnosis.limit_rights import (
@@ -22,6 +21,7 @@ from quaestor_actors.core.tree.readiness import (
 )
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.util.data_classes import dataclass
 
 SERVICE_SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The default PATH of a system service, see systemd.exec(5)."""

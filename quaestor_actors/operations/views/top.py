@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
@@ -25,6 +24,7 @@ from quaestor_actors.operations.views.status import (
     sort_members,
 )
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_optional_number
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.status import TopCommandDocument, TopMemberDocument

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from textwrap import wrap
 from typing import NamedTuple
@@ -22,6 +22,7 @@ from quaestor_actors.operations.views.text import (
 )
 from quaestor_actors.operations.views.top import TopRow, TopSortOrder
 from quaestor_actors.operations.views.wrapping import strip_colours, wrap_coloured_line
+from quaestor_actors.util.data_classes import dataclass
 
 SORT_ORDERS_BY_KEY = {
     "w": TopSortOrder.WRONG,

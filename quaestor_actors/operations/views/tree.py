@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from functools import partial
 
@@ -20,6 +20,7 @@ from quaestor_actors.operations.views.listing import (
 )
 from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, sort_members
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_optional_number, format_state
+from quaestor_actors.util.data_classes import dataclass
 
 
 class TreeNodeKind(StrEnum):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
@@ -19,6 +18,7 @@ from quaestor_actors.operations.views.listing import (
     build_since_column,
 )
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_timestamp
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import XdsClientDocument, XdsCommandDocument

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.states import (
@@ -26,6 +26,7 @@ from quaestor_actors.operations.waiting.goals import (
     check_goals,
     format_unreached_goals,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView

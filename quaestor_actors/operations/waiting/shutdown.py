@@ -5,7 +5,6 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
@@ -23,6 +22,7 @@ from quaestor_actors.operations.queries.shutdown_request import request_shutdown
 from quaestor_actors.operations.waiting.goals import find_shutdown_blockers, format_blocker_line
 from quaestor_actors.transport.actor_system import ConnectionRejectedError
 from quaestor_actors.transport.running_clusters import DIRECTORY_RESTORE_TIMEOUT_S, is_cluster_alive
+from quaestor_actors.util.data_classes import dataclass
 
 POLL_INTERVAL_S = 0.25
 ROOT_ACTOR_ANSWER_TIMEOUT_S = 15.0

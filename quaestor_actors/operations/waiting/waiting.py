@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.hosts.selector import (
@@ -24,6 +23,7 @@ from quaestor_actors.operations.views.next_step import describe_next_step
 from quaestor_actors.operations.views.status import choose_summary_state, sort_members
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
 from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView

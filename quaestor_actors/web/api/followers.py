@@ -10,7 +10,6 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 from starlette.concurrency import run_in_threadpool
@@ -29,6 +28,7 @@ from quaestor_actors.operations.queries.records import (
 )
 from quaestor_actors.operations.views.events import HostEvent
 from quaestor_actors.util import bounded
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.web.api.received_events import ReceivedEventTracker
 
 MAX_BUFFERED_EVENT_BATCHES = 200

@@ -8,11 +8,11 @@ declaration.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias, TypedDict
 
 from quaestor_actors.core.access.api_access import ApiPermission, ApiToken
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from starlette.responses import Response

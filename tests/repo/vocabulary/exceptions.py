@@ -33,7 +33,7 @@ EXCEPTIONS = {
         SealedTCPTransport._next_XMIT_6 SealedTCPTransport.deadAddress SealedTCPTransport.external_transport_clone
         RoutedTCPTransport._next_XMIT_1 RoutedTCPTransport._next_XMIT_2 RoutedTCPTransport._next_XMIT_4
         SealedTCPTransport.new_socket SealedTCPTransport.serializer
-        fileno isatty memfd_create optionxform pidfd_open pidfd_send_signal
+        dataclass fileno isatty memfd_create optionxform pidfd_open pidfd_send_signal
         dumps loads reducer_override scan_block_scalar_ignored_line.start_mark shell_complete
         dom.h onclick onfocus onsubmit
     """,
