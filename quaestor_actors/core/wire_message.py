@@ -6,7 +6,11 @@ know, and uses defaults for missing ones. docs/design.md has the rules for chang
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Iterable, Sequence
 from dataclasses import MISSING, dataclass, fields, is_dataclass
+from itertools import cycle
+from operator import attrgetter
 from typing import Any, TypeGuard
 
 PROTOCOL_VERSIONS_CAPABILITY = "Quaestor Protocol"
@@ -30,7 +34,7 @@ class WireMessage:
 
         Without this, pickle stores only their values for a dataclass with slots.
         """
-        return rebuild_message, (type(self), {field.name: getattr(self, field.name) for field in fields(self)})
+        return rebuild_message, (type(self), {name: getattr(self, name) for name in _list_field_names(type(self))})
 
 
 def rebuild_message(kind: type[WireMessage], received_fields: dict[str, object]) -> WireMessage:
@@ -45,8 +49,43 @@ def rebuild_message(kind: type[WireMessage], received_fields: dict[str, object])
     Raises:
         TypeError: a required field is missing.
     """
-    known = {field.name for field in fields(kind)}
-    return kind(**{name: value for name, value in received_fields.items() if name in known})
+    return kind(**{name: received_fields[name] for name in _list_field_names(kind) if name in received_fields})
+
+
+def _list_field_names(kind: type[WireMessage]) -> Iterable[str]:
+    # `dataclasses.fields` takes as long as all the rest of pickling. No message has a class variable.
+    return kind.__dataclass_fields__
+
+
+@dataclass(frozen=True, slots=True)
+class MessageTable:
+    """Objects of one class that travel as one list for each field, and arrive as a tuple.
+
+    That takes a tenth of the time of separate objects. Hosts of version 0.2 and older cannot read it.
+    """
+
+    rows: Sequence[WireMessage]
+
+    def __reduce__(self) -> tuple[Any, tuple[type[WireMessage], int, dict[str, list[object]]]]:
+        """Tell pickle to store the columns by name. A column of equal values has only one."""
+        kind, count = type(self.rows[0]), len(self.rows)
+        columns = ((name, list(map(attrgetter(name), self.rows))) for name in _list_field_names(kind))
+        shortened = {name: each[:1] if each.count(each[0]) == count else each for name, each in columns}
+        return rebuild_table, (kind, count, shortened)
+
+
+def rebuild_table(kind: type[WireMessage], count: int, columns: dict[str, list[object]]) -> tuple[WireMessage, ...]:
+    """Rebuild the objects of a `MessageTable`, by the same rules as `rebuild_message`.
+
+    Raises:
+        TypeError: a required field is missing.
+    """
+    first = rebuild_message(kind, {name: column[0] for name, column in columns.items()})
+    rows = tuple(map(object.__new__, [kind] * count))
+    for name in _list_field_names(kind):
+        # This sets the field of all rows without a call of Python code.
+        deque(map(getattr(kind, name).__set__, rows, cycle(columns.get(name, [getattr(first, name)]))), maxlen=0)
+    return rows
 
 
 def fill_missing_fields(part: object) -> None:

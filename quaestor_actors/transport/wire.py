@@ -17,7 +17,12 @@ from posixpath import basename
 from types import FunctionType
 from typing import Any
 
-from quaestor_actors.core.wire_message import NEWEST_PROTOCOL_VERSION, OLDEST_PROTOCOL_VERSION, rebuild_message
+from quaestor_actors.core.wire_message import (
+    NEWEST_PROTOCOL_VERSION,
+    OLDEST_PROTOCOL_VERSION,
+    MessageTable,
+    rebuild_message,
+)
 
 PACKAGE_PREFIX = "quaestor_actors."
 
@@ -113,10 +118,12 @@ WIRE_CLASSES = {
     "SilenceRequest": ("actors.messages.silences:SilenceRequest", ""),
     "SilenceView": ("core.alerts.silences:SilenceView", ""),
     "Standing": ("core.hosts.finding:ActorAvailability", "core.finding"),
+    "StatusDifferenceReply": ("actors.messages.status:StatusDifferenceReply", ""),
     "StatusReply": ("actors.messages.status:StatusReply", "actors.status_messages"),
     "StatusRequest": ("actors.messages.status:StatusRequest", "actors.status_messages"),
     "Step": ("actors.messages.launcher:ConfigurationAction", ""),
     "Surroundings": ("actors.messages.observer:HostFacts", ""),
+    "TreeDifference": ("actors.messages.status:TreeDifference", ""),
     "TreeView": ("actors.messages.view:TreeView", "actors.view"),
     "Trouble": ("core.hosts.finding:ActorUnavailableReason", "core.finding"),
     "Unscalable": ("core.changes.scaling:Unscalable", "core.scaling"),
@@ -126,6 +133,7 @@ WIRE_CLASSES = {
     "XdsClientsReply": ("actors.messages.operator:XdsClientsReply", ""),
     "XdsClientsRequest": ("actors.messages.operator:XdsClientsRequest", ""),
     "restored": ("core.wire_message:rebuild_message", "core.crossing"),
+    "table": ("core.wire_message:rebuild_table", ""),
 }
 """The classes that processes exchange, as `wire name: (current import path, module in protocol version 1)`.
 
@@ -141,6 +149,9 @@ _CLASSES_NOT_IN_V1: frozenset[str | None] = frozenset(name for name, (_, module)
 
 _NEW_CLASSES_IN_OLD_MESSAGES = frozenset({"SilenceView"})
 """The wire names of the classes that protocol version 2 lacks, and that are parts of messages that it has."""
+
+_TABLES_BY_CLASS: dict[str | None, tuple[str, ...]] = {"TreeDifference": ("actors", "agents", "members")}
+"""The fields that travel as a `MessageTable`, by the wire name of their class."""
 
 _V1_ENUMS_UNPICKLED_AS_STR = frozenset({f"{PACKAGE_PREFIX}core.live_entry:Standing"})
 """The import paths of enums that protocol version 1 sends, and whose values are now unpickled as strings."""
@@ -203,6 +214,10 @@ class _Pickler(pickle.Pickler):
         if (name := _find_wire_name(kind)) in _NEW_CLASSES_IN_OLD_MESSAGES:
             _, (_, fields) = part.__reduce__()
             return itemgetter, (name, fields)
+        if name in _TABLES_BY_CLASS:
+            _, (_, fields) = part.__reduce__()
+            tables = {each: MessageTable(fields[each]) for each in _TABLES_BY_CLASS[name] if fields[each]}
+            return rebuild_message, (kind, fields | tables)
         name = None if self._receiver_protocol_version > 1 else name
         if name in _CLASSES_NOT_IN_V1 and isinstance(part, Enum):
             return basename, (f"{name}/{part.value}",)

@@ -16,6 +16,7 @@ from quaestor_actors.actors.messages.observer import (
 )
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.actors.tree_versions import TreeCopy
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError, NotRunningError, QuaestorError
@@ -26,7 +27,7 @@ from quaestor_actors.operations.views.changes import format_config_error_lines
 from quaestor_actors.operations.views.peers import GroupView, explain_missing_leader, has_elections, sort_peers
 from quaestor_actors.operations.views.status import format_launcher_killed_warning
 from quaestor_actors.transport.running_clusters import format_launch_command
-from quaestor_actors.web.observed_host import apply_host_update_to_tree
+from quaestor_actors.web.observed_host import apply_host_update
 from quaestor_actors.web.observer import BALANCER_LOADS_TIMEOUT_S, MEASURE_INTERVAL_S
 from quaestor_actors.web.overview import HostStatusSnapshot
 
@@ -46,7 +47,7 @@ class HostUpdatePoller:
         """Create a poller for the named host of a cluster. The name is empty in a single-host cluster."""
         self._runtime_directory = directory
         self._polled_host_name = LOCAL_HOST_PLACEHOLDER if is_own else name
-        self._next_long_poll_request = ObservationRequest(request_id="")
+        self._observed_tree = TreeCopy()
         self._uses_periodic_status_polls = False
         presence = HostConnectionState.HERE if is_own else HostConnectionState.AWAITED
         awaited = HostView(name=name, address="", state=presence.value, since=time.time(), reason="")
@@ -65,9 +66,11 @@ class HostUpdatePoller:
         return self._latest_host_snapshot
 
     def _fetch_update(self) -> HostStatusSnapshot:
+        observer, number = self._observed_tree.version
+        request = ObservationRequest(request_id="", observer=observer, number=number, takes_differences=True)
         hosts, answers = send_requests_to_hosts(
             self._runtime_directory,
-            {self._polled_host_name: self._next_long_poll_request},
+            {self._polled_host_name: request},
             timeout_s=HOST_UPDATE_TIMEOUT_S,
             others_timeout_s=HOST_UPDATE_TIMEOUT_S,
         )
@@ -86,12 +89,9 @@ class HostUpdatePoller:
 
     def _apply_update(self, view: HostView, reply: ObservationReply) -> HostStatusSnapshot:
         previous, self._uses_periodic_status_polls = self._latest_host_snapshot, False
-        self._next_long_poll_request = replace(
-            self._next_long_poll_request, observer=reply.observer, number=reply.number
-        )
-        tree = apply_host_update_to_tree(previous.view.tree, reply)
+        self._observed_tree = apply_host_update(self._observed_tree, reply)
         return HostStatusSnapshot(
-            view=replace(view, name=previous.view.name, tree=tree, tree_at=time.time()),
+            view=replace(view, name=previous.view.name, tree=self._observed_tree.tree, tree_at=time.time()),
             usage_measurement=reply.measurement or previous.usage_measurement,
             previous_usage_measurement=previous.usage_measurement
             if reply.measurement
@@ -101,7 +101,7 @@ class HostUpdatePoller:
 
     def _switch_to_periodic_status_polls(self, view: HostView) -> HostStatusSnapshot:
         before, self._uses_periodic_status_polls = self._latest_host_snapshot.view, True
-        self._next_long_poll_request = ObservationRequest(request_id="")
+        self._observed_tree = TreeCopy()
         if not view.is_current and before.tree is not None:
             view = replace(view, tree=before.tree, tree_at=before.tree_at)
         return HostStatusSnapshot(view=replace(view, name=before.name))

@@ -10,7 +10,6 @@ records the members' resource usage, of which the last hour is kept.
 from __future__ import annotations
 
 import math
-import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -28,8 +27,9 @@ from quaestor_actors.actors.messages.observer import (
     UsageReply,
     UsageRequest,
 )
-from quaestor_actors.actors.messages.status import StatusReply, StatusRequest, SubscribeToTree
+from quaestor_actors.actors.messages.status import StatusDifferenceReply, StatusReply, StatusRequest, SubscribeToTree
 from quaestor_actors.actors.messages.view import LoadView, map_loads_to_members
+from quaestor_actors.actors.tree_versions import TreeCopy
 from quaestor_actors.adapters.machine.host_usage import HostUsage, measure_host_usage
 from quaestor_actors.adapters.members.session_usage import SessionUsageMeter
 from quaestor_actors.adapters.records.usage_ring import SAMPLE_INTERVAL_S, UsageSample, read_samples, write_samples
@@ -44,12 +44,12 @@ BALANCER_LOADS_TIMEOUT_S = 0.5
 SUBSCRIBER_IDLE_TIMEOUT_S = 10.0
 """The seconds after the last update request for which the observer assumes it still has subscribers."""
 TREE_REQUEST_INTERVAL_S = 10.0
-"""The seconds between two requests for the whole supervision tree.
+"""The seconds between two requests for the differences of the supervision tree.
 
 The root does not report all changes, such as a new coordinator.
 """
 MIN_TREE_REQUEST_INTERVAL_S = 0.25
-"""The minimum seconds between two requests for the whole supervision tree.
+"""The minimum seconds between two requests for the differences of the supervision tree.
 
 It matters when hundreds of agents change.
 """
@@ -69,7 +69,9 @@ class HostObserver:
             collect_host_facts: makes another thread collect the `HostFacts`, which then come as a message.
         """
         self._api_actor, self._log_directory, self._start_collecting_host_facts = owner, logs, collect_host_facts
-        self._versioned_host_state = VersionedHostState(os.urandom(8).hex())
+        self._versioned_host_state = VersionedHostState()
+        self._root_tree = TreeCopy()
+        """The tree as of the root's last reply."""
         self._pending_long_poll_requests: list[tuple[ObservationRequest, ActorAddress]] = []
         self._subscribers_count_as_gone_at = self._tree_last_requested_at = -math.inf
         self._is_tree_outdated = True
@@ -91,9 +93,11 @@ class HostObserver:
                 self._add_subscriber_request(request, message.reply_to)
             case ForwardedRequest(request=UsageRequest() as request):
                 self._api_actor.send(message.reply_to, self._read_usage_history(request))
-            case StatusReply() if message.request_id in {"", _REQUEST_ID_FOR_ROOT_QUERIES}:
-                self._versioned_host_state.update_tree(message.tree)
-                self._is_tree_outdated = False
+            case StatusReply() | StatusDifferenceReply() if message.request_id in {"", _REQUEST_ID_FOR_ROOT_QUERIES}:
+                self._root_tree = self._root_tree.apply_reply(message)
+                if self._root_tree.tree is not None:
+                    self._versioned_host_state.update_tree(self._root_tree.tree)
+                    self._is_tree_outdated = False
             case TreeChanged():
                 self._versioned_host_state.update_members(message.members, removed_names=message.gone)
                 is_more = message.agents or message.actors or message.registry or message.configuration
@@ -146,7 +150,8 @@ class HostObserver:
     def _refresh_tree(self) -> None:
         if self._has_recent_subscribers:
             self._tree_last_requested_at = self._now
-            self._api_actor.send(self._api_actor.parent, StatusRequest(request_id=_REQUEST_ID_FOR_ROOT_QUERIES))
+            request = StatusRequest(request_id=_REQUEST_ID_FOR_ROOT_QUERIES, known_version=self._root_tree.version)
+            self._api_actor.send(self._api_actor.parent, request)
             self._api_actor.wake_at("refresh", self._now + TREE_REQUEST_INTERVAL_S)
 
     def _answer_subscribers(self) -> None:

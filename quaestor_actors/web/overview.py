@@ -133,7 +133,7 @@ def build_host_overview(
         before: its last part. The entries of members that have not changed are taken from there.
     """
     is_measured_alike = before is not None and before.seen.usage_measurement is observation.usage_measurement
-    has_same_tree = before is not None and _have_same_actors_and_agents(before.seen.view, observation.view)
+    same = frozenset() if before is None else _list_same_tables(before.seen.view, observation.view)
     return HostOverview(
         seen=observation,
         host_entry=_build_host_entry(observation),
@@ -143,15 +143,17 @@ def build_host_overview(
         locations=before.locations
         if before is not None and is_measured_alike
         else _build_service_location_entries(observation),
-        actors=before.actors if before is not None and has_same_tree else build_actor_entries(observation.view),
-        agents=before.agents if before is not None and has_same_tree else build_agent_entries(observation.view),
+        actors=before.actors if before is not None and "actors" in same else build_actor_entries(observation.view),
+        agents=before.agents if before is not None and "agents" in same else build_agent_entries(observation.view),
     )
 
 
-def _have_same_actors_and_agents(before: HostView, after: HostView) -> bool:
+def _list_same_tables(before: HostView, after: HostView) -> frozenset[str]:
+    """Return which of `actors` and `agents` have the same entries as before."""
     old, new = before.tree, after.tree
-    is_same = old is not None and new is not None and old.actors is new.actors and old.agents is new.agents
-    return is_same and before.is_current == after.is_current
+    if old is None or new is None or before.is_current != after.is_current:
+        return frozenset()
+    return frozenset(name for name in ("actors", "agents") if getattr(old, name) is getattr(new, name))
 
 
 def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSections:
@@ -249,6 +251,8 @@ def _build_config_change_entry(tree: TreeView) -> OverviewConfigChangeEntry | No
 def _build_member_entries(view: HostView, now: float, before: HostOverview | None) -> Mapping[str, OverviewMemberEntry]:
     if view.tree is None:
         return {}
+    if before is not None and before.seen.view.tree is view.tree and before.seen.view.is_current and view.is_current:
+        return before.members
     agents = {each.agent: each for each in view.tree.agents}
     unchanged = {} if before is None else _find_unchanged_member_entries(view, before)
     return {
@@ -261,14 +265,19 @@ def _build_member_entries(view: HostView, now: float, before: HostOverview | Non
 def _find_unchanged_member_entries(view: HostView, before: HostOverview) -> Mapping[str, OverviewMemberEntry]:
     """Return the previous overview entries of the members that have not changed, so that they can be reused.
 
-    A member is unchanged if the old and the new supervision tree hold the very same `MemberView` object for it.
+    A member is unchanged if the old and the new supervision tree hold the very same objects for it and for its agent.
     """
     old, new = before.seen.view.tree, view.tree
     are_current = before.seen.view.is_current and view.is_current
-    if old is None or new is None or not are_current or old.agents is not new.agents:
+    if old is None or new is None or not are_current or len(old.agents) != len(new.agents):
         return {}
-    same = (one for one, other in zip(old.members, new.members, strict=False) if one is other)
-    return {(key := append_host_to_member_name(each.member, view.name)): before.members[key] for each in same}
+    pairs = (pair for pair in zip(old.agents, new.agents, strict=True) if pair[0] is not pair[1])
+    changed_agents = {each.agent for pair in pairs for each in pair}
+    return {
+        key: entry
+        for (key, entry), one, other in zip(before.members.items(), old.members, new.members, strict=False)
+        if one is other and entry["agent"] not in changed_agents
+    }
 
 
 def _build_member_entry(

@@ -29,6 +29,7 @@ from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.notifier import StartNotifier
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest, SubscribeToTree
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
+from quaestor_actors.actors.tree_versions import TreeCopy, apply_hosts_reply, list_versions
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
 from quaestor_actors.adapters.output.member_output import build_log_path, read_log_excerpt
@@ -89,6 +90,8 @@ class NotifierActor(ProcessActor):
         super().__init__()
         self._receivers: dict[str, ReceiverState] = {}
         self._views = LatestClusterViews()
+        self._trees_by_host: dict[str, TreeCopy] = {}
+        """The trees of all hosts, while they are requested."""
         self._has_tree_snapshot = False
         """Whether a full snapshot of the supervision tree has been received."""
         self._expected_hosts: frozenset[str] = frozenset()
@@ -181,7 +184,8 @@ class NotifierActor(ProcessActor):
                 self._request_ejected_members()
             case LoadsReply():
                 self._views.update_ejections(update, at=self.env.wall_clock())
-            case HostsReply(hosts=hosts):
+            case HostsReply():
+                self._trees_by_host, hosts = apply_hosts_reply(self._trees_by_host, update)
                 # The list is empty while the hosts actor is being replaced.
                 self._views.hosts = {host.name: host for host in hosts} or self._views.hosts
             case TreeChanged(configuration=configuration):
@@ -201,7 +205,9 @@ class NotifierActor(ProcessActor):
             isinstance(each, AlertCondition) for each in (*self._find_cluster_conditions(at), *lost)
         )
         asks = ((ALL_HOSTS_WILDCARD, StatusRequest(request_id="")),) if has_shared else ()
-        self.send(self.parent, HostsRequest(request_id="", asks=asks))
+        self.send(
+            self.parent, HostsRequest(request_id="", asks=asks, known_versions=list_versions(self._trees_by_host))
+        )
 
     def _request_ejected_members(self) -> None:
         """Ask the balancers, through the root, which members are ejected, and schedule the next request.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -44,10 +44,11 @@ from quaestor_actors.actors.messages.operator import (
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 from quaestor_actors.actors.messages.signals import SignalReply
 from quaestor_actors.actors.messages.silences import SilenceRequest
-from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
+from quaestor_actors.actors.messages.status import NO_TREE_VERSION, StatusDifferenceReply, StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply
 from quaestor_actors.actors.messages.view import HostView, TreeView
+from quaestor_actors.actors.tree_versions import TreeCopy, VersionedTree
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts import finding, inquiry, membership
@@ -61,7 +62,7 @@ from quaestor_actors.util.bounded import UnresponsiveError
 POLL_INTERVAL_S = 5.0
 """The seconds between two status requests to each host.
 
-The last answer of each host is kept, so that commands can still show a status for a host that was lost.
+A host answers with what has changed. Its tree is kept, so that commands can still show a status when it is lost.
 """
 
 EVENT_LOG_FILE_NAME = "hosts.events"
@@ -99,6 +100,17 @@ class _PendingRequest:
     host_answers: MultiHostRequest
 
 
+@dataclass(slots=True, kw_only=True)
+class _HostTree:
+    """The last known tree of one host."""
+
+    copy: TreeCopy = field(default_factory=TreeCopy)
+    versions: VersionedTree = field(default_factory=VersionedTree)
+    """The same tree, numbered for this host's commands and actors."""
+    answered_at: float | None = None
+    """The time of the host's last answer, in seconds since the epoch."""
+
+
 class HostsActor(ProcessActor):
     """The actor that tracks which hosts of the cluster are up, and sends requests to them.
 
@@ -115,8 +127,7 @@ class HostsActor(ProcessActor):
         """Create the actor without hosts; StartHosts lists them."""
         super().__init__()
         self._host_membership = HostMembership()
-        self._last_tree_views_by_host: dict[str, tuple[TreeView, float]] = {}
-        """The last status of each host, with the time of its arrival in seconds since the epoch."""
+        self._trees_by_host: dict[str, _HostTree] = {}
         self._pending_requests: dict[str, _PendingRequest] = {}
         """The requests that wait for answers of hosts, by request number."""
         self._last_request_number = 0
@@ -142,10 +153,16 @@ class HostsActor(ProcessActor):
                 )
             case ForwardedRequest(request=LoadsRequest() as request):
                 self._send_to_hosts(request, dict.fromkeys(self._host_membership.hosts, request), message.reply_to)
-            case StatusReply() | CommandReply() | ScaleReply() | LoadsReply() | ConfigurationReply() | OffersReply():
+            case StatusReply() | StatusDifferenceReply():
+                self._store_tree(message)
                 self._handle_answer(message)
             case (
-                EventsReply()
+                CommandReply()
+                | ScaleReply()
+                | LoadsReply()
+                | ConfigurationReply()
+                | OffersReply()
+                | EventsReply()
                 | OutputReply()
                 | FindActorReply()
                 | XdsClientsReply()
@@ -205,8 +222,8 @@ class HostsActor(ProcessActor):
         self._host_membership = membership.keep_known_states(listed, before)
         if self._host_membership == before:
             return
+        self._trees_by_host = {name: self._trees_by_host.get(name) or _HostTree() for name in administrators}
         for name in before.hosts.keys() - administrators.keys():
-            self._last_tree_views_by_host.pop(name, None)
             self._stop_waiting_for_host(name)
         # A new host may have greeted already. Only a new subscriber is told of those that are there.
         if before.hosts:
@@ -262,7 +279,12 @@ class HostsActor(ProcessActor):
 
     def _request_status(self, name: str) -> None:
         if (root := self._host_membership.list_reachable_roots().get(name)) is not None:
-            self.send(root, StatusRequest(request_id=_build_request_id(0, name)))
+            self._send_to_root(root, name, StatusRequest(request_id=""), number=0)
+
+    def _send_to_root(self, root: object, name: str, ask: Any, *, number: int) -> None:
+        if isinstance(ask, StatusRequest):
+            ask = replace(ask, known_version=self._trees_by_host[name].copy.version)
+        self.send(root, replace(ask, request_id=_build_request_id(number, name)))
 
     def _forward_request_to_named_hosts(self, request: HostsRequest, reply_to: ActorAddress) -> None:
         asks = dict(request.asks)
@@ -302,7 +324,7 @@ class HostsActor(ProcessActor):
             request=request, reply_to=reply_to, host_answers=begun
         )
         for name in reached:
-            self.send(roots[name], replace(asks[name], request_id=_build_request_id(self._last_request_number, name)))
+            self._send_to_root(roots[name], name, asks[name], number=self._last_request_number)
         self._reply_to_finished_requests()
 
     def _explain_unsupported_request(self, name: str, ask: Any) -> str:
@@ -311,18 +333,24 @@ class HostsActor(ProcessActor):
 
     def _handle_answer(self, answer: Any) -> None:
         number, _, name = answer.request_id.partition(" ")
-        if isinstance(answer, StatusReply) and name in self._host_membership.hosts:
-            self._pass_on_silences(name, answer.tree)
-            self._last_tree_views_by_host[name] = (answer.tree, self.env.wall_clock())
         if (pending := self._pending_requests.get(number)) is not None:
             self._pending_requests[number] = replace(
                 pending, host_answers=inquiry.add_answer(pending.host_answers, name, answer)
             )
             self._reply_to_finished_requests()
 
-    def _pass_on_silences(self, name: str, tree: TreeView) -> None:
+    def _store_tree(self, reply: StatusReply | StatusDifferenceReply) -> None:
+        _, _, name = reply.request_id.partition(" ")
+        if (known := self._trees_by_host.get(name)) is None:
+            return
+        before, known.copy = known.copy.tree, known.copy.apply_reply(reply)
+        if known.copy.tree is not None:
+            known.versions.update(known.copy.tree)
+            known.answered_at = self.env.wall_clock()
+            self._pass_on_silences(name, before, known.copy.tree)
+
+    def _pass_on_silences(self, name: str, before: TreeView | None, tree: TreeView) -> None:
         """Tell the root of another host's silences, which it may have missed while it was away."""
-        before, _ = self._last_tree_views_by_host.get(name, (None, None))
         if name != self._own_host and tree.silence_versions not in {(), before and before.silence_versions}:
             request = SilenceRequest(request_id=_build_request_id(0, self._own_host), silences=tree.silence_versions)
             self.send(self.parent, request)
@@ -402,12 +430,16 @@ class HostsActor(ProcessActor):
         # Trees may be large, and only a status request needs them.
         asks = dict(request.asks)
         is_status = any(isinstance(ask, StatusRequest) for ask in asks.values())
-        hosts = []
+        hosts, differences, versions = [], [], dict(request.known_versions or ())
         for host in self._host_membership.hosts.values():
-            view = self._build_host_view(host)
-            tree, at = self._last_tree_views_by_host.get(host.name, (None, None))
-            if is_status:
-                view = replace(view, tree=tree, tree_at=at)
+            view, known = self._build_host_view(host), self._trees_by_host[host.name]
+            if is_status and request.known_versions is None:
+                view = replace(view, tree=known.copy.tree, tree_at=known.answered_at)
+            elif is_status and known.copy.tree is not None:
+                view = replace(view, tree_at=known.answered_at)
+                differences.append(
+                    (host.name, known.versions.build_difference(versions.get(host.name, NO_TREE_VERSION)))
+                )
             if host.name not in answers and not view.reason:
                 ask = asks.get(host.name, asks.get(ALL_HOSTS_WILDCARD))
                 view = replace(view, reason=self._explain_missing_answer(host, ask, request.patience_s))
@@ -423,8 +455,18 @@ class HostsActor(ProcessActor):
             )
             for name in sorted(asks.keys() - {ALL_HOSTS_WILDCARD, *self._host_membership.hosts})
         ]
-        others = tuple((name, answer) for name, answer in answers.items() if not isinstance(answer, StatusReply))
-        return HostsReply(request_id=request.request_id, own=self._own_host, hosts=tuple(hosts), answers=others)
+        others = tuple(
+            (name, answer)
+            for name, answer in answers.items()
+            if not isinstance(answer, StatusReply | StatusDifferenceReply)
+        )
+        return HostsReply(
+            request_id=request.request_id,
+            own=self._own_host,
+            hosts=tuple(hosts),
+            answers=others,
+            differences=tuple(differences),
+        )
 
     def _explain_missing_answer(self, host: KnownHost, ask: Any, timeout_s: float) -> str:
         if why := self._explain_unsupported_request(host.name, ask):

@@ -12,6 +12,7 @@ from quaestor_actors.core.wire_message import WireMessage
 if TYPE_CHECKING:
     from thespian.actors import ActorAddress
 
+    from quaestor_actors.actors.messages.status import TreeDifference
     from quaestor_actors.actors.messages.supervision import ActorIdentity
     from quaestor_actors.actors.messages.view import HostView
     from quaestor_actors.core.spec import HostSpec
@@ -57,6 +58,8 @@ class HostsRequest(WireMessage):
     """
     patience_s: float = HOST_REPLY_TIMEOUT_S
     """The seconds within which the hosts must answer."""
+    known_versions: tuple[tuple[str, tuple[str, int]], ...] | None = None
+    """The versions of the trees that the requester has, by host, or None if it takes no differences."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +77,8 @@ class HostsReply(WireMessage):
     """
     answers: tuple[tuple[str, Any], ...] = ()
     """The answers that came in time, as pairs of a host name and that host's answer."""
+    differences: tuple[tuple[str, TreeDifference], ...] = ()
+    """The trees by host, in place of `HostView.tree`, if the request has `known_versions`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from quaestor_actors.actors.messages.status import TreeDifference
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView
 from quaestor_actors.core.wire_message import WireMessage
 
@@ -72,6 +73,8 @@ class ObservationRequest(WireMessage):
 
     A first request leaves this field and `observer` unset, and gets the complete state at once.
     """
+    takes_differences: bool = False
+    """Whether the reply may have a `difference`. An observer of 0.2.0 ignores this."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,11 +86,13 @@ class ObservationReply(WireMessage):
     """The unique id of the observer process that replies, or empty if this host has no observer."""
     number: int = 0
     tree: TreeView | None = None
-    """The complete status of the host. Its actors have no times, and 0.2.0 sends only the user actors."""
+    """The complete status of the host, for a requester that takes no differences. 0.2.0 sends only the user actors."""
     members: tuple[MemberView, ...] = ()
     """The members that have changed since the tree of an earlier reply."""
     measurement: HostMeasurement | None = None
     surroundings: HostFacts | None = None
+    difference: TreeDifference | None = None
+    """The changes of the status, in place of `tree` and `members`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

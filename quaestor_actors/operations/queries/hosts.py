@@ -14,11 +14,13 @@ import os
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, TypeVar
 
-from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
+from quaestor_actors.actors.messages.status import StatusDifferenceReply, StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import HostView, TreeView
+from quaestor_actors.actors.tree_versions import TreeCopy, apply_hosts_reply, list_versions
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
 from quaestor_actors.core.states import HostConnectionState
@@ -189,12 +191,42 @@ def _send_requests_to_local_host_only(
     """Send requests directly to this host's root, and return its view and replies like `send_requests_to_hosts`."""
     host, answers = _build_local_host_view(None), {}
     for request in requests:
-        reply = _send_request_to_local_root(directory, request, timeout_s)
-        if isinstance(reply, StatusReply):
-            host = _build_local_host_view(reply.tree)
+        if isinstance(request, StatusRequest):
+            host = _build_local_host_view(fetch_local_tree(directory, timeout_s=timeout_s))
         else:
-            answers[LOCAL_HOST_PLACEHOLDER] = reply
+            answers[LOCAL_HOST_PLACEHOLDER] = _send_request_to_local_root(directory, request, timeout_s)
     return {LOCAL_HOST_PLACEHOLDER: host}, answers
+
+
+class _LastTrees:
+    """The last trees that this process has got from a cluster, so that the next request fetches only differences.
+
+    Threads share them, so each is replaced and never changed.
+    """
+
+    def __init__(self) -> None:
+        self.from_root = TreeCopy()
+        self.from_hosts_actor: Mapping[str, TreeCopy] = {}
+
+
+@lru_cache(maxsize=1)
+def _get_last_trees(_directory: Path) -> _LastTrees:
+    return _LastTrees()
+
+
+def fetch_local_tree(directory: Path, *, timeout_s: float = ROOT_REPLY_TIMEOUT_S) -> TreeView:
+    """Return the current tree of this host.
+
+    Raises:
+        NotRunningError: the cluster has stopped, or does not answer.
+    """
+    last = _get_last_trees(directory)
+    known = last.from_root
+    reply = _send_request_to_local_root(directory, StatusRequest(request_id="", known_version=known.version), timeout_s)
+    assert isinstance(reply, StatusReply | StatusDifferenceReply)  # noqa: S101 - it has the request's id
+    last.from_root = copy = known.apply_reply(reply)
+    assert copy.tree is not None  # noqa: S101 - the reply builds on the version in the request
+    return copy.tree
 
 
 def _send_request_to_local_root(directory: Path, request: Any, timeout_s: float) -> WireMessage:
@@ -228,15 +260,21 @@ def _send_requests_via_local_root(
     timeout_s = hosts_timeout_s + ROOT_REPLY_TIMEOUT_S - HOST_REPLY_TIMEOUT_S
     wanted = tuple(({ALL_HOSTS_WILDCARD: requests} if isinstance(requests, WireMessage) else requests).items())
     give_up_at = time.monotonic() + ACTOR_RESTART_TIMEOUT_S
+    last = _get_last_trees(directory)
+    known = last.from_hosts_actor
     while True:
         reply = ask_root(
             directory,
-            lambda request_id: HostsRequest(request_id=request_id, asks=wanted, patience_s=hosts_timeout_s),
+            lambda request_id: HostsRequest(
+                request_id=request_id, asks=wanted, patience_s=hosts_timeout_s, known_versions=list_versions(known)
+            ),
             HostsReply,
             timeout_s=timeout_s,
         )
         if reply.hosts:
-            return {host.name: host for host in reply.hosts}, dict(reply.answers)
+            copies, hosts = apply_hosts_reply(known, reply)
+            last.from_hosts_actor = copies or last.from_hosts_actor
+            return {host.name: host for host in hosts}, dict(reply.answers)
         if time.monotonic() >= give_up_at:
             raise NotRunningError(
                 f"the cluster {directory.name!r} does not know its other hosts at the moment, as the actor for them is "

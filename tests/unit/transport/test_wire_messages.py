@@ -61,6 +61,7 @@ BETWEEN_HOSTS = (
     ),
     status_messages.StatusRequest,
     status_messages.StatusReply,
+    status_messages.StatusDifferenceReply,
     operator_messages.CommandRequest,
     operator_messages.CommandReply,
     operator_messages.ScaleRequest,
@@ -292,6 +293,16 @@ def test__message_of_the_last_version__gets_the_default_of_a_missing_field(kind:
     found = loaded(on_the_wire(kind, fields))
     default = next(each for each in dataclasses.fields(kind) if each.name == name).default
     assert fields_of(found) == {**fields, name: default}
+
+
+def test__table_of_another_version__loses_new_columns_and_gets_defaults() -> None:
+    places = [view.PlaceView(member=name, host="a1", claimed_by="") for name in "AB"]
+    rebuild, (kind, count, columns) = wire_message.MessageTable(places).__reduce__()
+    assert rebuild(kind, count, {"first_of_all": [1, 2], **columns}) == tuple(places)
+    agents = rebuild(view.AgentView, 2, {"agent": ["A", "B"], "phase": [""], "reason": [""], "waits_for": [()]})
+    assert agents == tuple(view.AgentView(agent=name, phase="", reason="", waits_for=()) for name in "AB")
+    with pytest.raises(TypeError):
+        rebuild(kind, count, {"member": ["A", "B"]})
 
 
 @pytest.mark.parametrize(

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from support.large_trees import build_large_tree
 from support.simple_system import SimpleSystem
 from testbed.event_rings import events_in
 from thespian.actors import Actor, ActorSystemConventionUpdate
@@ -31,6 +33,7 @@ from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import HostView, LoadView, TreeView
+from quaestor_actors.actors.tree_versions import VersionedTree, apply_hosts_reply, list_versions
 from quaestor_actors.core.hosts.membership import (
     CLEAN_SHUTDOWN_CAPABILITY,
     HOST_NAME_CAPABILITY,
@@ -51,16 +54,22 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
 
     silent: set[str]
     asked: list[tuple[str, str]]
+    trees: dict[str, TreeView]
+    """The trees of the hosts that send differences. The others answer as 0.2.0 does."""
+    sent: list[Any]
     name = ""
 
     def receiveMessage(self, message: Any, sender: Any) -> None:
         if isinstance(message, str):
-            self.name = message
+            self.name, self.versions = message, VersionedTree()
             return
         Root.asked.append((self.name, type(message).__name__))
         if self.name in Root.silent:
             return
         match message:
+            case StatusRequest() if self.name in Root.trees:
+                Root.sent.append(self.versions.answer(message, Root.trees[self.name]))
+                self.send(sender, Root.sent[-1])
             case StatusRequest():
                 tree = TreeView(cluster=self.name, actors=(), agents=(), members=(), balancer_address=None)
                 self.send(sender, StatusReply(request_id=message.request_id, tree=tree))
@@ -85,7 +94,7 @@ class World:
 
     def __init__(self, system: SimpleSystem, folder: Path) -> None:
         self.system, self.folder = system, folder
-        Root.silent, Root.asked = set(), []
+        Root.silent, Root.asked, Root.trees, Root.sent = set(), [], {}, []
         self.roots = {name: system.create_actor(Root) for name in NAMES}
         for name, root in self.roots.items():
             system.send(root, name)
@@ -117,9 +126,9 @@ class World:
         self.system.send(self.hosts, ActorSystemConventionUpdate(address, said, there))
         self.settle()
 
-    def ask(self, *asks: tuple[str, Any], patience_s: float = HOST_REPLY_TIMEOUT_S) -> str:
+    def ask(self, *asks: tuple[str, Any], patience_s: float = HOST_REPLY_TIMEOUT_S, **fields: Any) -> str:
         self._requests += 1
-        request = HostsRequest(request_id=str(self._requests), asks=asks, patience_s=patience_s)
+        request = HostsRequest(request_id=str(self._requests), asks=asks, patience_s=patience_s, **fields)
         external = self.system._base.actorRegistry["System:ExternalRequester"].address
         self.system.send(self.hosts, ForwardedRequest(request=request, reply_to=external))
         self.settle()
@@ -230,6 +239,22 @@ def test__time_passes__asks_all_hosts_again_and_again(world: World) -> None:
     world.pass_time(15.5)
     asked = [name for name, _ in Root.asked[before:]]
     assert (asked.count("a2"), asked.count("a3"), asked.count("a1")) == (3, 3, 0)
+
+
+def test__polls_and_commands__carry_only_what_has_changed(world: World) -> None:
+    tree = Root.trees["a2"] = build_large_tree(50)
+    copies, _ = apply_hosts_reply({}, world.reply(world.ask((ALL_HOSTS_WILDCARD, STATUS), known_versions=())))
+    changed = replace(tree.members[7], pid=1)
+    Root.trees["a2"] = replace(tree, members=(*tree.members[:7], changed, *tree.members[8:]))
+    world.pass_time(15.5)
+    assert [len(each.difference.members) for each in Root.sent] == [50, 1, 0, 0]
+    reply = world.reply(world.ask((ALL_HOSTS_WILDCARD, STATUS), known_versions=list_versions(copies)))
+    assert {name: each.members for name, each in reply.differences} == {"a1": (), "a2": (changed,), "a3": ()}
+    assert [host.tree for host in reply.hosts] == [None] * 3
+    # A command of 0.2.0 names no versions.
+    whole = world.views(world.ask((ALL_HOSTS_WILDCARD, STATUS)))
+    assert [host.tree for host in apply_hosts_reply(copies, reply)[1]] == [host.tree for host in whole.values()]
+    assert whole["a2"].tree == Root.trees["a2"]
 
 
 def test__late_answer__is_kept_and_not_sent(world: World) -> None:
