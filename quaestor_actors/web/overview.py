@@ -283,7 +283,7 @@ def _find_unchanged_member_entries(view: HostView, before: HostOverview) -> Mapp
 def _build_member_entry(
     member: MemberView, view: HostView, agents: Mapping[str, AgentView], now: float
 ) -> OverviewMemberEntry:
-    host_member, name = MemberWithHost(member=member, host=view), member.agent
+    host_member, name = MemberWithHost(member=member, host=view, agents=agents), member.agent
     agent = agents.get(name) if view.is_current else None
     return {
         "member": member.member,

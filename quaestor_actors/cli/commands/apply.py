@@ -170,9 +170,9 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
     else:
         read = partial(read_cluster_config, host=record.configured_host_name or None, previous=previous)
     try:
-        return ConfigurationReader(partial(read_with_launcher_environment, read), file.parent).wait_for_result(
-            allow_missing=True
-        )
+        return ConfigurationReader(
+            partial(read_with_launcher_environment, read, file=file), file.parent
+        ).wait_for_result(allow_missing=True)
     except ConfigError as error:
         if previous is None or "has no hosts, so --host" not in str(error):
             raise

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, TreeView
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members.processes import is_stopped
@@ -27,7 +26,7 @@ from quaestor_actors.daemon.launcher.leftover_members import find_unconfigured_m
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.cookies import describe_unfinished_cookie_change
 from quaestor_actors.operations.queries.disks import find_disk_errors
-from quaestor_actors.operations.queries.hosts import ask_root
+from quaestor_actors.operations.queries.hosts import fetch_local_tree
 from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME
 from quaestor_actors.transport.running_clusters import (
     find_orphans_under,
@@ -169,7 +168,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             remedy=f"unset {COOKIE_VARIABLE}; or set it to the value with which the cluster was launched",
         )
     try:
-        reply = ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply)
+        tree = fetch_local_tree(directory)
     except NotRunningError as error:
         yield Finding(
             check="answer",
@@ -190,11 +189,11 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
         )
     else:
         yield from _check_cookie_change(directory, cookie)
-        yield from _check_orphans(directory, reply.tree)
-        yield from _check_descriptor_use(reply.tree)
-        yield from _check_suspended_members(reply.tree)
-        yield from _check_failing_members(directory, reply.tree)
-        if reply.tree.xds_address is not None:
+        yield from _check_orphans(directory, tree)
+        yield from _check_descriptor_use(tree)
+        yield from _check_suspended_members(tree)
+        yield from _check_failing_members(directory, tree)
+        if tree.xds_address is not None:
             # Most clusters serve no xDS.
             from quaestor_actors.cli.doctor.xds import check_xds
 

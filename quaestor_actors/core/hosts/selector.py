@@ -9,7 +9,7 @@ all hosts.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.util.data_classes import dataclass
@@ -41,29 +41,33 @@ def match_name_ignoring_case(name: str, known: Iterable[str]) -> str:
 
 def expand_wildcard_selectors(selectors: Iterable[str], agents: Iterable[str]) -> list[str]:
     """Return selectors with `all` and `*` expanded to every agent, and the case of agent names corrected."""
-    known = list(agents)
-    found: dict[str, None] = {}
-    for selector in selectors:
-        agent, suffix = MemberName.parse(selector)
-        name = (
-            str(MemberName(match_name_ignoring_case(agent, known), suffix))
-            if agent
-            else match_name_ignoring_case(selector, known)
-        )
-        found.update(dict.fromkeys(known if name.lower() in ALL_SELECTORS and name not in known else [name]))
-    return list(found)
+    known = dict.fromkeys(agents)
+    return list(dict.fromkeys(name for selector in selectors for name in _expand_selector(selector, known)))
+
+
+def _expand_selector(selector: str, agents: Collection[str]) -> Collection[str]:
+    agent, suffix = MemberName.parse(selector)
+    name = agent or selector
+    name = name if name in agents else match_name_ignoring_case(name, agents)
+    name = str(MemberName(name, suffix)) if agent else name
+    return agents if name.lower() in ALL_SELECTORS and name not in agents else [name]
 
 
 def select_members(selectors: Iterable[str], members: Iterable[str]) -> MemberSelection:
     """Return the members that the selectors name."""
-    known = list(members)
-    agents = list(dict.fromkeys(MemberName.parse(name).agent for name in known))
+    places = {name: place for place, name in enumerate(members)}
+    by_agent: dict[str, list[str]] = {}
+    for name in places:
+        by_agent.setdefault(MemberName.parse(name).agent, []).append(name)
     chosen: dict[str, None] = {}
     unknown_selectors = []
     for selector in selectors:
-        names = expand_wildcard_selectors([selector], agents)
-        wanted = {*names, *(name.removesuffix("/*") for name in names)}
-        found = [name for name in known if name in names or MemberName.parse(name).agent in wanted]
+        names = _expand_selector(selector, by_agent)
+        agents = {*names, *(name.removesuffix("/*") for name in names)}
+        named = (name for name in names if name in places)
+        found = sorted(
+            {*named, *(name for agent in agents for name in by_agent.get(agent, ()))}, key=places.__getitem__
+        )
         chosen.update(dict.fromkeys(found))
         if not found:
             unknown_selectors.append(selector)

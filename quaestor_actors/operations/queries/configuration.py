@@ -18,7 +18,7 @@ from dataclasses import replace
 from functools import partial
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
@@ -27,6 +27,9 @@ from quaestor_actors.util import bounded, running_code, system_calls
 from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_current_directory
+
+if TYPE_CHECKING:
+    from quaestor_actors.adapters.records.launchers import LaunchedCluster
 
 REAP_TIMEOUT_S = 1.0
 FILE_OR_NAME_LOOKUP_TIMEOUT_S = 4.0
@@ -185,7 +188,11 @@ def _read_config_and_send_to_parent(
 
 
 def read_with_launcher_environment(
-    read: Callable[[Path | None], ConfigurationReadResult], directory: Path | None, *, cluster: str | None = None
+    read: Callable[[Path | None], ConfigurationReadResult],
+    directory: Path | None,
+    *,
+    cluster: str | None = None,
+    file: Path | None = None,
 ) -> ConfigurationReadResult:
     """Read a configuration with the environment of the cluster's launcher, if one is running.
 
@@ -199,12 +206,17 @@ def read_with_launcher_environment(
         directory: that directory. None means the current one if it has a configuration, else that of the running
             cluster.
         cluster: its name, needed if several run.
+        file: the main file that `read` reads, or None for the usual one of the directory.
     """
-    from quaestor_actors.adapters.records.launchers import copy_env_and_cwd_from_process, find_launched_cluster
     from quaestor_actors.adapters.records.launchers import find_config_directory as find_launch_directory
+    from quaestor_actors.adapters.records.launchers import find_launched_cluster
 
     if directory is None and not _has_configuration(find_current_directory()):
         directory = find_launch_directory(os.environ, cluster)
+    file = file or _find_main_file(directory)
+    # Usually a cluster was started from this very file, and one reading is enough. No cluster has an empty name.
+    if file is not None and (found := _read_as_launcher(read, find_launched_cluster(os.environ, file, ""))):
+        return found
     here: ConfigurationReadResult | ConfigError
     name: str | None
     try:
@@ -213,14 +225,35 @@ def read_with_launcher_environment(
     except ConfigError as error:
         here, file, name = error, Path(error.leading_file), None if error.spec is None else error.spec.name
     launched = find_launched_cluster(os.environ, file, name)
+    if found := _read_as_launcher(read, launched):
+        return found
+    if isinstance(here, ConfigError):
+        raise here
+    return _with_limit_warnings(_with_open_file_warnings(here), None if launched is None else launched.launcher_pid)
+
+
+def _find_main_file(directory: Path | None) -> Path | None:
+    """Return the main file of a configuration, or None if the reader will report an error about it."""
+    from quaestor_actors.config import find_main_config_file
+
+    try:
+        return Path(*find_main_config_file(directory, cwd=find_current_directory()))
+    except ConfigError:
+        return None
+
+
+def _read_as_launcher(
+    read: Callable[[Path | None], ConfigurationReadResult], launched: LaunchedCluster | None
+) -> ConfigurationReadResult | None:
+    """Take on a launcher's environment, and read its configuration; return None if that is impossible."""
+    from quaestor_actors.adapters.records.launchers import copy_env_and_cwd_from_process
+
     if launched is not None:
         # The launcher may have ended meanwhile, or belong to another user.
         with contextlib.suppress(OSError):
             copy_env_and_cwd_from_process(launched.launcher_pid)
             return _with_limit_warnings(_with_open_file_warnings(read(launched.directory)), launched.launcher_pid)
-    if isinstance(here, ConfigError):
-        raise here
-    return _with_limit_warnings(_with_open_file_warnings(here), None if launched is None else launched.launcher_pid)
+    return None
 
 
 def _with_open_file_warnings(reading: ConfigurationReadResult) -> ConfigurationReadResult:

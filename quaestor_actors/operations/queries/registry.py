@@ -5,9 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from quaestor_actors.actors.messages.operator import RegistryReply, RegistryRequest
-from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import RegistryView
-from quaestor_actors.operations.queries.hosts import ask_root
+from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_tree
 from quaestor_actors.operations.views.registry import RegistryContents, sort_entries, to_registry_entry
 
 REGISTRY_LISTING_TIMEOUT_S = 30.0
@@ -44,4 +43,4 @@ def fetch_registry_state(directory: Path) -> RegistryView | None:
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.
     """
-    return ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply).tree.registry
+    return fetch_local_tree(directory).registry

@@ -261,10 +261,8 @@ def render_listing(
         case OutputFormat.WIDE:
             body = render_wide_table(listing.columns, listing.rows, has_colours=has_colours)
             return "\n".join(_prepend_header(listing, body, width=None))
-        case OutputFormat.JSON:
-            return json.dumps(resolve_listing_document(listing), indent=None if is_compact else 2)
-        case OutputFormat.YAML:
-            return _render_yaml(listing, is_one_of_many=is_compact)
+        case OutputFormat.JSON | OutputFormat.YAML:
+            return _render_document(resolve_listing_document(listing), form, is_compact=is_compact)
         case OutputFormat.TSV:
             return "\n".join(render_tsv(listing.columns, listing.rows))
         case _:
@@ -284,13 +282,13 @@ def _prepend_header(listing: OutputListing[Row], body: list[str], *, width: int 
     return [*head, *([""] if head and body else []), *body]
 
 
-def _render_yaml(listing: OutputListing[Row], *, is_one_of_many: bool) -> str:
-    # Only this form needs the library.
-    import yaml
+def _render_document(document: Mapping[str, object], form: OutputFormat, *, is_compact: bool) -> str:
+    # Tables do not need this.
+    from quaestor_actors.operations.views.document_text import format_indented_json, format_yaml
 
-    plain = json.loads(json.dumps(resolve_listing_document(listing)))
-    text: str = yaml.safe_dump(plain, sort_keys=False, width=1_000_000, explicit_start=is_one_of_many)
-    return text.rstrip("\n")
+    if form is OutputFormat.YAML:
+        return ("---\n" if is_compact else "") + format_yaml(document)
+    return json.dumps(document) if is_compact else format_indented_json(document)
 
 
 def render_line(pieces: Sequence[TextSpan], *, width: int | None, has_colours: bool) -> str:

@@ -158,6 +158,8 @@ class MemberWithHost:
 
     member: MemberView
     host: HostView
+    agents: Mapping[str, AgentView]
+    """The agents of the host, by name."""
 
     @property
     def state(self) -> str:
@@ -176,7 +178,7 @@ class MemberWithHost:
     def reason(self) -> str:
         """The reason why the member is in its current state."""
         if self.host.is_current:
-            return _describe_member_state_reason(self.member, () if self.host.tree is None else self.host.tree.agents)
+            return _describe_member_state_reason(self.member, self.agents)
         silence = (
             "does not answer"
             if self.host.state in {HostConnectionState.JOINED, HostConnectionState.HERE}
@@ -241,7 +243,7 @@ def build_status_listing(status: ClusterStatus) -> OutputListing[Any]:
             columns=_build_multi_host_columns(status.now, _choose_port_detail_level(row.member for row in rows)),
             rows=rows,
             document=partial(build_cluster_document, status),
-            header_lines=_build_multi_host_header_lines(status),
+            header_lines=_build_multi_host_header_lines(status, rows),
         )
     return OutputListing(
         columns=_build_columns(status.now, status.tree.agents, _choose_port_detail_level(status.tree.members)),
@@ -281,14 +283,13 @@ def sort_members(tree: TreeView) -> list[MemberView]:
 
 def list_members_of_all_hosts(hosts: Sequence[HostView]) -> list[MemberWithHost]:
     """Return the members of all hosts, sorted by agent, number and host."""
-    found = [
-        MemberWithHost(member=member, host=host)
-        for host in hosts
-        if host.tree is not None
-        for member in sort_members(host.tree)
-    ]
-    places = {host.name: place for place, host in enumerate(hosts)}
-    return sorted(found, key=lambda one: (*build_member_sort_key(one.member.member), places[one.host.name]))
+    found: list[MemberWithHost] = []
+    for host in hosts:
+        if host.tree is not None:
+            agents = {each.agent: each for each in host.tree.agents}
+            found += (MemberWithHost(member=one, host=host, agents=agents) for one in host.tree.members)
+    # Members of the same name keep the order of their hosts.
+    return sorted(found, key=lambda one: build_member_sort_key(one.member.member))
 
 
 def has_failed_recently(member: MemberView, now: float) -> bool:
@@ -363,12 +364,11 @@ def choose_summary_state(member: MemberView) -> str:
     return DisplayState.DONE.value if member.completed and member.job is None else member.display_state
 
 
-def _describe_member_state_reason(member: MemberView, agents: Iterable[AgentView]) -> str:
-    # Only the reason of a member that waits needs its agent, and there may be thousands of members.
+def _describe_member_state_reason(member: MemberView, agents: Mapping[str, AgentView]) -> str:
     if member.state != MemberState.PENDING:
         reason = member.ejection or member.reason
         return f"{reason}; {member.beside}" if member.beside else reason
-    return describe_state_reason(member, next((agent for agent in agents if agent.agent == member.agent), None))
+    return describe_state_reason(member, agents.get(member.agent))
 
 
 def _choose_port_detail_level(members: Iterable[MemberView]) -> TableDetailLevel:
@@ -380,6 +380,7 @@ def _choose_port_detail_level(members: Iterable[MemberView]) -> TableDetailLevel
 def _build_columns(
     now: float, agents: Sequence[AgentView], port_level: TableDetailLevel
 ) -> tuple[Column[MemberView], ...]:
+    agents_by_name = {each.agent: each for each in agents}
     return (
         Column(title="MEMBER", text=lambda one: one.member),
         build_member_state_column(lambda one: (one, one.state), now),
@@ -392,7 +393,7 @@ def _build_columns(
         build_error_rate_column(lambda one: one.error_rate),
         Column(
             title="WHY",
-            text=lambda one: _describe_member_state_reason(one, agents),
+            text=lambda one: _describe_member_state_reason(one, agents_by_name),
             format_tsv_cell=lambda one: one.reason,
             has_flexible_width=True,
             get_must_show_text=lambda one: extract_cause(one.ejection or one.reason),
@@ -449,8 +450,7 @@ def _build_single_host_header_lines(status: ClusterStatus) -> tuple[str, ...]:
     )
 
 
-def _build_multi_host_header_lines(status: ClusterStatus) -> tuple[str, ...]:
-    members = list_members_of_all_hosts(status.hosts)
+def _build_multi_host_header_lines(status: ClusterStatus, members: Sequence[MemberWithHost]) -> tuple[str, ...]:
     summary = summarise_members(
         [choose_summary_state(one.member) if one.host.is_current else UNKNOWN_MEMBER_STATE for one in members]
     )
@@ -732,7 +732,9 @@ def _build_single_host_document(status: ClusterStatus) -> SupervisionTreeDocumen
 
 def _build_multi_host_document(status: ClusterStatus) -> SupervisionTreeDocument:
     documents = {
-        host.name: _build_single_host_document(ClusterStatus(tree=host.tree, launcher_pid=None, now=status.now))
+        host.name: _build_single_host_document(
+            ClusterStatus(tree=replace(host.tree, members=()), launcher_pid=None, now=status.now)
+        )
         for host in status.hosts
         if host.tree is not None
     }
@@ -759,7 +761,7 @@ def _build_multi_host_document(status: ClusterStatus) -> SupervisionTreeDocument
     actors: list[MultiHostActorDocument] = [
         {**each, "cluster_host": name} for name, tree in documents.items() for each in tree["actors"]
     ]
-    own = _build_single_host_document(status)
+    own = _build_single_host_document(replace(status, tree=replace(status.tree, members=(), agents=(), actors=())))
     document: SupervisionTreeDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": own["cluster"],

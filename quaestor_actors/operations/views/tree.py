@@ -105,21 +105,25 @@ def _build_launcher_node(status: ClusterStatus) -> TreeNode:
 
 
 def _iter_actor_nodes(tree: TreeView) -> Iterator[TreeNode]:
-    for root in (actor for actor in tree.actors if actor.parent is None):
-        yield from _iter_subtree_nodes(tree, root, "", is_last=True)
+    actors_by_parent: dict[str | None, list[ActorView]] = {}
+    members_by_parent: dict[str, list[MemberView]] = {}
+    for actor in tree.actors:
+        actors_by_parent.setdefault(actor.parent, []).append(actor)
+    for member in sort_members(tree):
+        members_by_parent.setdefault(f"agent/{member.agent}", []).append(member)
 
+    def iter_subtree_nodes(actor: ActorView, indent: str, *, is_last: bool) -> Iterator[TreeNode]:
+        joint, below = ("└─ ", "   ") if is_last else ("├─ ", "│  ")
+        yield _build_actor_node(actor, indent + joint)
+        actors, members = actors_by_parent.get(actor.name, []), members_by_parent.get(actor.name, [])
+        count = len(actors) + len(members)
+        for position, child in enumerate(actors, start=1):
+            yield from iter_subtree_nodes(child, indent + below, is_last=position == count)
+        for position, member in enumerate(members, start=len(actors) + 1):
+            yield _build_member_node(member, indent + below + ("└─ " if position == count else "├─ "), actor.name)
 
-def _iter_subtree_nodes(tree: TreeView, actor: ActorView, indent: str, *, is_last: bool) -> Iterator[TreeNode]:
-    joint, below = ("└─ ", "   ") if is_last else ("├─ ", "│  ")
-    yield _build_actor_node(actor, indent + joint)
-    actors = [child for child in tree.actors if child.parent == actor.name]
-    agent = actor.name.removeprefix("agent/") if actor.name.startswith("agent/") else None
-    members = [member for member in sort_members(tree) if member.agent == agent]
-    count = len(actors) + len(members)
-    for position, child in enumerate(actors, start=1):
-        yield from _iter_subtree_nodes(tree, child, indent + below, is_last=position == count)
-    for position, member in enumerate(members, start=len(actors) + 1):
-        yield _build_member_node(member, indent + below + ("└─ " if position == count else "├─ "), actor.name)
+    for root in actors_by_parent.get(None, []):
+        yield from iter_subtree_nodes(root, "", is_last=True)
 
 
 def _build_actor_node(actor: ActorView, connectors: str) -> TreeNode:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, assert_never
@@ -27,7 +27,7 @@ from quaestor_actors.util.data_classes import dataclass
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, JobView, MemberView, TreeView
     from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
-    from quaestor_actors.core.spec import ClusterSpec
+    from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
 
 class WantedState(StrEnum):
@@ -159,19 +159,22 @@ def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, hos
     outcomes: dict[str, WantedState] = {
         name: WantedState.REPLACED for agent in tree.agents for name in agent.to_replace
     }
+    present: dict[str, list[str]] = {}
+    for member in sort_members(tree):
+        present.setdefault(member.agent, []).append(member.member)
+    configured = {agent.agent_type: agent for agent in spec.agents}
     for action in plan.actions:
-        outcomes.update(_derive_wanted_states(action, spec, tree))
+        outcomes.update(_derive_wanted_states(action, configured, present))
     # A member that was stopped by hand is not replaced. The root of an earlier version plans that all the same.
     stopped = {member.member for member in tree.members if member.state == MemberState.STOPPED and not member.completed}
-    return tuple(
-        goal
-        for name, outcome in outcomes.items()
-        for goal in build_goals(tree, [name], outcome, host=host)
-        if outcome is not WantedState.RESTARTED or name not in stopped
-    )
+    wanted = (name for name, outcome in outcomes.items() if outcome is not WantedState.RESTARTED or name not in stopped)
+    goals = build_goals(tree, wanted, WantedState.REPLACED, host=host)
+    return tuple(replace(goal, outcome=outcomes[goal.member]) for goal in goals)
 
 
-def _derive_wanted_states(action: PlanAction, spec: ClusterSpec, tree: TreeView) -> dict[str, WantedState]:
+def _derive_wanted_states(
+    action: PlanAction, configured: Mapping[str, AgentSpec], present: Mapping[str, Sequence[str]]
+) -> dict[str, WantedState]:
     states_by_action: dict[str, WantedState] = {
         PlanActionKind.START: WantedState.REPLACED,
         PlanActionKind.REPLACE: WantedState.RESTARTED,
@@ -183,9 +186,8 @@ def _derive_wanted_states(action: PlanAction, spec: ClusterSpec, tree: TreeView)
     if "/" in action.subject:
         return {action.subject: outcome}
     if outcome is WantedState.GONE:
-        there = [member.member for member in sort_members(tree)]
-        return {name: outcome for name in there if MemberName.parse(name).agent == action.subject}
-    return {name: outcome for agent in spec.agents if agent.agent_type == action.subject for name in agent.members}
+        return dict.fromkeys(present.get(action.subject, ()), outcome)
+    return dict.fromkeys(configured[action.subject].members, outcome) if action.subject in configured else {}
 
 
 def check_goals(hosts: Iterable[HostView], goals: Sequence[MemberGoal]) -> list[GoalCheckResult]:
@@ -387,9 +389,9 @@ def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalCheckResult], 
     """
     found: list[WaitBlocker] = []
     for host in hosts:
-        still_open = [
+        still_open = dict.fromkeys(
             each.goal.member for each in states if each.goal.host == host.name and each.progress is GoalProgress.OPEN
-        ]
+        )
         if host.is_current and host.tree is not None:
             found += _find_blockers_on_host(host.tree, still_open, now, host.name)
         elif still_open:
@@ -397,7 +399,7 @@ def find_blockers(hosts: Iterable[HostView], states: Sequence[GoalCheckResult], 
     return sorted(found, key=lambda one: one.state == MemberState.SERVING)
 
 
-def _find_blockers_on_host(tree: TreeView, still_open: Sequence[str], now: float, host: str) -> list[WaitBlocker]:
+def _find_blockers_on_host(tree: TreeView, still_open: Collection[str], now: float, host: str) -> list[WaitBlocker]:
     agents = {agent.agent: agent for agent in tree.agents}
     concerned = {MemberName.parse(name).agent for name in still_open}
     members = sort_members(tree)

@@ -279,10 +279,8 @@ def _is_replacing_or_removing_actors(tree: TreeView) -> bool:
 
 def _has_new_agent_without_members(wanted: AwaitedConfiguration, tree: TreeView) -> bool:
     """Return whether a new agent has not reported its members yet."""
-    reported = {each.agent for each in tree.members}
-    return any(
-        each.phase == AgentPhase.WAITING and each.agent in wanted.added_agent_names - reported for each in tree.agents
-    )
+    unreported = wanted.added_agent_names - {each.agent for each in tree.members}
+    return any(each.phase == AgentPhase.WAITING and each.agent in unreported for each in tree.agents)
 
 
 def describe_timeout(outcome: ChangeEvaluation, waited_s: float) -> str:

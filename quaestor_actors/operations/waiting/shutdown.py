@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
@@ -17,7 +16,7 @@ from quaestor_actors.core.states import (
     ActorState,
 )
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.operations.queries.hosts import ask_root
+from quaestor_actors.operations.queries.hosts import fetch_local_tree
 from quaestor_actors.operations.queries.shutdown_request import request_shutdown
 from quaestor_actors.operations.waiting.goals import find_shutdown_blockers, format_blocker_line
 from quaestor_actors.transport.actor_system import ConnectionRejectedError
@@ -114,7 +113,7 @@ class ClusterShutdown:
                 _send_signal(launcher, signal.SIGCONT)
             try:
                 if is_ending:
-                    tree = self._fetch_supervision_tree()
+                    tree = fetch_local_tree(self.directory)
                 else:
                     answer = request_shutdown(
                         self.directory,
@@ -200,7 +199,7 @@ class ClusterShutdown:
                     self.on_shutdown_accepted()
                     root = processes.watch_pid(next(each.pid or 0 for each in tree.actors if each.parent is None))
                 else:
-                    tree = self._fetch_supervision_tree()
+                    tree = fetch_local_tree(self.directory)
                 answered_at = time.monotonic()
                 self._report_blockers(tree)
             except NotRunningError as error:
@@ -236,9 +235,6 @@ class ClusterShutdown:
         processes.forget(actors)
         if not has_ended:
             raise OperationError(f"cannot end the actors of {self.directory.name} (pid {actors.process.pid})")
-
-    def _fetch_supervision_tree(self) -> TreeView:
-        return ask_root(self.directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply).tree
 
     def _report_blockers(self, tree: TreeView) -> None:
         agents = {agent.agent: agent for agent in tree.agents}

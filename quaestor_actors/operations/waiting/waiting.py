@@ -150,10 +150,11 @@ def _find_blockers_on_host(
     meant = {text: expand_wildcard_selectors([text], agents) for text in selectors}
     wanted = [name for names in meant.values() for name in names] if selectors else agents
     chosen = select_members(wanted, [member.member for member in ordered])
+    chosen_members = frozenset(chosen.members)
     blockers = [
         _build_blocker(member, agents.get(member.agent), now, host)
         for member in ordered
-        if member.member in chosen.members
+        if member.member in chosen_members
         and choose_summary_state(member) not in _ACCEPTED_STATES_BY_WANTED_STATE[outcome]
     ]
     # An agent reports its members some moments after itself, all at once.

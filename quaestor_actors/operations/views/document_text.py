@@ -1,0 +1,106 @@
+"""Pure functions that write a document as indented JSON or as YAML.
+
+The text is that of `json.dumps` and `yaml.safe_dump`. For the status of 3,000 agents, these take three and a hundred
+times as long, because they run Python code for every token.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from functools import cache
+
+from quaestor_actors.util.json_types import Json
+
+_INDENT = "  "
+_CONTAINERS = (dict, list, tuple)
+_SCALAR_TYPES = frozenset({str, int, float, bool, type(None)})
+
+_PLAIN_YAML_PATTERN = re.compile(r"(?!(?i:yes|no|true|false|on|off|null)\Z)[A-Za-z][ -\"$-9;-~]*(?<! )")
+"""Most texts that YAML needs no quotes for: they begin with a letter, and have neither `#` nor `:`."""
+_TIMESTAMP_PATTERN = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d+\+00:00", re.ASCII)
+_DECIMAL_PATTERN = re.compile(r"-?\d+(\.\d+)?")
+_YAML_LINE_WIDTH = 1_000_000
+
+
+def format_indented_json(value: object, indent: str = "") -> str:
+    """Return a value as JSON, with each item on a line of its own."""
+    if not isinstance(value, _CONTAINERS) or not value:
+        return json.dumps(value)
+    inner = indent + _INDENT
+    items = value.values() if isinstance(value, dict) else value
+    # Empty containers count as scalars here.
+    if _SCALAR_TYPES.issuperset(map(type, filter(None, items))):
+        body = _get_json_encoder(inner).encode(value)[1:-1]
+    elif isinstance(value, dict):
+        # The library turns a key of another type into a text.
+        keys = (json.dumps(key if isinstance(key, str) else json.dumps(key)) for key in value)
+        body = f",\n{inner}".join(
+            f"{key}: {format_indented_json(each, inner)}" for key, each in zip(keys, items, strict=True)
+        )
+    else:
+        body = f",\n{inner}".join(format_indented_json(each, inner) for each in value)
+    opening, closing = "{}" if isinstance(value, dict) else "[]"
+    return f"{opening}\n{inner}{body}\n{indent}{closing}"
+
+
+@cache
+def _get_json_encoder(indent: str) -> json.JSONEncoder:
+    """Return an encoder for containers of scalars. Without `indent`, it is the one in C."""
+    return json.JSONEncoder(separators=(f",\n{indent}", ": "))
+
+
+def format_yaml(document: object) -> str:
+    """Return a JSON document as YAML in block style. A text with line breaks takes one line, in double quotes."""
+    return "\n".join(_YamlWriter().iter_lines(json.loads(json.dumps(document)), "", ""))
+
+
+class _YamlWriter:
+    """Writes one document, and formats each distinct text in it once."""
+
+    def __init__(self) -> None:
+        self._format_text = cache(_format_yaml_text)
+
+    def iter_lines(self, value: Json, first: str, indent: str) -> Iterator[str]:
+        """Yield the lines of a value. The first begins with `first`, and the others with `indent`."""
+        if not value or not isinstance(value, _CONTAINERS):
+            yield first + self._format_scalar(value)
+        elif isinstance(value, dict):
+            for key, each in value.items():
+                if each and isinstance(each, _CONTAINERS):
+                    yield f"{first}{self._format_text(key)}:"
+                    inner = indent + _INDENT if isinstance(each, dict) else indent
+                    yield from self.iter_lines(each, inner, inner)
+                else:
+                    yield f"{first}{self._format_text(key)}: {self._format_scalar(each)}"
+                first = indent
+        else:
+            for each in value:
+                yield from self.iter_lines(each, f"{first}- ", indent + _INDENT)
+                first = indent
+
+    def _format_scalar(self, value: Json) -> str:
+        if isinstance(value, str):
+            return self._format_text(value)
+        if value is None:
+            return "null"
+        if isinstance(value, float) and not _DECIMAL_PATTERN.fullmatch(repr(value)):
+            return _format_with_pyyaml(value)
+        return repr(value).lower()
+
+
+def _format_yaml_text(text: str) -> str:
+    if _PLAIN_YAML_PATTERN.fullmatch(text):
+        return text
+    if not text or _TIMESTAMP_PATTERN.fullmatch(text):
+        return f"'{text}'"
+    return _format_with_pyyaml(text, style=None if text.isprintable() else '"')
+
+
+def _format_with_pyyaml(value: str | float, *, style: str | None = None) -> str:
+    # Few values need the library.
+    import yaml
+
+    text: str = yaml.safe_dump([value], width=_YAML_LINE_WIDTH, default_style=style)
+    return text.removeprefix("- ").rstrip("\n")
