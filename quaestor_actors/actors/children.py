@@ -62,6 +62,7 @@ class ChildActors:
         *,
         on_ready: Callable[[str, ActorAddress | CarriedActorAddress], None],
         on_change: Callable[[], None],
+        on_removed: Callable[[str], None],
         on_stopped: Callable[[], None],
     ) -> None:
         """Begin without children; `start` creates them."""
@@ -72,6 +73,7 @@ class ChildActors:
         """The processes of the children that do not run in a carrier, by name."""
         self._on_ready = on_ready
         self._on_change = on_change
+        self._on_removed = on_removed
         self._on_all_children_stopped = on_stopped
         self.state: SupervisorState = child_actors.create_supervisor_state(())
 
@@ -206,8 +208,14 @@ class ChildActors:
 
     def _apply_event(self, event: child_actors.Event, now: float | None = None) -> None:
         now = self._parent_actor.env.clock() if now is None else now
+        before = self.state.children
         self.state, effects = child_actors.decide(self.state, event, now)
         self._on_change()
+        for name in self.state.children.list_changed_names(before):
+            if name not in self.state.children:
+                del self._plans[name]
+                self._addresses.pop(name, None)
+                self._on_removed(name)
         for effect in effects:
             self._perform_effect(effect)
         self._parent_actor.wake_at(CHILD_DEADLINE_WAKE_KEY, child_actors.compute_next_deadline(self.state))

@@ -58,6 +58,8 @@ class TreeChanged:
     gone: tuple[str, ...] = ()
     """The names of the members that no longer exist."""
     agents: tuple[AgentView, ...] = ()
+    removed_agents: tuple[str, ...] = ()
+    """The names of the agents that are no longer configured."""
     actors: tuple[ActorView, ...] = ()
     locations: tuple[LocationUpdateView, ...] = ()
     registry: RegistryView | None = None

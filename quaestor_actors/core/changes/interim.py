@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from quaestor_actors.core.changes.host_list import list_hosts_during_change
+from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.changes.verdict import ConfigurationChange
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
@@ -21,13 +22,15 @@ def build_spec_to_run_during_change(new: ClusterSpec, change: ConfigurationChang
     """
     if change is None or (old := change.previous_spec) is None:
         return new
-    before, after = index_agents_by_type_name(old.agents), index_agents_by_type_name(new.agents)
-    agents = (_build_interim_agent_spec(before.get(name), after.get(name)) for name in after | before)
+    before, after = map(index_agents_by_type_name, list_unshared_agents(old.agents, new.agents))
+    interim = {name: _build_interim_agent_spec(before.get(name), after.get(name)) for name in after | before}
+    removed = (agent for name, agent in before.items() if name not in after)
+    agents = [interim.get(agent.agent_type, agent) for agent in (*new.agents, *removed)]
     actors = {actor.name: actor for actor in (*new.actors, *old.actors)}
     return replace(
         new,
         hosts=list_hosts_during_change(old, new),
-        agents=tuple(agent for agent in agents if agent is not None),
+        agents=tuple(filter(None, agents)),
         actors=tuple(actors.values()),
         static_agents=tuple(index_agents_by_type_name((*new.static_agents, *old.static_agents)).values()),
         balancer=new.balancer if _needs_new_balancer_before_commit(old.balancer, new.balancer) else old.balancer,

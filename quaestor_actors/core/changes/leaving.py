@@ -6,11 +6,12 @@ its new name while a process under its old name still uses the same data.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from quaestor_actors.core.changes.conflicts import find_renamed_agent_pairs
 from quaestor_actors.core.changes.interim import index_agents_by_type_name
+from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
@@ -30,7 +31,7 @@ class RemovedAgents:
 
 
 def update_removed_agents(
-    before: RemovedAgents, previous: Iterable[AgentSpec], running: ClusterSpec, wanted: ClusterSpec
+    before: RemovedAgents, previous: Sequence[AgentSpec], running: ClusterSpec, wanted: ClusterSpec
 ) -> RemovedAgents:
     """Return the removed agents to track after a new specification has arrived.
 
@@ -40,12 +41,9 @@ def update_removed_agents(
         running: what the cluster runs now.
         wanted: what it runs after the commit.
     """
-    old, kept, new = (
-        index_agents_by_type_name(previous),
-        index_agents_by_type_name(running.agents),
-        index_agents_by_type_name(wanted.agents),
-    )
+    old, new = map(index_agents_by_type_name, list_unshared_agents(previous, wanted.agents))
     removed = [agent for name, agent in old.items() if name not in new]
+    kept = index_agents_by_type_name(running.agents if before.jobs or removed else ())
     jobs = [
         replace(agent, job=replace(agent.job, schedule=None), depends_on=())
         for agent in index_agents_by_type_name((*before.jobs, *removed)).values()

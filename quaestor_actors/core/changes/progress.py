@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.trial import TrialStage
+from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.changes.verdict import (
     ChangeStep,
     ChangeStepKind,
@@ -19,8 +20,9 @@ from quaestor_actors.core.changes.verdict import (
     describe_steps,
 )
 from quaestor_actors.core.hosts.selector import format_member_list
-from quaestor_actors.core.spec import AgentSpec
-from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents
+from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
+from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents, TrackedAgent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +61,40 @@ class ChangeProgress:
         if self.change.previous_spec is None or (self.is_finished and agent in self.stage_by_agent):
             return TrialStage.REPLACE
         return self.stage_by_agent.get(agent, TrialStage.WAIT)
+
+
+def select_agents_in_change(change: ConfigurationChange, running: ClusterSpec) -> dict[str, AgentSpec]:
+    """Return the agents whose supervisors take part in a change, by name.
+
+    `running` is the configuration that runs until the commit.
+    """
+    old, agents = change.previous_spec, running.agents
+    if old is not None and extract_settings_for_all_agents(old) == extract_settings_for_all_agents(running):
+        before, after = list_unshared_agents(old.agents, running.agents)
+        previous = {agent.agent_type: agent for agent in before}
+        names = {agent.agent_type for agent in after if previous.get(agent.agent_type) != agent}
+        for step in change.steps:
+            names.update(step.agents, (MemberName.parse(member).agent for member in step.released))
+        agents = tuple(agent for agent in agents if agent.agent_type in names)
+    return {agent.agent_type: agent for agent in agents if not agent.is_builtin_balancer}
+
+
+def extract_settings_for_all_agents(spec: ClusterSpec) -> ClusterSpec:
+    """Return a specification without the settings that are known to have no effect on the rules of every member."""
+    return replace(
+        spec,
+        agents=(),
+        actors=(),
+        static_agents=(),
+        hosts=(),
+        allowed_networks=(),
+        balancer=None if spec.balancer is None else BalancerSpec(),
+        metrics=None,
+        api=None,
+        notify=(),
+        log_level="",
+        origin=None,
+    )
 
 
 def start_or_continue_change_progress(
@@ -109,56 +145,59 @@ def _get_trial_stage_for_step(step: ChangeStep) -> TrialStage:
 
 
 def advance_progress(
-    progress: ChangeProgress, cluster: ClusterAgents, agents: Iterable[AgentSpec], unplaced_agents: Container[str]
+    progress: ChangeProgress, cluster: ClusterAgents, agents: dict[str, AgentSpec], unplaced_agents: Container[str]
 ) -> ChangeProgress:
     """Return the change's progress, advanced according to the agents' latest reports.
 
     Args:
         progress: the progress so far.
         cluster: the last reports.
-        agents: the agents that manage members.
+        agents: the agents that take part in the change, by name.
         unplaced_agents: floating agents that are about to get members on this host.
     """
     change = progress.change
     if progress.failure_reason or progress.one_off_steps_of_earlier_change:
         return progress
-    max_members_by_agent = {
-        each.agent_type: None if change.canary is None else change.canary.count_canaries_for_agent(each)
-        for each in agents
-    }
-    reports = ((name, cluster.agents[name].report) for name in max_members_by_agent if name not in unplaced_agents)
-    current = {
-        name: each
-        for name, each in reports
-        if (each.change, each.canary_count) == (change.number, max_members_by_agent[name])
-    }
-    failure = next((each.change_stopped for each in current.values() if each.change_stopped), "")
+
+    def find_current_report(name: str) -> AgentReport | None:
+        if name not in agents or name in unplaced_agents:
+            return None
+        report = cluster.agents[name].report
+        most = None if change.canary is None else change.canary.count_canaries_for_agent(agents[name])
+        return report if (report.change, report.canary_count) == (change.number, most) else None
+
+    def iter_unfinished(names: Iterable[str], stage: TrialStage) -> Iterator[str]:
+        return (name for name in names if (report := find_current_report(name)) is None or report.finished < stage)
+
+    stopped = (
+        find_current_report(each.spec.agent_type) for each in cluster.agents.select(_has_stopped_change) if each.spec
+    )
+    failure = next((report.change_stopped for report in stopped if report is not None), "")
     while not failure and not progress.is_finished:
         step = change.steps[progress.started_step_count - 1]
-        unfinished = [
-            name
-            for name in step.agents
-            if not _has_agent_finished_trial_stage(current.get(name), _get_trial_stage_for_step(step))
-        ]
-        if unfinished:
-            failure = next(
-                _find_reasons_agents_are_stuck(cluster, (name for name in unfinished if name in current)), ""
-            )
+        stage = _get_trial_stage_for_step(step)
+        # Agents tend to finish in their order, so a search from the end is short.
+        if any(iter_unfinished(reversed(step.agents), stage)):
+            if cluster.agents.count(_is_stuck):
+                reporting = filter(find_current_report, iter_unfinished(step.agents, stage))
+                failure = next(_find_reasons_agents_are_stuck(cluster, reporting), "")
             break
         progress = _begin_next_step(progress)
     if failure:
         return replace(progress, verdict=ChangeVerdict(number=change.number, error=failure))
-    awaited = max_members_by_agent if change.previous_spec is None else progress.stage_by_agent
-    if not progress.is_finished or not all(
-        _has_agent_finished_trial_stage(current.get(n), TrialStage.REPLACE) for n in awaited
-    ):
+    awaited = agents if change.previous_spec is None else dict(progress.stage_by_agent)
+    if not progress.is_finished or any(iter_unfinished(reversed(awaited), TrialStage.REPLACE)):
         return progress
     verdict = ChangeVerdict(number=change.number, is_canary=change.canary is not None)
     return progress if verdict == progress.verdict else replace(progress, verdict=verdict)
 
 
-def _has_agent_finished_trial_stage(report: AgentReport | None, stage: TrialStage) -> bool:
-    return report is not None and report.finished >= stage
+def _has_stopped_change(agent: TrackedAgent) -> bool:
+    return bool(agent.report.change_stopped)
+
+
+def _is_stuck(agent: TrackedAgent) -> bool:
+    return bool(agent.report.missing_prerequisite or agent.report.member_needing_operator)
 
 
 def _find_reasons_agents_are_stuck(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:

@@ -26,6 +26,7 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import assert_never
 
+from quaestor_actors.core.chunked_map import ChunkedMap
 from quaestor_actors.core.restart import Backoff, Intensity, RestartType
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import hang_detection
@@ -50,6 +51,12 @@ PING_ANSWER_DEADLINE_S = 5.0
 """The seconds in which an actor must answer a ping.
 
 If it has not, and hangs, it is killed and replaced.
+"""
+
+STOP_MARGIN_PER_MEMBER_S = 0.02
+"""The extra seconds that a carried actor may take to stop, for each member of its carrier.
+
+All members that end at the same time share the machine's CPUs.
 """
 
 ACTOR_MOVED_REASON = "moved to another process"
@@ -94,7 +101,10 @@ class ChildSpec:
     Another attempt follows if an incarnation ends before its processes have stopped.
     """
     member_count: int = 0
-    """The number of processes that the actor supervises. More of them may take longer to start and stop."""
+    """The number of processes that the actor supervises. More of them may take longer to start and stop.
+
+    A carrier counts those of all its actors, and each of these gets the time for them.
+    """
     restart_rule: RestartRule | None = None
     """The actor's own restart rule, or None if it is always restarted.
 
@@ -161,7 +171,7 @@ class ChildActor:
 class SupervisorState:
     """All actors of a supervisor by name, and their recent restarts."""
 
-    children: Mapping[str, ChildActor]
+    children: ChunkedMap[ChildActor]
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=10, period_s=10.0))
     backoff: Backoff = field(default_factory=lambda: Backoff(initial_s=0.2, cap_s=5.0))
     max_concurrent_starts: int = 8
@@ -380,7 +390,7 @@ def create_supervisor_state(
         for spec in removed_specs
     }
     children |= {spec.name: ChildActor(spec=spec) for spec in specs}
-    state = SupervisorState(children=MappingProxyType(children))
+    state = SupervisorState(children=ChunkedMap(children))
     return state if intensity is None else replace(state, intensity=intensity)
 
 
@@ -424,7 +434,8 @@ def _handle_event(state: SupervisorState, event: Event, now: float) -> Superviso
 
 def compute_next_deadline(state: SupervisorState) -> float | None:
     """Return the time at which `ActorDeadlinePassed` is due, or None if no actor has a deadline."""
-    times = [child.deadline for child in state.children.values() if child.deadline is not None]
+    earliest = state.children.find_minimum(_get_deadline)
+    times = [] if earliest is None else [earliest]
     if any(not child.spec.carrier_name for child in _list_children_awaiting_creation(state)):
         # A slot is free as soon as fewer than `max_concurrent_starts` actors are starting, so the newest of them count.
         times += sorted(_list_start_slot_expiries(state), reverse=True)[
@@ -438,7 +449,7 @@ def list_overdue_children(state: SupervisorState, now: float) -> list[str]:
 
     They will be killed, or abandoned, unless their processes are working.
     """
-    late = (child for child in state.children.values() if _is_overdue(child, now))
+    late = _select_overdue_children(state, now)
     return [child.spec.name for child in late if _may_extend_deadline_while_busy(child) or child.is_killed]
 
 
@@ -451,24 +462,62 @@ def _may_extend_deadline_while_busy(child: ChildActor) -> bool:
     return is_starting or child.has_unanswered_ping or child.state is ActorState.STOPPING
 
 
-def _is_overdue(child: ChildActor, now: float) -> bool:
-    return child.deadline is not None and child.deadline <= now
+# Queries of all children, whose results `ChunkedMap` caches
+
+
+def _get_deadline(child: ChildActor) -> float | None:
+    return child.deadline
+
+
+def _has_deadline(child: ChildActor) -> bool:
+    return child.deadline is not None
+
+
+def _is_queued_for_creation(child: ChildActor) -> bool:
+    return bool(child.creation_reason)
+
+
+def _get_start_slot_expiry(child: ChildActor) -> tuple[str, float] | None:
+    if child.state in STATES_WITHOUT_PROCESS or child.carrier_name or child.created_at is None:
+        return None
+    return child.spec.name, child.created_at + START_SLOT_TIMEOUT_S
+
+
+def _get_needed_carriers(child: ChildActor) -> tuple[str, str] | None:
+    return None if child.state in FINAL_ACTOR_STATES else (child.carrier_name, child.spec.carrier_name)
+
+
+def _get_rank_unless_ended(child: ChildActor) -> int | None:
+    return None if child.state in FINAL_ACTOR_STATES else child.spec.stop_rank
+
+
+def _may_be_asked_to_stop(child: ChildActor) -> bool:
+    # An actor that waits for its creation is asked to stop right after it.
+    return (
+        child.state not in FINAL_ACTOR_STATES and child.state is not ActorState.STOPPING and not child.creation_reason
+    )
+
+
+def _get_rank_unless_asked_to_stop(child: ChildActor) -> int | None:
+    return child.spec.stop_rank if _may_be_asked_to_stop(child) else None
+
+
+def _select_overdue_children(state: SupervisorState, now: float) -> list[ChildActor]:
+    return [each for each in state.children.select(_has_deadline) if each.deadline is not None and each.deadline <= now]
 
 
 def _with_children(state: SupervisorState, *changed: ChildActor) -> SupervisorState:
-    children = dict(state.children)
-    children.update({child.spec.name: child for child in changed})
-    return replace(state, children=MappingProxyType(children))
+    return replace(state, children=state.children.with_entries({child.spec.name: child for child in changed}))
 
 
 def _list_start_slot_expiries(state: SupervisorState) -> list[float]:
     """Return the time until which each starting actor counts against the limit of concurrent starts."""
-    live_children = (
-        child
-        for child in state.children.values()
-        if child.state not in STATES_WITHOUT_PROCESS and not child.carrier_name
-    )
-    return [child.created_at + START_SLOT_TIMEOUT_S for child in live_children if child.created_at is not None]
+    return [expiry for _, expiry in state.children.collect(_get_start_slot_expiry)]
+
+
+def _count_members_of_carrier(state: SupervisorState, child: ChildActor) -> int:
+    carrier = state.children.get(child.spec.carrier_name)
+    return 0 if carrier is None else carrier.spec.member_count
 
 
 def _list_children_awaiting_creation(state: SupervisorState) -> list[ChildActor]:
@@ -478,12 +527,12 @@ def _list_children_awaiting_creation(state: SupervisorState) -> list[ChildActor]
 
     next in the stop order, and their carriers.
     """
-    waiting = [child for child in state.children.values() if child.creation_reason]
+    waiting = list(state.children.select(_is_queued_for_creation))
     if not waiting or state.has_given_up:
         return []
     if not state.is_stopping:
         return waiting
-    rank = min(child.spec.stop_rank for child in state.children.values() if child.state not in FINAL_ACTOR_STATES)
+    rank = state.children.find_minimum(_get_rank_unless_ended)
     due = [child for child in waiting if child.spec.stop_rank == rank]
     carriers = {child.spec.carrier_name for child in due}
     return [child for child in waiting if child.spec.stop_rank == rank or child.spec.name in carriers]
@@ -525,8 +574,7 @@ def _is_carrier_starting_or_being_pinged(state: SupervisorState, child: ChildAct
 
 def _is_hosting_live_actors(state: SupervisorState, name: str) -> bool:
     """Return whether other actors still need the process of the named actor."""
-    carried = (child for child in state.children.values() if name in {child.carrier_name, child.spec.carrier_name})
-    return any(child.state not in FINAL_ACTOR_STATES for child in carried)
+    return any(name in carriers for carriers in state.children.collect(_get_needed_carriers))
 
 
 def _create_children(
@@ -655,17 +703,18 @@ def _on_child_ended(state: SupervisorState, event: ChildEnded, now: float) -> Su
         return state, ()
     carried = [
         c.spec.name
-        for c in state.children.values()
+        for c in (() if child.carrier_name else state.children.values())
         if c.carrier_name == event.name and c.state not in STATES_WITHOUT_PROCESS
     ]
-    state, effects = _decide_after_child_end(state, child, now)
+    state, own_effects = _decide_after_child_end(state, child, now)
+    effects = list(own_effects)
     # Only now: the next carrier may exist already, and takes the carried actors at once.
     for name in carried:
         if state.has_given_up:
             break
         state, following = _decide_after_child_end(state, state.children[name], now, has_lost_process=True)
-        effects = (*effects, *following)
-    return state, effects
+        effects.extend(following)
+    return state, tuple(effects)
 
 
 def _decide_after_child_end(
@@ -794,18 +843,17 @@ def _stop_children(state: SupervisorState, event: StopChildren, now: float) -> S
 
 
 def _stop_next_rank_of_children(state: SupervisorState, now: float) -> SupervisorStateAndEffects:
-    left = [c for c in state.children.values() if c.state not in FINAL_ACTOR_STATES]
-    if not left:
+    if (rank := state.children.find_minimum(_get_rank_unless_ended)) is None:
         return state, (ReportAllStopped(),)
-    rank = min(child.spec.stop_rank for child in left)
-    # An actor that waits for its creation is asked to stop right after it.
-    due = [c for c in left if c.spec.stop_rank == rank and c.state is not ActorState.STOPPING and not c.creation_reason]
-    state = _with_children(state, *(_mark_stopping(child, "cluster stop", now) for child in due))
+    if rank != state.children.find_minimum(_get_rank_unless_asked_to_stop):
+        return state, ()
+    due = [child for child in state.children.select(_may_be_asked_to_stop) if child.spec.stop_rank == rank]
+    state = _with_children(state, *(_mark_stopping(state, child, "cluster stop", now) for child in due))
     return state, tuple(StopChild(name=c.spec.name, force=state.is_stop_forced) for c in due)
 
 
-def _mark_stopping(child: ChildActor, reason: str, now: float) -> ChildActor:
-    deadline = now + child.spec.stop_deadline_s
+def _mark_stopping(state: SupervisorState, child: ChildActor, reason: str, now: float) -> ChildActor:
+    deadline = now + child.spec.stop_deadline_s + STOP_MARGIN_PER_MEMBER_S * _count_members_of_carrier(state, child)
     # An actor that was removed, configured again and removed again counts only once.
     stops = (
         max(child.unconfirmed_stop_count, 1) if child.state is ActorState.STOPPING else child.unconfirmed_stop_count + 1
@@ -832,7 +880,7 @@ def _restart_actor_to_stop_its_members(
     if not created:
         # It waits for its carrier, and is then asked at once.
         return state, ()
-    state = _with_children(state, _mark_stopping(state.children[child.spec.name], "cluster stop", now))
+    state = _with_children(state, _mark_stopping(state, state.children[child.spec.name], "cluster stop", now))
     return state, (
         *created,
         StopChild(
@@ -850,7 +898,7 @@ def _format_orphan_cleanup_reason(child: ChildActor) -> str:
 
 
 def _remove_child(state: SupervisorState, child: ChildActor) -> SupervisorState:
-    return replace(state, children=MappingProxyType({n: c for n, c in state.children.items() if n != child.spec.name}))
+    return replace(state, children=state.children.without(child.spec.name))
 
 
 def _on_children_reconfigured(
@@ -861,6 +909,8 @@ def _on_children_reconfigured(
     specs = {spec.name: spec for spec in event.specs}
     effects: list[Effect] = []
     for name, child in state.children.items():
+        if child.spec is specs.get(name) and not child.is_removed_from_config:
+            continue
         if name in specs:
             moves = child.spec.carrier_name != specs[name].carrier_name and child.state not in STATES_WITHOUT_PROCESS
             replacing = child.is_being_replaced or child.is_removed_from_config or moves
@@ -883,11 +933,12 @@ def _on_children_reconfigured(
             state = _remove_child(state, child)
         elif not child.is_removed_from_config:
             state = _with_children(
-                state, replace(_mark_stopping(child, "no longer configured", now), is_removed_from_config=True)
+                state, replace(_mark_stopping(state, child, "no longer configured", now), is_removed_from_config=True)
             )
             effects.append(StopChild(name=name, is_removed_from_config=True))
     added = "added to the configuration"
-    new = [ChildActor(spec=spec, creation_reason=added) for name, spec in specs.items() if name not in state.children]
+    unknown = specs.keys() - state.children
+    new = [ChildActor(spec=spec, creation_reason=added) for name, spec in specs.items() if name in unknown]
     return _with_children(state, *new), tuple(effects)
 
 
@@ -910,7 +961,7 @@ def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> S
         # It starts with an outdated first message. It cannot be asked to stop yet, so it is killed.
         ending = replace(child, is_being_replaced=True, state_reason=event.reason, deadline=now)
         return _with_children(state, ending), (KillChild(name=event.name, incarnation=child.incarnation),)
-    return _with_children(state, replace(_mark_stopping(child, event.reason, now), is_being_replaced=True)), (
+    return _with_children(state, replace(_mark_stopping(state, child, event.reason, now), is_being_replaced=True)), (
         StopChild(name=event.name),
     )
 
@@ -927,9 +978,7 @@ def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: fl
         return state, ()
     effects: list[Effect] = []
     changed: list[ChildActor] = []
-    for child in state.children.values():
-        if not _is_overdue(child, now):
-            continue
+    for child in _select_overdue_children(state, now):
         activity = event.activities.get(child.spec.name) if _may_extend_deadline_while_busy(child) else None
         if _is_stuck_after_kill(child, event.activities.get(child.spec.name)):
             changed.append(replace(child, deadline=now + EXIT_DEADLINE_S))
@@ -947,7 +996,7 @@ def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: fl
             missed := hang_detection.extend_deadline_unless_hung(
                 child.missed_deadline,
                 activity,
-                members=child.spec.member_count,
+                members=child.spec.member_count + _count_members_of_carrier(state, child),
                 now=now,
                 supervisor_awake_s=event.supervisor_busy_time_s,
             )

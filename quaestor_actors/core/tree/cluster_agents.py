@@ -5,7 +5,7 @@ This module is about the members that the agents keep. `core.tree.child_actors` 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from graphlib import TopologicalSorter
 from types import MappingProxyType
@@ -15,6 +15,7 @@ from quaestor_actors.core.agent import one_off, trial
 from quaestor_actors.core.agent.rolling import list_outdated_members
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import TrialStage
+from quaestor_actors.core.chunked_map import ChunkedMap
 from quaestor_actors.core.member.state import LIVE_STATES, TERMINAL_STATES
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, Condition
@@ -66,12 +67,18 @@ class AgentReport:
 class TrackedAgent:
     """One agent, or one user actor, which is treated like an agent with a single member."""
 
+    spec: AgentSpec | None = None
+    """The agent's specification, or None for a user actor."""
     depends_on: tuple[tuple[str, Condition], ...] = ()
     is_essential: bool = False
     is_significant: bool = False
     report: AgentReport = field(default_factory=AgentReport)
     may_start: bool = False
     """Whether the agent's members may start, because all its dependencies have been met once."""
+    unmet_dependencies: tuple[str, ...] = ()
+    """The dependencies that the agent waits for before it may start, as texts such as `KeyValueStore (serving)`."""
+    member_restart_times: tuple[float, ...] = ()
+    """The times of the recent restarts of the agent's members."""
     agent_or_actor_label: str = "agent"
     """The word that messages use for this entry: `agent` or `actor`."""
 
@@ -83,7 +90,9 @@ class ClusterAgents:
     The agents come first, by type and in the order of the configuration, then the user actors by name.
     """
 
-    agents: Mapping[str, TrackedAgent] = field(default_factory=lambda: MappingProxyType({}))
+    agents: ChunkedMap[TrackedAgent] = field(default_factory=ChunkedMap)
+    dependents: Mapping[str, Sequence[str]] = field(default_factory=lambda: MappingProxyType({}))
+    """For each dependency, the agents that were waiting for it when the configuration came."""
     strategy: Strategy = Strategy.ONE_FOR_ONE
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=0, period_s=60.0))
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
@@ -97,6 +106,7 @@ class AgentReported:
 
     agent: str
     report: AgentReport
+    member_restart_times: tuple[float, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,31 +149,45 @@ ClusterAgentsAndEffects = tuple[ClusterAgents, tuple[Effect, ...]]
 
 def create_cluster_agents(spec: ClusterSpec) -> ClusterAgents:
     """Return the initial state of a cluster's agents, before any of them has reported."""
-    return _apply_spec(ClusterAgents(), spec)
+    return _apply_spec(ClusterAgents(), spec)[0]
 
 
-def _apply_spec(cluster: ClusterAgents, spec: ClusterSpec) -> ClusterAgents:
-    agents = {agent.agent_type: _configure_agent(agent, cluster.agents.get(agent.agent_type)) for agent in spec.agents}
-    actors = {
-        name: _configure_user_actor(actor, cluster.agents.get(name))
-        for name, actor in select_local_actors(spec).items()
+def _apply_spec(cluster: ClusterAgents, spec: ClusterSpec) -> ClusterAgentsAndEffects:
+    known = dict(cluster.agents.items())
+    agents = {
+        agent.agent_type: tracked
+        if (tracked := known.get(agent.agent_type)) is not None and tracked.spec is agent
+        else _configure_agent(agent, tracked)
+        for agent in spec.agents
     }
-    return replace(
+    agents |= {name: _configure_user_actor(actor, known.get(name)) for name, actor in select_local_actors(spec).items()}
+    waiting = [name for name, agent in agents.items() if not agent.may_start]
+    dependents: dict[str, list[str]] = {}
+    for name in waiting:
+        for other, _ in agents[name].depends_on:
+            dependents.setdefault(other, []).append(name)
+    cluster = replace(
         cluster,
-        agents=MappingProxyType({**agents, **actors}),
+        agents=cluster.agents.with_content(agents),
+        dependents=dependents,
         strategy=spec.strategy,
         intensity=spec.intensity,
         auto_shutdown=spec.auto_shutdown,
     )
+    return _allow_unblocked_agents(cluster, waiting)
 
 
 def _configure_agent(spec: AgentSpec, known: TrackedAgent | None) -> TrackedAgent:
     agent = known or TrackedAgent(may_start=not spec.depends_on)
-    return replace(agent, depends_on=spec.depends_on, is_essential=spec.essential, is_significant=spec.significant)
+    return replace(
+        agent, spec=spec, depends_on=spec.depends_on, is_essential=spec.essential, is_significant=spec.significant
+    )
 
 
 def _configure_user_actor(spec: ActorSpec, known: TrackedAgent | None) -> TrackedAgent:
-    return replace(known or TrackedAgent(), may_start=True, agent_or_actor_label="actor", is_essential=spec.essential)
+    return replace(
+        known or TrackedAgent(), spec=None, may_start=True, agent_or_actor_label="actor", is_essential=spec.essential
+    )
 
 
 def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentReport:
@@ -233,21 +257,20 @@ def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsAnd
     """Apply one event to the state of all agents, and return the new state and the effects, in order."""
     match event:
         case ClusterReconfigured():
-            return _allow_unblocked_agents(_apply_spec(cluster, event.spec))
+            return _apply_spec(cluster, event.spec)
         case AgentReported():
             before = cluster.agents.get(event.agent)
             if before is None:
                 return cluster, ()
-            cluster = _with_updated_agent(cluster, event.agent, replace(before, report=event.report))
+            reported = replace(before, report=event.report, member_restart_times=event.member_restart_times)
+            cluster = replace(cluster, agents=cluster.agents.with_entries({event.agent: reported}))
             cluster, effects = _on_phase_changed(cluster, event.agent, before.report.phase, now)
-            cluster, opened = _allow_unblocked_agents(cluster)
+            if event.report.met_conditions == before.report.met_conditions:
+                return cluster, effects
+            cluster, opened = _allow_unblocked_agents(cluster, cluster.dependents.get(event.agent, ()))
             return cluster, (*effects, *opened)
         case _:
             assert_never(event)
-
-
-def _with_updated_agent(cluster: ClusterAgents, name: str, agent: TrackedAgent) -> ClusterAgents:
-    return replace(cluster, agents=MappingProxyType({**cluster.agents, name: agent}))
 
 
 def _on_phase_changed(cluster: ClusterAgents, name: str, before: AgentPhase, now: float) -> ClusterAgentsAndEffects:
@@ -283,13 +306,13 @@ def _describe_giving_up(agent: TrackedAgent) -> str:
 
 
 def _list_other_agents_to_restart(cluster: ClusterAgents, name: str) -> list[str]:
-    order = list(cluster.agents)
     match cluster.strategy:
         case Strategy.ONE_FOR_ONE:
             return []
         case Strategy.ONE_FOR_ALL:
-            return [other for other in order if other != name]
+            return [other for other in cluster.agents if other != name]
         case Strategy.REST_FOR_ONE:
+            order = list(cluster.agents)
             return order[order.index(name) + 1 :]
         case _:
             assert_never(cluster.strategy)
@@ -298,12 +321,10 @@ def _list_other_agents_to_restart(cluster: ClusterAgents, name: str) -> list[str
 def _shut_down_if_significant_agents_done(
     cluster: ClusterAgents, name: str, agent: TrackedAgent
 ) -> ClusterAgentsAndEffects:
-    significant = [other for other in cluster.agents.values() if other.is_significant]
     is_over = {
         AutoShutdown.NEVER: False,
         AutoShutdown.ANY_SIGNIFICANT: agent.is_significant,
-        AutoShutdown.ALL_SIGNIFICANT: agent.is_significant
-        and all(o.report.phase is AgentPhase.DONE for o in significant),
+        AutoShutdown.ALL_SIGNIFICANT: agent.is_significant and not cluster.agents.count(_is_significant_and_not_done),
     }[cluster.auto_shutdown]
     if not is_over:
         return cluster, ()
@@ -311,15 +332,19 @@ def _shut_down_if_significant_agents_done(
     return replace(cluster, is_stopping=True), (StopWholeCluster(reason=why, is_failure=False),)
 
 
-def _allow_unblocked_agents(cluster: ClusterAgents) -> ClusterAgentsAndEffects:
-    effects: list[Effect] = []
-    for name, agent in cluster.agents.items():
-        if cluster.is_stopping:
-            break
-        if not agent.may_start and not list_unmet_dependencies(cluster, name):
-            cluster = _with_updated_agent(cluster, name, replace(agent, may_start=True))
-            effects.append(AllowAgentStart(agent=name))
-    return cluster, tuple(effects)
+def _is_significant_and_not_done(agent: TrackedAgent) -> bool:
+    return agent.is_significant and agent.report.phase is not AgentPhase.DONE
+
+
+def _allow_unblocked_agents(cluster: ClusterAgents, names: Iterable[str]) -> ClusterAgentsAndEffects:
+    """Update what these agents wait for, and let those start that no longer wait."""
+    changed = {}
+    for name in names:
+        if not (agent := cluster.agents[name]).may_start:
+            unmet = tuple(list_unmet_dependencies(cluster, name))
+            changed[name] = replace(agent, unmet_dependencies=unmet, may_start=not unmet and not cluster.is_stopping)
+    effects = tuple(AllowAgentStart(agent=name) for name, agent in changed.items() if agent.may_start)
+    return replace(cluster, agents=cluster.agents.with_entries(changed)), effects
 
 
 def list_unmet_dependencies(cluster: ClusterAgents, name: str) -> list[str]:
@@ -334,10 +359,11 @@ def list_unmet_dependencies(cluster: ClusterAgents, name: str) -> list[str]:
 
 def compute_stop_ranks(agents: Iterable[AgentSpec]) -> dict[str, int]:
     """Return each agent's place in the stop order, so that it stops before the agents that it depends on."""
-    depends_on = {agent.agent_type: [name for name, _ in agent.depends_on] for agent in agents}
-    depths: dict[str, int] = {}
+    agents = tuple(agents)
+    depths = dict.fromkeys((agent.agent_type for agent in agents), 0)
+    depends_on = {agent.agent_type: [name for name, _ in agent.depends_on] for agent in agents if agent.depends_on}
     for name in TopologicalSorter(depends_on).static_order():
         if name in depends_on:
-            depths[name] = 1 + max((depths.get(other, -1) for other in depends_on[name]), default=-1)
+            depths[name] = 1 + max(depths.get(other, -1) for other in depends_on[name])
     deepest = max(depths.values(), default=0)
-    return {name: deepest - depths[name] for name in depends_on}
+    return {name: deepest - depth for name, depth in depths.items()}

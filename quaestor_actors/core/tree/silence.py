@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, ChildActor
@@ -62,6 +62,17 @@ class SupervisorResponsivenessState:
     """
 
 
+class ReportingSupervisors(NamedTuple):
+    """The supervisors that have sent a report."""
+
+    children: Mapping[str, ChildActor]
+    """The states of these supervisors, and of any other actors."""
+    reported_incarnations: Mapping[str, int]
+    """The incarnation that has sent each supervisor's last report."""
+    changed_names: Iterable[str]
+    """The actors whose state or report has changed since the last check."""
+
+
 def is_ping_due(carrier: ChildActor, now: float) -> bool:
     """Return whether the actor that hosts the supervisors must be pinged before a status is sent."""
     return carrier.state is ActorState.RUNNING and now >= carrier.last_response_at + CARRIER_PING_RESULT_VALID_S
@@ -83,7 +94,7 @@ def _is_carrier_ping_overdue(carrier: ChildActor, now: float) -> bool:
 def find_unresponsive_supervisors(
     before: SupervisorResponsivenessState,
     carrier: ChildActor,
-    supervisors: Iterable[tuple[ChildActor, int]],
+    supervisors: ReportingSupervisors,
     activity: ProcessActivity | None,
     now: float,
 ) -> SupervisorResponsivenessState:
@@ -92,7 +103,7 @@ def find_unresponsive_supervisors(
     Args:
         before: the last result.
         carrier: the actor in whose process they run.
-        supervisors: the supervisors that have reported, each with the incarnation of its last report.
+        supervisors: the supervisors that have reported.
         activity: what the carrier's process does; None: `needs_carrier_cpu_sample` does not ask for it, or it has
             ended.
         now: the time.
@@ -107,9 +118,10 @@ def find_unresponsive_supervisors(
     )
     is_silent = late and (not is_working or now >= carrier.pinged_at + BUSY_CARRIER_PING_TIMEOUT_S)
     ended, silent = {}, {}
-    for child, incarnation in supervisors:
-        name = child.spec.name
-        if child.state in FINAL_ACTOR_STATES:
+    suspects = {*supervisors.changed_names, *before.ended_at_by_supervisor, *before.unresponsive_since_by_supervisor}
+    for name in supervisors.reported_incarnations if is_silent else suspects:
+        incarnation = supervisors.reported_incarnations.get(name)
+        if incarnation is None or (child := supervisors.children[name]).state in FINAL_ACTOR_STATES:
             continue
         if child.incarnation != incarnation or child.state not in _REPORTING_STATES:
             ended[name] = before.ended_at_by_supervisor.get(

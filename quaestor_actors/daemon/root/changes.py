@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from quaestor_actors.actors.messages.view import MemberView
@@ -34,7 +34,7 @@ class ConfigurationChangeRunner:
     """Rolls out the configuration that the launcher has sent, and tracks the progress of that change."""
 
     def __init__(
-        self, desired_spec: ClusterSpec, change: ConfigurationChange | None, removed: Iterable[AgentSpec]
+        self, desired_spec: ClusterSpec, change: ConfigurationChange | None, removed: Sequence[AgentSpec]
     ) -> None:
         """Create the runner with the configuration to roll out.
 
@@ -76,28 +76,28 @@ class ConfigurationChangeRunner:
         self._apply_desired_spec(desired_spec, change, self.desired_spec.agents, self._spec_until_commit.agents)
 
     def _apply_desired_spec(
-        self, desired_spec: ClusterSpec, change: ConfigurationChange | None, *previous: Iterable[AgentSpec]
+        self, desired_spec: ClusterSpec, change: ConfigurationChange | None, *previous: Sequence[AgentSpec]
     ) -> None:
         self.desired_spec, self._spec_until_commit = (
             desired_spec,
             interim.build_spec_to_run_during_change(desired_spec, change),
         )
-        self.configured_agents = frozenset(agent.agent_type for agent in self._spec_until_commit.agents)
-        """The names of the agents in the new configuration, plus those that the change on trial removes."""
         self.change_progress = progress.start_or_continue_change_progress(
             self.change_progress, change, awaited_one_offs=tuple(sorted(self.still_running_one_off_steps))
         )
         last_good_agents = () if change is None or change.previous_spec is None else change.previous_spec.agents
         self.last_good_agents = interim.index_agents_by_type_name(last_good_agents)
         """The agents of the last good configuration by name, or empty if no change is on trial."""
+        self.agents_in_change = (
+            {} if change is None else progress.select_agents_in_change(change, self._spec_until_commit)
+        )
+        """The agents that take part in the change on trial, by name. The supervisors of the others never hear of it."""
         for agents in (*previous, last_good_agents):
             self._agents_being_removed = leaving.update_removed_agents(
                 self._agents_being_removed, agents, self._spec_until_commit, desired_spec
             )
 
-    def advance(
-        self, cluster: ClusterAgents, agents: Iterable[AgentSpec], unplaced: Container[str]
-    ) -> tuple[set[str], ChangeVerdict | None]:
+    def advance(self, cluster: ClusterAgents, unplaced: Container[str]) -> tuple[set[str], ChangeVerdict | None]:
         """Advance the configuration change according to the agents' last reports.
 
         Return the names of the agents whose supervisors need a new plan, and the verdict if the trial has just reached
@@ -105,7 +105,7 @@ class ConfigurationChangeRunner:
         """
         if (before := self.change_progress) is None:
             return set(), None
-        after = self.change_progress = progress.advance_progress(before, cluster, agents, unplaced)
+        after = self.change_progress = progress.advance_progress(before, cluster, self.agents_in_change, unplaced)
         if after is before:
             return set(), None
         staged = (name for name in after.stage_by_agent if after.get_agent_stage(name) != before.get_agent_stage(name))
@@ -113,7 +113,7 @@ class ConfigurationChangeRunner:
             MemberName.parse(member).agent
             for member in after.members_stopped_for_conflict - before.members_stopped_for_conflict
         )
-        names = set(cluster.agents) if after.failure_reason else {*staged, *released}
+        names = set(self.agents_in_change) if after.failure_reason else {*staged, *released}
         return names, after.verdict if after.verdict != before.verdict else None
 
     def describe_step(self, change_number: int) -> str | None:

@@ -36,7 +36,8 @@ from quaestor_actors.actors.registry.registry_actor import CarriedRegistryActor,
 from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.alerts.links import list_page_addresses
-from quaestor_actors.core.changes.progress import ChangeProgress
+from quaestor_actors.core.changes.progress import ChangeProgress, extract_settings_for_all_agents
+from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import find_managed_etcd
 from quaestor_actors.core.etcd.space import derive_quota_settings
@@ -47,7 +48,7 @@ from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction, Slot
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.actor_settings import collect_registry_tls, list_static_registrations
-from quaestor_actors.core.tree.child_actors import ChildSpec, RestartRule
+from quaestor_actors.core.tree.child_actors import STOP_MARGIN_PER_MEMBER_S, ChildSpec, RestartRule
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.daemon.root.changes import ConfigurationChangeRunner
 
@@ -67,11 +68,6 @@ SUPERVISOR_CARRIER_ACTOR_NAME = "agents"
 PROBER_ACTOR_NAME = "prober"
 EXTRA_ACTOR_STOP_TIME_S = 5.0
 """The seconds that an actor may take to stop, in addition to the deadlines of its members."""
-STOP_MARGIN_PER_MEMBER_S = 0.02
-"""The extra seconds that a supervisor may take to stop for each member on the host.
-
-All members that end at the same time share the machine's CPUs.
-"""
 MAX_STOP_ATTEMPTS = 3
 
 
@@ -128,12 +124,25 @@ class ChildActorPlanner:
         self._start_root_message = start
         self._removed_agents = [each for each in start.removed_agents_to_stop if self._get_state_path(each).exists()]
         self.changes = ConfigurationChangeRunner(start.spec, start.change, self._removed_agents)
+        self._spec = replace(start.spec, agents=())
+        self.agents: dict[str, AgentSpec] = {}
+        """The agents by the names of their supervisors."""
+        self._supervisor_plans: dict[str, ChildActorPlan] = {}
+        """The plans of the agents' supervisors, without those that a new specification has made outdated."""
+        self._member_count = 0
+        """The number of members on this host, all of which share one carrier, one prober and the CPUs."""
+        self._affected_agents: set[str] = set()
+        """The agents whose plans may have changed with the specification."""
+        self._agents_in_last_change: Iterable[str] = ()
+        self._one_off_steps: frozenset[str] = frozenset()
+        self._xds_control_plane_for_members: ControlPlaneTarget | None = None
         self.spec = self.changes.running_spec
+        self._affected_agents.clear()
         self._are_agent_dependencies_met = may_agent_start
         self.one_off_step_permissions: Mapping[str, OneOffRunPermission] = {}
         """Whether each floating one-off step may run on this host, with its fencing token, by agent name."""
-        self.initial_agent_plans: dict[str, AgentPlan] = {}
-        """The plan that each agent's supervisor got at its start."""
+        self.sent_agent_plans: dict[str, AgentPlan] = {}
+        """The last plan that each agent's supervisor has got."""
         self.drain: str | None = None
         """Who has drained this host, as in `drained by hand`, or None if it is not drained."""
         self.moves: Mapping[Slot, MemberMove] = {}
@@ -157,21 +166,50 @@ class ChildActorPlanner:
 
     @spec.setter
     def spec(self, spec: ClusterSpec) -> None:
-        self._spec = spec
-        agents = (agent for agent in spec.agents if not agent.is_builtin_balancer)
+        before, self._spec = self._spec, spec
+        plane_before, self._xds_control_plane_for_members = (
+            self._xds_control_plane_for_members,
+            _find_member_control_plane(spec),
+        )
+        affects_all = (
+            extract_settings_for_all_agents(before) != extract_settings_for_all_agents(spec)
+            or plane_before != self._xds_control_plane_for_members
+        )
+        self._update_agents(
+            *((before.agents, spec.agents) if affects_all else list_unshared_agents(before.agents, spec.agents))
+        )
         # Computed here, as they are needed after each message of each child.
-        self.agents: Mapping[str, AgentSpec] = {format_supervisor_name(agent.agent_type): agent for agent in agents}
-        """The agents by the names of their supervisors."""
+        self.floating_agents = [agent for agent in spec.agents if agent.floating is not None]
+        self.placeable_agents = list_placeable_agents(replace(spec, agents=tuple(self.floating_agents)))
+        """The floating agents that the coordinator places."""
         self.user_actors: Mapping[str, ActorSpec] = {
             format_user_actor_name(n): a for n, a in select_local_actors(spec).items()
         }
         """The specifications of this host's user actors, by their names in the supervision tree."""
-        self._xds_control_plane_for_members = _find_member_control_plane(spec)
         good = None if self.changes.change is None else self.changes.change.previous_spec
-        self._one_off_steps = self.changes.desired_spec.one_off_steps | (
-            frozenset() if good is None else good.one_off_steps
+        steps = self.changes.desired_spec.one_off_steps.union(
+            () if good is None else good.one_off_steps, self.changes.still_running_one_off_steps
         )
-        self._one_off_steps |= frozenset(self.changes.still_running_one_off_steps)
+        self._affected_agents.update(
+            steps ^ self._one_off_steps, self._agents_in_last_change, self.changes.agents_in_change
+        )
+        self._one_off_steps, self._agents_in_last_change = steps, self.changes.agents_in_change
+
+    def _update_agents(self, previous: Iterable[AgentSpec], current: Iterable[AgentSpec]) -> None:
+        for agent in previous:
+            if self.agents.pop(name := format_supervisor_name(agent.agent_type), None) is not None:
+                self._supervisor_plans.pop(name, None)
+                self._member_count -= agent.process_count
+        for agent in current:
+            if not agent.is_builtin_balancer:
+                self.agents[format_supervisor_name(agent.agent_type)] = agent
+                self._member_count += agent.process_count
+                self._affected_agents.add(agent.agent_type)
+
+    def take_agents_affected_by_spec(self) -> set[str]:
+        """Return the agents whose plans may have changed with the specifications since the last call."""
+        affected, self._affected_agents = self._affected_agents, set()
+        return affected
 
     @property
     def member_environment(self) -> tuple[tuple[str, str], ...]:
@@ -193,9 +231,8 @@ class ChildActorPlanner:
         """Return a plan for each child actor of the root, in the order in which they are created."""
         # An agent stops before the agents that it depends on. The registry stops last, as every stop deregisters
         # members.
-        ranks = {name: rank + 1 for name, rank in cluster_agents.compute_stop_ranks(self.spec.agents).items()}
-        awaited = {name for agent in self.spec.agents for name, _ in agent.depends_on}
-        last = max(ranks.values(), default=0) + 1
+        ranks = cluster_agents.compute_stop_ranks(self.spec.agents)
+        last = max(ranks.values(), default=-1) + 2
         self._has_ever_had_agents = self._has_ever_had_agents or bool(self.agents)
         # The members start as soon as the carrier exists, so it comes first. It stops after those that it carries.
         plans = [self._plan_carrier(rank=last + 1)] if self._has_ever_had_agents else []
@@ -209,10 +246,13 @@ class ChildActorPlanner:
             plans.append(self._plan_keeper())
         if self.spec.has_other_hosts:
             plans.append(self._plan_hosts_actor(rank=last))
-        margin_s = STOP_MARGIN_PER_MEMBER_S * self._member_count
         for name, agent in self.agents.items():
-            plans.append(self._plan_agent_supervisor(name, agent, rank=ranks[agent.agent_type], margin_s=margin_s))
-        rank = ranks[LOAD_BALANCER] if LOAD_BALANCER in awaited else 0
+            plan, rank = self._supervisor_plans.get(name), ranks[agent.agent_type] + 1
+            if plan is None or plan.spec.stop_rank != rank:
+                plan = self._supervisor_plans[name] = self._plan_agent_supervisor(name, agent, rank=rank)
+            plans.append(plan)
+        awaited = (name for agent in self.spec.agents if agent.depends_on for name, _ in agent.depends_on)
+        rank = ranks[LOAD_BALANCER] + 1 if self.balancers and LOAD_BALANCER in awaited else 0
         plans += [self._plan_balancer(name, number, rank=rank) for number, name in enumerate(self.balancers, start=1)]
         plans += [self._plan_user_actor(name, spec) for name, spec in self.user_actors.items()]
         if self.spec.metrics is not None:
@@ -238,9 +278,15 @@ class ChildActorPlanner:
         """Return the plan of the agent whose supervisor has this name."""
         return self._build_agent_plan_from_spec(self.agents[name])
 
+    def take_changed_agent_plan(self, name: str) -> AgentPlan | None:
+        """Return the plan that the caller must send to a running supervisor, or None if that has it already."""
+        if (plan := self.build_agent_plan(name)) == self.sent_agent_plans[name]:
+            return None
+        self.sent_agent_plans[name] = plan
+        return plan
+
     def _build_agent_plan_from_spec(self, agent: AgentSpec) -> AgentPlan:
         rules = build_member_rules(agent, self.spec, cpu_count=os.cpu_count() or 1)
-        is_kept = agent.agent_type in self.changes.configured_agents
         grant = 0 if agent.floating is None else self.grant_number
         is_moving_job = agent.job is not None and Slot(agent.agent_type, 1) in self.moves
         plan = AgentPlan(
@@ -258,7 +304,9 @@ class ChildActorPlanner:
             },
         )
         progress = self.changes.change_progress
-        return plan if progress is None or not is_kept else self._add_trial_state_to_agent_plan(plan, progress)
+        if progress is None or agent.agent_type not in self.changes.agents_in_change:
+            return plan
+        return self._add_trial_state_to_agent_plan(plan, progress)
 
     def _is_one_off(self, agent: AgentSpec) -> bool:
         return (
@@ -365,11 +413,6 @@ class ChildActorPlanner:
             member_count=self._member_count,
             needs_pings=True,
         )
-
-    @property
-    def _member_count(self) -> int:
-        """The number of members on this host, all of which share one carrier, one prober and the CPUs."""
-        return sum(agent.process_count for agent in self.agents.values())
 
     def _plan_registry(self, *, rank: int) -> ChildActorPlan:
         def build_first_message(incarnation: int) -> StartRegistry:
@@ -527,12 +570,14 @@ class ChildActorPlanner:
             name, UserActor, rank=0, build_first_message=build_first_message, restart_rule=restart_rule
         )
 
-    def _plan_agent_supervisor(self, name: str, agent: AgentSpec, *, rank: int, margin_s: float) -> ChildActorPlan:
+    def _plan_agent_supervisor(
+        self, name: str, agent: AgentSpec, *, rank: int, margin_s: float = 0.0
+    ) -> ChildActorPlan:
         def build_first_message(incarnation: int) -> StartAgent:
             # An agent that is no longer configured is created again if it ended before its members had stopped.
-            self.initial_agent_plans[name] = self._build_agent_plan_from_spec(self.agents.get(name, agent))
+            self.sent_agent_plans[name] = self._build_agent_plan_from_spec(self.agents.get(name, agent))
             return StartAgent(
-                plan=self.initial_agent_plans[name],
+                plan=self.sent_agent_plans[name],
                 environment=self.member_environment,
                 state_path=self._get_state_path(agent),
                 log_directory=self._start_root_message.log_directory,
@@ -548,7 +593,7 @@ class ChildActorPlanner:
             rank=rank,
             build_first_message=build_first_message,
             stop_s=stop_s,
-            member_count=self._member_count + agent.process_count,
+            member_count=agent.process_count,
             # A supervisor that crashes again and again says nothing about the other agents, nor about the root.
             restart_rule=RestartRule(),
             carrier=SUPERVISOR_CARRIER_ACTOR_NAME,

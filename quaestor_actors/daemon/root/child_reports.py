@@ -56,7 +56,9 @@ class ChildReportDispatcher:
         self._floating_agents.on_agent_report(message)
         self._tree_subscribers.notify(self._root_status_view.apply_agent_report(message))
         self._agent_start_order.apply_event(
-            AgentReported(agent=parse_supervisor_name(message.agent), report=message.report)
+            AgentReported(
+                agent=parse_supervisor_name(message.agent), report=message.report, member_restart_times=message.restarts
+            )
         )
         self._on_agent_report_applied()
 

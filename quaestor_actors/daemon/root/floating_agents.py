@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import assert_never
 
@@ -18,7 +18,6 @@ from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.hosts.floating import (
     find_grant_applied_by_all_agents,
     limit_spec_to_granted_members,
-    list_placeable_agents,
     parse_floating_member_names,
 )
 from quaestor_actors.core.hosts.grants import (
@@ -45,6 +44,7 @@ from quaestor_actors.daemon.root.child_plans import (
     parse_supervisor_name,
 )
 from quaestor_actors.daemon.root.events import RootEventRecorder
+from quaestor_actors.daemon.root.member_views import MemberViews
 
 _INACTIVE_STATES = frozenset(state.value for state in TERMINAL_STATES)
 _UNDECIDED_STATES = frozenset({MemberState.DRAINING.value, MemberState.STOPPING.value, UNKNOWN_MEMBER_STATE})
@@ -114,7 +114,7 @@ class FloatingAgentManager:
         places = {each.member: each.host for each in view.places} | dict.fromkeys(view.withheld, "")
         return {
             slot.agent
-            for agent in list_placeable_agents(self._child_actor_planner.spec)
+            for agent in self._child_actor_planner.placeable_agents
             for slot in agent.slots
             if places.get(slot.member_name, host) == host
             and (
@@ -138,7 +138,7 @@ class FloatingAgentManager:
                     self.send_job_history(slot.agent)
             case OneOffRunAnswersReceived():
                 self._answers_to_one_off_run_requests = message.answers
-                self._send_agent_plans(self._update_one_off_step_permissions())
+                self.send_agent_plans(self._update_one_off_step_permissions())
             case CoordinationReported():
                 self._events.record_coordination_change(self.view, message.view)
                 self.view = message.view
@@ -155,7 +155,7 @@ class FloatingAgentManager:
         self._child_actor_planner.moved_states = grant.moved_states
         self._child_actor_planner.spec = self.apply_grant(self._child_actor_planner.spec)
         self._update_one_off_step_permissions()
-        self._send_agent_plans(self._list_floating_agents())
+        self.send_agent_plans(self._list_floating_agents())
         self._set_moves(self._child_actor_planner.moves)
 
     def begin_move(self, member: str, host: str) -> None:
@@ -181,7 +181,7 @@ class FloatingAgentManager:
             for slot, move in moves.items()
             if self._grant.token_by_member.get(slot) == move.token and move.host in online
         }
-        self._send_agent_plans(
+        self.send_agent_plans(
             {slot.agent for slot in before.keys() ^ plans.moves.keys()} & self._list_floating_agents()
         )
 
@@ -190,7 +190,7 @@ class FloatingAgentManager:
         for slot, move in self._child_actor_planner.moves.items():
             if (member := members.get(slot.member_name)) is None:
                 # Otherwise its supervisor has yet to report it.
-                if not any(slot in each.slots for each in list_placeable_agents(self._child_actor_planner.spec)):
+                if not any(slot in each.slots for each in self._child_actor_planner.placeable_agents):
                     ready[slot] = move
             elif member.state not in _UNDECIDED_STATES and (member.job is None or member.job.is_held_and_idle):
                 ready[slot] = replace(move, state=_extract_moved_state(member))
@@ -201,7 +201,7 @@ class FloatingAgentManager:
         if coordinator is not None and spec.stores and spec.hosts:
             settings = ConfigureCoordinator(
                 hosts=tuple(host.name for host in spec.hosts),
-                floating_agents=list_placeable_agents(spec),
+                floating_agents=self._child_actor_planner.placeable_agents,
                 etcd_endpoints=spec.stores[0].endpoints,
                 is_drained=self._child_actor_planner.drain is not None,
             )
@@ -226,12 +226,28 @@ class FloatingAgentManager:
         self._child_actor_planner.one_off_step_permissions = permits
         return {name for name, permit in permits.items() if permit != before.get(name)}
 
-    def _send_agent_plans(self, agents: set[str]) -> None:
-        for name in agents:
-            if (address := self._child_actors.find_address(format_supervisor_name(name))) is not None:
-                plan = self._child_actor_planner.build_agent_plan(format_supervisor_name(name))
-                self._root_actor.send(address, ConfigureAgent(plan=plan))
-                self.send_job_history(name)
+    def send_agent_plans(self, agents: Iterable[str], *, scaled_by: str = "") -> None:
+        """Send the supervisors of these agents their plans, where those have changed.
+
+        A supervisor that is being created gets its plan when it has started.
+        """
+        for agent in agents:
+            name = format_supervisor_name(agent)
+            if (
+                name not in self._child_actor_planner.agents
+                or (address := self._child_actors.find_address(name)) is None
+            ):
+                continue
+            if (plan := self._child_actor_planner.take_changed_agent_plan(name)) is not None:
+                self._root_actor.send(address, ConfigureAgent(plan=plan, scaled_by=scaled_by))
+                self.send_job_history(agent)
+
+    def forget_supervisor(self, name: str) -> None:
+        """Forget the reports of a supervisor that was removed."""
+        agent = parse_supervisor_name(name)
+        self._last_applied_grant_by_agent.pop(agent, None)
+        self._one_off_step_run_requests.pop(Slot(agent, 1), None)
+        self._current_and_past_floating_agents.discard(agent)
 
     def send_job_history(self, agent: str) -> None:
         """Send a floating job's supervisor the job's history from etcd.
@@ -261,7 +277,7 @@ class FloatingAgentManager:
             self._one_off_step_results[Slot(agent, 1)] = message.one_off_step_result
             self._update_one_off_step_permissions()
 
-    def notify_coordinator(self, members: Mapping[str, MemberView], *, force: bool = False) -> None:
+    def notify_coordinator(self, members: MemberViews, *, force: bool = False) -> None:
         """Report to the coordinator which floating members run here, if that has changed.
 
         Args:
@@ -273,14 +289,15 @@ class FloatingAgentManager:
         names = self._list_floating_agents()
         self._current_and_past_floating_agents |= names
         # Members of an agent that is still configured, but no longer floats, need no grant.
-        agents = names | (
-            self._current_and_past_floating_agents
-            - {agent.agent_type for agent in self._child_actor_planner.spec.agents}
-        )
+        configured = self._child_actor_planner.agents
+        agents = names | {
+            agent for agent in self._current_and_past_floating_agents if format_supervisor_name(agent) not in configured
+        }
         steps = self._list_one_off_step_slots()
         # The member of a one-off step needs no claim while it waits.
         idle = {name for slot in steps if (name := f"{slot.agent}/1") in members and members[name].pid is None}
-        up = (name for name, member in members.items() if member.state not in _INACTIVE_STATES and name not in idle)
+        floating = (each for agent in agents for each in members.get_agent_members(agent).items())
+        up = (name for name, member in floating if member.state not in _INACTIVE_STATES and name not in idle)
         # A supervisor that has stopped starts no member, so it need not confirm the grant.
         confirming = (
             name for name in names if self._get_child_state(format_supervisor_name(name)) is not ActorState.STOPPED
@@ -311,7 +328,7 @@ class FloatingAgentManager:
         self._last_report = report
         self._root_actor.send(self._coordinator, report)
 
-    def on_coordinator_ready(self, coordinator: ActorAddress, members: Mapping[str, MemberView]) -> None:
+    def on_coordinator_ready(self, coordinator: ActorAddress, members: MemberViews) -> None:
         """Send a newly started coordinator the floating agents and the running members."""
         self._coordinator = coordinator
         if self._is_leaving:
@@ -339,11 +356,11 @@ class FloatingAgentManager:
             self._configure_coordinator(coordinator)
 
     def _list_floating_agents(self) -> set[str]:
-        return {agent.agent_type for agent in self._child_actor_planner.spec.agents if agent.floating is not None}
+        return {agent.agent_type for agent in self._child_actor_planner.floating_agents}
 
     def _list_one_off_step_slots(self) -> frozenset[Slot]:
         return frozenset(
-            Slot(agent.agent_type, 1) for agent in self._child_actor_planner.spec.agents if agent.step_digest
+            Slot(agent.agent_type, 1) for agent in self._child_actor_planner.floating_agents if agent.step_digest
         )
 
     def _get_child_state(self, name: str) -> ActorState | None:

@@ -8,7 +8,6 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import ConfigureAgent
 from quaestor_actors.actors.messages.host_drain import (
     AgentDrainSettings,
     DrainReply,
@@ -20,7 +19,6 @@ from quaestor_actors.actors.messages.launcher import StartRoot
 from quaestor_actors.actors.messages.prober import CountRunningCalls, WatchIdleness, build_probe_plan
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.records.drain_file import DRAIN_FILE_NAME, DrainRecord, read_drain_file, write_drain_file
-from quaestor_actors.core.hosts.floating import list_placeable_agents
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.daemon.root.child_plans import PROBER_ACTOR_NAME, ChildActorPlanner, format_supervisor_name
@@ -70,7 +68,7 @@ class HostDrainKeeper:
                 stored = read_drain_file(self._log_directory)
                 self._apply(None if stored is None else stored.reason)
                 self._is_loaded = True
-            floating = tuple(each.agent for each in list_placeable_agents(self._plans.spec))
+            floating = tuple(each.agent for each in self._plans.placeable_agents)
             wanted = None if self._plans.drain is None else DrainRecord(self._plans.drain, floating)
             if copy != wanted:
                 write_drain_file(self._runtime_directory, wanted)
@@ -113,9 +111,7 @@ class HostDrainKeeper:
             return
         self._plans.drain = reason
         self._floating_agents.on_drain_changed()
-        for name, agent in self._plans.agents.items():
-            if agent.floating is None:
-                self._children.send(name, ConfigureAgent(plan=self._plans.build_agent_plan(name)))
+        self._floating_agents.send_agent_plans(agent.agent_type for agent in self._plans.agents.values())
 
     def count_running_calls(self, request: RunningCallsRequest, sender: ActorAddress) -> None:
         """Have the prober answer with the running calls of those members that speak gRPC."""

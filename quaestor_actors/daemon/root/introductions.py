@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 
 from thespian.actors import ActorAddress
 
@@ -13,7 +13,6 @@ from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.prober import ProberAvailable
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, SubscribeToRegistry
 from quaestor_actors.actors.messages.supervision import CarriedActorAddress
-from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import (
     API_ACTOR_NAME,
@@ -25,6 +24,7 @@ from quaestor_actors.daemon.root.child_plans import (
     parse_supervisor_name,
 )
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
+from quaestor_actors.daemon.root.member_views import MemberViews
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 
 
@@ -36,7 +36,7 @@ class ChildActorConnector:
         owner: TreeActor,
         plans: ChildActorPlanner,
         children: ChildActors,
-        members: Mapping[str, MemberView],
+        members: MemberViews,
         order: AgentStartOrder,
         floating_agents: FloatingAgentManager,
         commands: PendingCommands,
@@ -72,19 +72,17 @@ class ChildActorConnector:
         self._send_updates_to_new_supervisor(name, address)
         self._connect_registry(name)
 
-    def deregister_removed_agents(self) -> None:
-        """Remove the registrations of agents that no longer exist.
-
-        Their last supervisor may have ended without doing so.
-        """
-        for name in self._registered_supervisors - self._child_actors.state.children.keys():
-            self._registered_supervisors.discard(name)
-            if (registry := self._child_actors.find_address(REGISTRY_ACTOR_NAME)) is not None:
-                self._last_registry_connection_number += 1
-                owner, epoch = parse_supervisor_name(name), self._last_registry_connection_number
-                self._root_actor.send(
-                    registry, AnnounceRegistrations(owner=owner, registry_connection_number=epoch, registrations=())
-                )
+    def deregister_removed_agent(self, name: str) -> None:
+        """Remove the registrations of a removed supervisor, because it may have ended without doing so."""
+        if name not in self._registered_supervisors:
+            return
+        self._registered_supervisors.remove(name)
+        if (registry := self._child_actors.find_address(REGISTRY_ACTOR_NAME)) is not None:
+            self._last_registry_connection_number += 1
+            owner, epoch = parse_supervisor_name(name), self._last_registry_connection_number
+            self._root_actor.send(
+                registry, AnnounceRegistrations(owner=owner, registry_connection_number=epoch, registrations=())
+            )
 
     def _connect_prober(self, name: str) -> None:
         """Tell a newly started supervisor the prober's address, or tell all supervisors if the prober is new."""
@@ -105,7 +103,7 @@ class ChildActorConnector:
         supervisors = _select_clients_needing_server_address(
             self._child_actor_planner.agents, server=REGISTRY_ACTOR_NAME, new_child=name
         )
-        self._registered_supervisors.update(supervisors)
+        self._registered_supervisors.update(each for each in supervisors if each in self._child_actors.state.children)
         for supervisor in self._child_actors.list_addresses(supervisors):
             self._last_registry_connection_number += 1
             self._root_actor.send(
@@ -123,10 +121,8 @@ class ChildActorConnector:
         agent = self._child_actor_planner.agents.get(name)
         if agent is None:
             return
-        if (
-            current := self._child_actor_planner.build_agent_plan(name)
-        ) != self._child_actor_planner.initial_agent_plans[name]:
-            self._root_actor.send(address, ConfigureAgent(plan=current))
+        if (plan := self._child_actor_planner.take_changed_agent_plan(name)) is not None:
+            self._root_actor.send(address, ConfigureAgent(plan=plan))
         if self._agent_start_order.may_start(agent.agent_type):
             self._root_actor.send(address, AgentDependenciesMet())
         self._floating_agents.send_job_history(agent.agent_type)

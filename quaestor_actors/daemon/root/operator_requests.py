@@ -52,6 +52,7 @@ from quaestor_actors.daemon.root.child_plans import (
     HOSTS_ACTOR_NAME,
     REGISTRY_ACTOR_NAME,
     ChildActorPlanner,
+    format_supervisor_name,
 )
 from quaestor_actors.daemon.root.member_settings import answer_member_settings_request
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
@@ -87,17 +88,21 @@ class OperatorRequestRouter:
     def send_command_to_members(self, request: CommandRequest) -> CommandReply:
         """Send a command to the supervisors of the selected members, unless a selector is unknown."""
         chosen = selector.select_members(request.selectors, self._member_views_by_name)
-        for name, agent in self._child_actor_planner.agents.items():
-            members = tuple(m for m in chosen.members if MemberName.parse(m).agent == agent.agent_type)
+        members_by_agent: dict[str, list[str]] = {}
+        for member in chosen.members:
+            members_by_agent.setdefault(MemberName.parse(member).agent, []).append(member)
+        records = dict(request.records)
+        for agent_name, members in members_by_agent.items():
+            agent = self._child_actor_planner.agents.get(name := format_supervisor_name(agent_name))
             if (
-                not members
+                agent is None
                 or chosen.unknown_selectors
                 or (request.command is MemberCommand.RUN_NOW and agent.job is None)
             ):
                 continue
-            record = dict(request.records).get(agent.agent_type, "")
+            record = records.get(agent_name, "")
             command = MemberCommandMessage(
-                command=request.command, members=members, requested_by=request.by, backup_job_history=record
+                command=request.command, members=tuple(members), requested_by=request.by, backup_job_history=record
             )
             # If the agent's supervisor ends before it has carried out the command, its successor gets it.
             self._child_actors.send(name, self._pending_commands.add(name, command, self._member_views_by_name))

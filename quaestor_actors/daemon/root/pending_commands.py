@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 
 from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMessage
@@ -66,7 +66,7 @@ class PendingCommands:
             )
         ]
 
-    def drop_commands_of_removed_supervisors(self, supervisors: set[str]) -> None:
+    def drop_commands_of_removed_supervisors(self, supervisors: Container[str]) -> None:
         """Drop the pending commands of all supervisors except the given ones, as the others are gone for good."""
         self._commands_by_supervisor = {
             name: pending for name, pending in self._commands_by_supervisor.items() if name in supervisors

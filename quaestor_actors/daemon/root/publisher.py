@@ -66,7 +66,6 @@ class TreePublisher:
 
     def publish_changes(self) -> None:
         """Send the subscribers and the coordinator the changes of the tree since the last call."""
-        self._tree_subscribers.notify(self._root_status_view.remove_members_without_agent())
         self._tree_subscribers.notify(self._root_status_view.detect_silent_actors())
         self._floating_agents.notify_coordinator(self._root_status_view.members)
         self._tree_subscribers.notify(

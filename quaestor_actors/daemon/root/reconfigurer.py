@@ -20,7 +20,7 @@ from quaestor_actors.core.changes.scaling import Unscalable
 from quaestor_actors.core.states import AgentPhase
 from quaestor_actors.core.wire_message import fill_missing_fields
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
-from quaestor_actors.daemon.root.child_plans import ChildActorPlanner, format_supervisor_name
+from quaestor_actors.daemon.root.child_plans import ChildActorPlanner
 from quaestor_actors.daemon.root.events import RootEventRecorder
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.running_members import describe_members
@@ -121,12 +121,10 @@ class Reconfigurer:
             if self._config_change_tracker.change_progress is None
             else self._floating_agent_manager.find_unplaced_agents()
         )
-        names, verdict = self._config_change_tracker.advance(
-            self._agent_start_order.cluster_agents_state, self._child_actor_planner.agents.values(), unplaced
+        names, verdict = self._config_change_tracker.advance(self._agent_start_order.cluster_agents_state, unplaced)
+        self._floating_agent_manager.send_agent_plans(
+            sorted(names | self._cluster_spec_applier.update_agent_wait_reasons())
         )
-        for supervisor in map(format_supervisor_name, names | self._cluster_spec_applier.update_agent_wait_reasons()):
-            if supervisor in self._child_actor_planner.agents:
-                self._cluster_spec_applier.send_agent_plan(self._child_actor_planner.build_agent_plan(supervisor))
         if verdict is not None:
             self._tree_subscribers.launcher.send(ConfigurationTrialEnded(verdict=verdict))
         current = self._tree_view_builder.configuration

@@ -180,7 +180,6 @@ class RootSupervisor(ProcessActor):
         while self._has_unpublished_changes:
             self._has_unpublished_changes = False
             self._tree_subscribers.remove_ended_children()
-            self._child_actor_connector.deregister_removed_agents()
             self._reconfigurer.advance_change()
             self._agent_start_order.apply_user_actor_states()
             self._tree_change_publisher.publish_changes()
@@ -197,6 +196,12 @@ class RootSupervisor(ProcessActor):
     def _set_has_unpublished_changes(self) -> None:
         self._has_unpublished_changes = True
 
+    def _forget_child(self, name: str) -> None:
+        self._child_actor_connector.deregister_removed_agent(name)
+        self._tree_subscribers.notify(self._tree_view_builder.remove_supervisor(name))
+        self._floating_agent_manager.forget_supervisor(name)
+        self._child_actor_planner.sent_agent_plans.pop(name, None)
+
     def _start(self, start: StartRoot, launcher: ActorAddress) -> None:
         self.begin(start.identity, launcher)
         self._event_recorder = RootEventRecorder(self, cluster=start.spec.name, log_directory=start.log_directory)
@@ -212,15 +217,18 @@ class RootSupervisor(ProcessActor):
     def _create_components(self, start: StartRoot) -> ChildActorPlanner:
         """Create the objects to which the root dispatches messages, and return the `ChildActorPlanner`."""
         events, commands = self._event_recorder, PendingCommands()
-        plans = ChildActorPlanner(start, may_agent_start=lambda agent: self._agent_start_order.may_start(agent))
+        self._child_actor_planner = plans = ChildActorPlanner(
+            start, may_agent_start=lambda agent: self._agent_start_order.may_start(agent)
+        )
         self._child_actors = children = ChildActors(
             self,
             on_ready=lambda name, address: self._child_actor_connector.on_child_ready(name, address),
             on_change=self._set_has_unpublished_changes,
+            on_removed=self._forget_child,
             on_stopped=lambda: self._stop.on_all_stopped(),
         )
         self._tree_subscribers = followers = TreeSubscribers(self, children)
-        view = TreeViewBuilder(self, plans, children, events, start.configuration)
+        self._tree_view_builder = view = TreeViewBuilder(self, plans, children, events, start.configuration)
         self._floating_agent_manager = floating = FloatingAgentManager(
             self, plans, children, LeaseTermFile(start.state_directory), events
         )

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from itertools import chain
 
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import AgentPlan, ConfigureAgent, MemberCommand, MemberCommandMessage
+from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMessage
 from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.registry import STATIC_REGISTRATIONS_OWNER, AnnounceRegistrations
 from quaestor_actors.actors.messages.supervision import SetLogLevel
@@ -75,18 +74,15 @@ class ClusterSpecApplier:
             self._child_actor_planner.balancers,
             self._child_actor_planner.user_actors,
         )
-        plans_before = {
-            name: self._child_actor_planner.build_agent_plan(name) for name in self._child_actor_planner.agents
-        }
         self._config_change_tracker.set_desired_spec(desired_spec, change, self._agent_start_order.cluster_agents_state)
         spec = self._config_change_tracker.running_spec
         self._child_actor_planner.spec = self._floating_agent_manager.apply_grant(spec)
         self._agent_start_order.apply_event(ClusterReconfigured(spec=spec))
-        self.update_agent_wait_reasons()
-        self._tree_view_builder.remove_agents(plans_before.keys() - self._child_actor_planner.agents.keys())
-        self._pending_member_commands.drop_commands_of_removed_supervisors(set(self._child_actor_planner.agents))
+        with_new_waits = self.update_agent_wait_reasons()
+        self._pending_member_commands.drop_commands_of_removed_supervisors(self._child_actor_planner.agents)
         self._child_actors.reconfigure(self._child_actor_planner.build_all_plans())
-        self._send_changed_agent_plans(plans_before, by=by)
+        affected = self._child_actor_planner.take_agents_affected_by_spec()
+        self._floating_agent_manager.send_agent_plans(sorted(affected | with_new_waits), scaled_by=by)
         self._user_actor_manager.replace_changed_actors(actors_before)
         self._replace_outdated_actors(before, spec, balancers_before)
         self._floating_agent_manager.on_spec_changed(before)
@@ -108,19 +104,6 @@ class ClusterSpecApplier:
         return self._config_change_tracker.update_start_delay_reasons(
             self._agent_start_order.cluster_agents_state, map(parse_supervisor_name, supervisors)
         )
-
-    def send_agent_plan(self, plan: AgentPlan, *, by: str = "") -> None:
-        """Send an agent's plan to its supervisor.
-
-        A supervisor that is being created gets the plan when it has started.
-        """
-        self._child_actors.send(format_supervisor_name(plan.spec.agent_type), ConfigureAgent(plan=plan, scaled_by=by))
-        self._floating_agent_manager.send_job_history(plan.spec.agent_type)
-
-    def _send_changed_agent_plans(self, before: Mapping[str, AgentPlan], *, by: str) -> None:
-        for name in before.keys() & self._child_actor_planner.agents.keys():
-            if (after := self._child_actor_planner.build_agent_plan(name)) != before[name]:
-                self.send_agent_plan(after, by=by)
 
     def _restart_etcd_that_waits_for_other_hosts(self, before: ClusterSpec, spec: ClusterSpec) -> None:
         """Give a new list of hosts to an etcd that has not served yet. One that serves does not need it."""

@@ -17,6 +17,8 @@ from quaestor_actors.actors.messages.launcher import TreeChanged
 _LAUNCHER_WAKE_KEY = "launcher"
 DELIVERY_CHECK_INTERVAL_S = 0.02
 """The seconds between two checks whether the receiver has read the last message."""
+MAX_ENTRIES_PER_MERGED_CHANGE = 500
+"""The number of members, agents and actors from which a change is not extended, because each merge copies it."""
 
 
 class TreeChangeSender:
@@ -107,20 +109,28 @@ class TreeSubscribers:
         return sender is not None
 
 
+def _count_entries(change: TreeChanged) -> int:
+    return sum(map(len, (change.members, change.gone, change.agents, change.removed_agents, change.actors)))
+
+
 def _merge_changes(before: TreeChanged, after: TreeChanged) -> TreeChanged | None:
     """Merge two consecutive tree changes into one, or return None if they must be sent separately.
 
-    That is the case if the first removes a member that the second adds again: within one change, a receiver applies
-
-    the removals last.
+    That is the case if the first is large, or removes a member or agent that the second adds again: within one
+    change, a receiver applies the removals last.
     """
-    if before.gone and {member.member for member in after.members} & set(before.gone):
+    if _count_entries(before) >= MAX_ENTRIES_PER_MERGED_CHANGE:
+        return None
+    if any(member.member in before.gone for member in after.members):
+        return None
+    if any(agent.agent in before.removed_agents for agent in after.agents):
         return None
     return replace(
         before,
         members=before.members + after.members,
         gone=before.gone + after.gone,
         agents=before.agents + after.agents,
+        removed_agents=before.removed_agents + after.removed_agents,
         actors=before.actors + after.actors,
         locations=before.locations + after.locations,
         registry=after.registry or before.registry,

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
-from dataclasses import replace
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
@@ -15,7 +15,6 @@ from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.supervision import ListenStatusReported
 from quaestor_actors.actors.messages.view import (
     ActorView,
-    AgentView,
     ConfigurationView,
     CoordinationView,
     MemberView,
@@ -24,16 +23,17 @@ from quaestor_actors.actors.messages.view import (
     TreeView,
 )
 from quaestor_actors.adapters.machine.package_version import get_package_version
+from quaestor_actors.core.chunked_map import ChunkedMap
 from quaestor_actors.core.etcd.agent import ETCD_MEMBER_NAME
-from quaestor_actors.core.hosts.floating import list_placeable_agents
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member_name import MemberName
-from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import ActorState, MemberState
-from quaestor_actors.core.tree import cluster_agents, silence
+from quaestor_actors.core.tree import silence
 from quaestor_actors.core.tree.child_actors import ChildActor
-from quaestor_actors.core.tree.cluster_agents import ClusterAgents, TrackedAgent
+from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 from quaestor_actors.core.wire_message import NEWEST_PROTOCOL_VERSION
+from quaestor_actors.daemon.root.actor_views import ActorAndAgentViews
 from quaestor_actors.daemon.root.child_plans import (
     PROBER_ACTOR_NAME,
     SUPERVISOR_CARRIER_ACTOR_NAME,
@@ -42,6 +42,7 @@ from quaestor_actors.daemon.root.child_plans import (
     parse_supervisor_name,
 )
 from quaestor_actors.daemon.root.events import RootEventRecorder
+from quaestor_actors.daemon.root.member_views import MemberViews
 
 SILENCE_CHECK_WAKE_KEY = "silence"
 _STATES_SHOWING_ETCD_OUTAGE = frozenset(
@@ -51,6 +52,20 @@ _STATES_SHOWING_ETCD_OUTAGE = frozenset(
 
 They include `serving`, because an etcd server without a majority still passes its health check.
 """
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _MemberLists:
+    """The lists of members in the view of the whole tree, for one specification and one version of the reports."""
+
+    spec: ClusterSpec
+    members_version: int
+    wanted: Mapping[str, bool]
+    """The configured members, each with whether it always runs on this host."""
+    members: tuple[MemberView, ...]
+    to_add: tuple[str, ...]
+    to_remove: tuple[str, ...]
+    floating: tuple[str, ...]
 
 
 class TreeViewBuilder:
@@ -72,7 +87,7 @@ class TreeViewBuilder:
         self._child_actor_planner = plans
         self._child_actors = children
         self._event_recorder = events
-        self.members: dict[str, MemberView] = {}
+        self.members = MemberViews()
         """The state of each member as its supervisor last reported it, by member name.
 
         For status output use `build_tree_view` or `detect_silent_actors`, which allow for unresponsive supervisors.
@@ -89,23 +104,22 @@ class TreeViewBuilder:
         self.configuration = configuration
         self.configuration_reload_count = 0
         """The number of configurations that the root has received since its start."""
-        self._restart_times_by_supervisor: dict[str, tuple[float, ...]] = {}
-        self._last_published_actor_views: dict[str, ActorView] = {}
-        self._last_published_agent_views: dict[str, AgentView] = {}
-        self._child_actors_at_last_publish: Mapping[str, ChildActor] = {}
-        """The child actors as they were when the last views were built, for detecting changes."""
-        self._agents_at_last_publish: dict[str, tuple[TrackedAgent, AgentSpec]] = {}
+        self._actor_and_agent_views = ActorAndAgentViews(root, events)
+        self._children_at_last_check: ChunkedMap[ChildActor] = ChunkedMap()
+        """The child actors as they were at the last check for silent ones."""
+        self._reporters_since_last_check: set[str] = set()
+        self._member_lists: _MemberLists | None = None
+        self._all_actor_views: tuple[ActorView | None, tuple[ActorView, ...], tuple[ActorView, ...]] = None, (), ()
+        """The root's view, the children's views, and both together, as in the last view of the whole tree."""
         self._package_version = get_package_version()
         self._started_at = root.env.wall_clock()
 
     def apply_agent_report(self, message: AgentChanged) -> TreeChanged | None:
         """Apply a report of an agent's current supervisor; return the changes of its members."""
-        self._restart_times_by_supervisor[message.agent] = message.restarts
         self._incarnations_by_supervisor[message.agent] = message.incarnation
+        self._reporters_since_last_check.add(message.agent)
         gone = self._list_members_removed_by_report(message)
-        self.members.update({member.member: member for member in message.members})
-        for name in gone:
-            self.members.pop(name, None)
+        self.members.update_agent(parse_supervisor_name(message.agent), message.members, gone)
         return (
             TreeChanged(members=tuple(map(self._with_health_check_status, message.members)), gone=gone)
             if message.members or gone
@@ -117,7 +131,7 @@ class TreeViewBuilder:
             return message.removed_members
         # The last supervisor may have ended before it reported the members that it removed.
         there = {member.member for member in message.members}
-        known = (name for name in self.members if _get_supervisor_name(name) == message.agent)
+        known = self.members.get_agent_members(parse_supervisor_name(message.agent))
         return tuple(name for name in known if name not in there)
 
     def set_silences(self, versions: tuple[SilenceView, ...], *, at: float) -> TreeChanged | None:
@@ -163,16 +177,14 @@ class TreeViewBuilder:
         The next check is scheduled with the root's timer `SILENCE_CHECK_WAKE_KEY`.
         """
         children = self._child_actors.state.children
-        if not children.keys() >= self._incarnations_by_supervisor.keys():
-            self._incarnations_by_supervisor = {
-                name: each for name, each in self._incarnations_by_supervisor.items() if name in children
-            }
+        changed = (*children.list_changed_names(self._children_at_last_check), *self._reporters_since_last_check)
+        self._children_at_last_check, self._reporters_since_last_check = children, set()
         before, prober_before = self._supervisor_liveness, self._prober_liveness
         self._supervisor_liveness = self._find_silent_supervisors(
-            SUPERVISOR_CARRIER_ACTOR_NAME, before, self._incarnations_by_supervisor
+            SUPERVISOR_CARRIER_ACTOR_NAME, before, self._incarnations_by_supervisor, changed
         )
         probers = {PROBER_ACTOR_NAME: children[PROBER_ACTOR_NAME].incarnation} if PROBER_ACTOR_NAME in children else {}
-        self._prober_liveness = self._find_silent_supervisors(PROBER_ACTOR_NAME, prober_before, probers)
+        self._prober_liveness = self._find_silent_supervisors(PROBER_ACTOR_NAME, prober_before, probers, probers)
         times = (
             each.next_check_at
             for each in (self._supervisor_liveness, self._prober_liveness)
@@ -194,11 +206,16 @@ class TreeViewBuilder:
             }
         if not names:
             return None
-        members = (each for name, each in self.members.items() if _get_supervisor_name(name) in names)
+        agents = map(parse_supervisor_name, sorted(names))
+        members = (each for agent in agents for each in self.members.get_agent_members(agent).values())
         return TreeChanged(members=tuple(map(self._with_unknown_state_if_silent, members)))
 
     def _find_silent_supervisors(
-        self, name: str, before: silence.SupervisorResponsivenessState, reporters: Mapping[str, int]
+        self,
+        name: str,
+        before: silence.SupervisorResponsivenessState,
+        reporters: Mapping[str, int],
+        changed: Iterable[str],
     ) -> silence.SupervisorResponsivenessState:
         children, now = self._child_actors.state.children, self._root_actor.env.clock()
         if (carrier := children.get(name)) is None:
@@ -208,7 +225,7 @@ class TreeViewBuilder:
             if silence.needs_carrier_cpu_sample(before, carrier, now)
             else None
         )
-        supervisors = ((children[each], incarnation) for each, incarnation in reporters.items())
+        supervisors = silence.ReportingSupervisors(children, reporters, changed)
         return silence.find_unresponsive_supervisors(before, carrier, supervisors, activity, now)
 
     @property
@@ -247,20 +264,13 @@ class TreeViewBuilder:
         member = self.members.get(ETCD_MEMBER_NAME)
         return None if member is None else TreeChanged(members=(self._with_unknown_state_if_silent(member),))
 
-    def remove_agents(self, names: set[str]) -> None:
-        """Remove agents that are no longer configured."""
-        for name in names:
-            self._last_published_agent_views.pop(parse_supervisor_name(name), None)
-            self._restart_times_by_supervisor.pop(name, None)
-
-    def remove_members_without_agent(self) -> TreeChanged | None:
-        """Forget the members whose supervisor was removed, and return the change that announces it, or None."""
-        agents = self._child_actors.state.children
-        if agents.keys() >= self._child_actors_at_last_publish.keys():
+    def remove_supervisor(self, name: str) -> TreeChanged | None:
+        """Forget a removed supervisor and its members, and return the change that announces that, or None."""
+        if self._incarnations_by_supervisor.pop(name, None) is None:
             return None
-        gone = tuple(name for name in self.members if _get_supervisor_name(name) not in agents)
-        for name in gone:
-            del self.members[name]
+        agent = parse_supervisor_name(name)
+        gone = tuple(self.members.get_agent_members(agent))
+        self.members.update_agent(agent, (), gone)
         return TreeChanged(gone=gone) if gone else None
 
     def collect_actor_and_agent_changes(self, agents: ClusterAgents) -> TreeChanged | None:
@@ -269,61 +279,15 @@ class TreeViewBuilder:
         Args:
             agents: the current state of the agents.
         """
-        actors = self._collect_changed_actors()
-        # The carrier's event covers all actors that it carried.
-        children = self._child_actors.state.children
-        actors = {name: actor for name, actor in actors.items() if not children[name].was_ended_by_carrier_exit}
-        before = {
-            name: self._last_published_actor_views[name] for name in actors if name in self._last_published_actor_views
-        }
-        changed_actors = tuple(new for name, new in actors.items() if _has_actor_changed(new, before.get(name)))
-        self._event_recorder.record_actor_changes(before, actors)
-        self._last_published_actor_views.update(actors)
-        changed_agents = self._collect_changed_agents(agents)
-        if not changed_actors and not changed_agents:
-            return None
-        return TreeChanged(actors=changed_actors, agents=changed_agents)
+        return self._update_views(agents).take_changes()
 
-    def _collect_changed_actors(self) -> dict[str, ActorView]:
-        """Return the views of the child actors that may have changed, and forget the actors that were removed.
-
-        This runs after every message from a child actor. To be fast, it skips each actor whose record is the same
-
-        object as in the last call.
-        """
-        children, seen = self._child_actors.state.children, self._child_actors_at_last_publish
-        changed = [child for name, child in children.items() if seen.get(name) is not child]
-        self._child_actors_at_last_publish = children
-        if any(name not in children for name in seen):
-            self._last_published_actor_views = {
-                name: actor_view for name, actor_view in self._last_published_actor_views.items() if name in children
-            }
-        return {child.spec.name: self._build_child_view(child) for child in changed}
-
-    def _collect_changed_agents(self, agents: ClusterAgents) -> tuple[AgentView, ...]:
-        kept, before = self._child_actor_planner.agents, self._agents_at_last_publish
-        self._agents_at_last_publish = {
-            name: (agent, kept[format_supervisor_name(name)])
-            for name, agent in agents.agents.items()
-            if format_supervisor_name(name) in kept
-        }
-        changed = []
-        for name, (agent, spec) in self._agents_at_last_publish.items():
-            known = before.get(name)
-            # An agent that may not start yet is always checked, because what it waits for depends on other agents.
-            if agent.may_start and known is not None and known[0] is agent and known[1] is spec:
-                continue
-            # New times alone are not a change. They appear only when someone requests the whole tree.
-            new = replace(self._build_agent_view(agents, name, spec), recent_restarts=(), settles_at=None)
-            if self._last_published_agent_views.get(name) != new:
-                changed.append(new)
-                self._last_published_agent_views[name] = new
-        for name in before.keys() - self._agents_at_last_publish.keys():
-            self._last_published_agent_views.pop(name, None)
-        return tuple(changed)
+    def _update_views(self, agents: ClusterAgents) -> ActorAndAgentViews:
+        views = self._actor_and_agent_views
+        views.update(self._child_actors.state.children, agents.agents, self._child_actor_planner.spec.startup_retries)
+        return views
 
     def build_tree_view(self, agents: ClusterAgents, coordination: CoordinationView | None) -> TreeView:
-        """Return the view of the whole tree.
+        """Return the view of the whole tree. Its unchanged lists and views are the same objects as in the last one.
 
         Args:
             agents: the current state of the agents.
@@ -338,25 +302,20 @@ class TreeViewBuilder:
             pid=os.getpid(),
             restarts=self._root_actor.identity.incarnation - 1,
         )
-        # The configuration does not say which floating members run here, so all their numbers count.
-        wanted = {
-            str(MemberName.build(agent.agent_type, number)): agent
-            for agent in self._child_actor_planner.changes.desired_spec.agents
-            for number in range(1, agent.process_count + 1)
-        }
-        expected = (name for name, agent in wanted.items() if agent.floating is None and not agent.is_builtin_balancer)
+        views, lists = self._update_views(agents), self._update_member_lists()
+        children = views.actors.list_views()
+        if root != self._all_actor_views[0] or children is not self._all_actor_views[1]:
+            self._all_actor_views = root, children, (root, *children)
         api = self._child_actor_planner.spec.api
         return TreeView(
             cluster=self._root_actor.identity.cluster,
-            actors=(root, *self._build_actor_views()),
-            agents=tuple(self._build_agent_views(agents)),
-            members=tuple(
-                map(self._with_unknown_state_if_silent, self.members.values())
-                if self._supervisor_liveness.unresponsive_since_by_supervisor
-                or self._prober_liveness.unresponsive_since_by_supervisor
-                or self._etcd_unavailable_reason
-                else self.members.values()
-            ),
+            actors=self._all_actor_views[2],
+            agents=views.agents.list_views(),
+            members=tuple(map(self._with_unknown_state_if_silent, lists.members))
+            if self._supervisor_liveness.unresponsive_since_by_supervisor
+            or self._prober_liveness.unresponsive_since_by_supervisor
+            or self._etcd_unavailable_reason
+            else lists.members,
             balancer_address=self._balancer_address if self._child_actor_planner.spec.balancer is not None else None,
             registry=self._last_registry_report,
             reloads=self.configuration_reload_count,
@@ -373,56 +332,40 @@ class TreeViewBuilder:
             api_url=None if api is None else api.own_url,
             page_url=None if api is None else api.public_url,
             strategy=self._child_actor_planner.spec.strategy.value,
-            to_add=tuple(name for name in expected if name not in self.members),
-            to_remove=tuple(name for name in self.members if name not in wanted),
-            floating=tuple(
-                slot.member_name
-                for each in list_placeable_agents(self._child_actor_planner.spec)
-                for slot in each.slots
-            ),
+            to_add=lists.to_add,
+            to_remove=lists.to_remove,
+            floating=lists.floating,
         )
+
+    def _update_member_lists(self) -> _MemberLists:
+        planner, known = self._child_actor_planner, self._member_lists
+        if known is not None and known.spec is planner.spec and known.members_version == self.members.version:
+            return known
+        if known is not None and known.spec is planner.spec:
+            wanted = known.wanted
+        else:
+            # The configuration does not say which floating members run here, so all their numbers count.
+            wanted = {
+                str(MemberName.build(agent.agent_type, number)): agent.floating is None
+                and not agent.is_builtin_balancer
+                for agent in planner.changes.desired_spec.agents
+                for number in range(1, agent.process_count + 1)
+            }
+        names = set(self.members)
+        self._member_lists = _MemberLists(
+            spec=planner.spec,
+            members_version=self.members.version,
+            wanted=wanted,
+            members=tuple(self.members.values()),
+            to_add=tuple(name for name, is_local in wanted.items() if is_local and name not in names),
+            to_remove=tuple(name for name in self.members if name not in wanted),
+            floating=tuple(slot.member_name for each in planner.placeable_agents for slot in each.slots),
+        )
+        return self._member_lists
 
     def _format_xds_address(self) -> str | None:
         balancer = self._child_actor_planner.spec.balancer
         return None if balancer is None or balancer.xds is None else join_address(balancer.host_name, balancer.xds.port)
-
-    def _build_agent_views(self, agents: ClusterAgents) -> list[AgentView]:
-        kept = self._child_actor_planner.agents
-        names = [name for name in agents.agents if format_supervisor_name(name) in kept]
-        return [self._build_agent_view(agents, name, kept[format_supervisor_name(name)]) for name in names]
-
-    def _build_agent_view(self, agents: ClusterAgents, name: str, spec: AgentSpec) -> AgentView:
-        agent, intensity = agents.agents[name], spec.restart.intensity
-        return AgentView(
-            agent=name,
-            phase=agent.report.phase.value,
-            reason=agent.report.reason,
-            waits_for=tuple(cluster_agents.list_unmet_dependencies(agents, name)) if not agent.may_start else (),
-            startup_retries=max(1, self._child_actor_planner.spec.startup_retries),
-            restart_limit=None if intensity is None else intensity.limit,
-            restart_period_s=None if intensity is None else intensity.period_s,
-            recent_restarts=self._restart_times_by_supervisor.get(format_supervisor_name(name), ()),
-            to_replace=agent.report.to_replace,
-            aborted=agent.report.rollout_abort_reason,
-            rolling_restarts=agent.report.rolling_restart_count,
-            affected=agent.report.members_affected_by_change,
-            changed=agent.report.changed,
-            is_one_off=agent.report.is_one_off,
-            strategy=spec.restart.strategy.value,
-            restart=spec.restart.type.value,
-            depends_on=tuple(other for other, _ in spec.depends_on),
-            settles_at=None
-            if agent.report.settles_at is None
-            else self._root_actor.to_wall_clock_time(agent.report.settles_at),
-        )
-
-    def _build_actor_views(self) -> list[ActorView]:
-        return [self._build_child_view(child) for child in self._child_actors.state.children.values()]
-
-    def _build_child_view(self, child: ChildActor) -> ActorView:
-        return view.build_actor_view(
-            child, parent=self._root_actor.identity.name, since=self._root_actor.to_wall_clock_time(child.since)
-        )
 
 
 def _get_supervisor_name(member: str) -> str:
@@ -432,7 +375,3 @@ def _get_supervisor_name(member: str) -> str:
 def _summarize_registry(registry: RegistryView) -> tuple[str, bool, str]:
     """Return the fields of the registry's status whose changes are published to the launcher and the notifier."""
     return registry.state, registry.size_bytes is None, registry.space_warning
-
-
-def _has_actor_changed(new: ActorView, old: ActorView | None) -> bool:
-    return old is None or replace(new, since=old.since, reason=old.reason, crashed_at=old.crashed_at) != old

@@ -25,6 +25,7 @@ from quaestor_actors.daemon.launcher.loop import LauncherLoop
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.queries.configuration import ConfigurationReadResult, read_cluster_config
 from quaestor_actors.testing.processes import FakeProcesses
+from quaestor_actors.transport import settings
 
 
 class Reader:
@@ -75,6 +76,8 @@ class SimpleLauncher:
         self._patch.setattr(configuration_source, "time", SimpleNamespace(monotonic=clock, time_ns=time.time_ns))
         self._patch.setattr(runtime_directory, "find_launcher_pid", lambda _: os.getpid() if self.is_running else None)
         self._patch.setattr(start_configuration, "ConfigurationReader", Reader)
+        # This launcher opens no endpoint, so its process may have no transport.
+        self._patch.setattr(settings, "update_access", lambda **_: None)
 
     def close(self) -> None:
         self._writers.close()

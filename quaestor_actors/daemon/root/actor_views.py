@@ -1,0 +1,152 @@
+"""Keeps the views of the root's child actors and agents, and builds only those again whose state has changed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Generic, TypeVar
+
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.messages import view
+from quaestor_actors.actors.messages.launcher import TreeChanged
+from quaestor_actors.actors.messages.view import ActorView, AgentView
+from quaestor_actors.core.chunked_map import ChunkedMap
+from quaestor_actors.core.tree.child_actors import ChildActor
+from quaestor_actors.core.tree.cluster_agents import TrackedAgent
+from quaestor_actors.daemon.root.events import RootEventRecorder
+
+StateT = TypeVar("StateT")
+ViewT = TypeVar("ViewT")
+
+_MAX_CLOCK_DRIFT_S = 0.5
+"""The seconds by which the wall clock may move against the monotonic one before the views get new times."""
+
+
+class _ViewCache(Generic[StateT, ViewT]):
+    """The view of each entry of a `ChunkedMap`. A view stays the same object for as long as it is equal."""
+
+    def __init__(self, build: Callable[[str, StateT], ViewT | None]) -> None:
+        self._build = build
+        self._states: ChunkedMap[StateT] = ChunkedMap()
+        self._views: dict[str, ViewT] = {}
+        self._all_views: tuple[ViewT, ...] | None = None
+
+    def update(self, states: ChunkedMap[StateT], *, rebuild_all: bool) -> dict[str, ViewT | None]:
+        """Bring the views up to date, and return those that have changed; None stands for a removed one."""
+        names = states.list_changed_names(self._states)
+        changes: dict[str, ViewT | None] = {}
+        for name in (*states, *names) if rebuild_all else names:
+            new = self._build(name, states[name]) if name in states else None
+            if new != self._views.get(name):
+                changes[name] = new
+                if new is None:
+                    del self._views[name]
+                else:
+                    self._views[name] = new
+        if changes or not states.has_same_order(self._states):
+            self._all_views = None
+        self._states = states
+        return changes
+
+    def list_views(self) -> tuple[ViewT, ...]:
+        """Return all views, in the order of the states."""
+        if self._all_views is None:
+            self._all_views = tuple(self._views[name] for name in self._states if name in self._views)
+        return self._all_views
+
+
+class ActorAndAgentViews:
+    """The current views of the child actors and agents, and their changes that are not published yet."""
+
+    def __init__(self, root: TreeActor, events: RootEventRecorder) -> None:
+        """Begin without views."""
+        self._root_actor = root
+        self._event_recorder = events
+        self._wall_clock_offset_s = root.to_wall_clock_time(0.0)
+        self._startup_retries = 1
+        self._children: ChunkedMap[ChildActor] = ChunkedMap()
+        self.actors = _ViewCache(self._build_actor_view)
+        self.agents = _ViewCache(self._build_agent_view)
+        self._unpublished_actors: dict[str, ActorView | None] = {}
+        self._unpublished_agents: dict[str, AgentView | None] = {}
+        self._published_actors: dict[str, ActorView] = {}
+        self._published_agents: dict[str, AgentView] = {}
+
+    def update(self, children: ChunkedMap[ChildActor], agents: ChunkedMap[TrackedAgent], startup_retries: int) -> None:
+        """Bring the views up to date."""
+        offset_s = self._root_actor.to_wall_clock_time(0.0)
+        if has_clock_moved := abs(offset_s - self._wall_clock_offset_s) > _MAX_CLOCK_DRIFT_S:
+            self._wall_clock_offset_s = offset_s
+        has_new_retries = startup_retries != self._startup_retries
+        self._children, self._startup_retries = children, startup_retries
+        self._unpublished_actors |= self.actors.update(children, rebuild_all=has_clock_moved)
+        self._unpublished_agents |= self.agents.update(agents, rebuild_all=has_clock_moved or has_new_retries)
+
+    def take_changes(self) -> TreeChanged | None:
+        """Return the changes since the last call, and record the events of actors."""
+        removed_agents = tuple(name for name, agent in self._unpublished_agents.items() if agent is None)
+        actors, agents = self._take_changed_actors(), self._take_changed_agents()
+        if not (actors or agents or removed_agents):
+            return None
+        return TreeChanged(actors=actors, agents=agents, removed_agents=removed_agents)
+
+    def _take_changed_actors(self) -> tuple[ActorView, ...]:
+        changes, self._unpublished_actors = self._unpublished_actors, {}
+        after = {}
+        for name, actor in changes.items():
+            if actor is None:
+                self._published_actors.pop(name, None)
+            elif not self._children[name].was_ended_by_carrier_exit:
+                # The carrier's event covers all actors that it carried.
+                after[name] = actor
+        before = {name: self._published_actors[name] for name in after if name in self._published_actors}
+        self._event_recorder.record_actor_changes(before, after)
+        self._published_actors.update(after)
+        return tuple(actor for name, actor in after.items() if _has_actor_changed(actor, before.get(name)))
+
+    def _take_changed_agents(self) -> tuple[AgentView, ...]:
+        changes, self._unpublished_agents = self._unpublished_agents, {}
+        changed = []
+        for name, agent in changes.items():
+            if agent is None:
+                self._published_agents.pop(name, None)
+                continue
+            # New times alone are not a change. They appear only when someone requests the whole tree.
+            timeless = replace(agent, recent_restarts=(), settles_at=None)
+            if self._published_agents.get(name) != timeless:
+                self._published_agents[name] = timeless
+                changed.append(timeless)
+        return tuple(changed)
+
+    def _build_actor_view(self, _name: str, child: ChildActor) -> ActorView:
+        since = child.since + self._wall_clock_offset_s
+        return view.build_actor_view(child, parent=self._root_actor.identity.name, since=since)
+
+    def _build_agent_view(self, name: str, agent: TrackedAgent) -> AgentView | None:
+        if (spec := agent.spec) is None or spec.is_builtin_balancer:
+            return None
+        report, intensity = agent.report, spec.restart.intensity
+        return AgentView(
+            agent=name,
+            phase=report.phase.value,
+            reason=report.reason,
+            waits_for=agent.unmet_dependencies,
+            startup_retries=max(1, self._startup_retries),
+            restart_limit=None if intensity is None else intensity.limit,
+            restart_period_s=None if intensity is None else intensity.period_s,
+            recent_restarts=agent.member_restart_times,
+            to_replace=report.to_replace,
+            aborted=report.rollout_abort_reason,
+            rolling_restarts=report.rolling_restart_count,
+            affected=report.members_affected_by_change,
+            changed=report.changed,
+            is_one_off=report.is_one_off,
+            strategy=spec.restart.strategy.value,
+            restart=spec.restart.type.value,
+            depends_on=tuple(other for other, _ in spec.depends_on),
+            settles_at=None if report.settles_at is None else report.settles_at + self._wall_clock_offset_s,
+        )
+
+
+def _has_actor_changed(new: ActorView, old: ActorView | None) -> bool:
+    return old is None or replace(new, since=old.since, reason=old.reason, crashed_at=old.crashed_at) != old
