@@ -7,7 +7,6 @@ process has ended, twice, or for an address that is in use again.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from types import MappingProxyType
 from typing import assert_never
 
@@ -32,6 +31,7 @@ from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import ChildSpec, SupervisorState
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
+from quaestor_actors.util.data_classes import dataclass
 
 CHILD_DEADLINE_WAKE_KEY = "children"
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from posixpath import basename
 
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import MISSING, Field, dataclass, fields, is_dataclass, replace
+from dataclasses import MISSING, Field, fields, is_dataclass, replace
 from difflib import SequenceMatcher
 from enum import Enum
 from itertools import groupby
@@ -38,6 +38,7 @@ from quaestor_actors.core.spec import (
     StopSpec,
     StoreSpec,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 PlainValue = str | int | float | tuple[str | int, ...] | None
 ValueChange = tuple[str, PlainValue, PlainValue]

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
+from quaestor_actors.util.data_classes import dataclass
 
 APPLIED_BY_FILE_WATCHER_TEXT: Final = "the files were saved"
 """The origin that the history records for a configuration that was applied by the file watcher."""

@@ -7,13 +7,14 @@ its new name while a process under its old name still uses the same data.
 from __future__ import annotations
 
 from collections.abc import Container, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from quaestor_actors.core.changes.conflicts import find_renamed_agent_pairs
 from quaestor_actors.core.changes.interim import index_agents_by_type_name
 from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

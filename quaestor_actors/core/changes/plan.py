@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from quaestor_actors.core.agent.launch import LAUNCH_SPEC_FIELD_NAMES, compute_launch_fingerprints
@@ -24,6 +24,7 @@ from quaestor_actors.core.states import (
 )
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 _IMMUTABLE_SETTINGS: Final = {
     "host": "the name of this host",

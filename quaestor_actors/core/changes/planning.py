@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from quaestor_actors.core.agent import one_off
@@ -24,6 +24,7 @@ from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 from quaestor_actors.core.states import (
     PlanActionKind,
 )
+from quaestor_actors.util.data_classes import dataclass
 
 OVERLAP_IMPACT_TEXT: Final = "two processes run for a moment"
 NO_UNDO_IMPACT_TEXT: Final = "a rollback does not undo what it has done"

@@ -7,7 +7,7 @@ the agents' reports. Only the launcher commits a change, after it has written th
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.trial import TrialStage
@@ -23,6 +23,7 @@ from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents, TrackedAgent
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

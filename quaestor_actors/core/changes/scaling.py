@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from quaestor_actors.core.spec import KEY_VALUE_STORE, MAX_MEMBERS, AgentSpec, ClusterSpec
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 _MAX_LISTED_PORTS = 8
 """The largest number of ports that an error message lists one by one."""

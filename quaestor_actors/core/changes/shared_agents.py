@@ -7,11 +7,12 @@ at once, and works only on those.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from itertools import chain
 from operator import attrgetter
 
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.util.data_classes import dataclass
 
 # Unlike `==`, this includes the fields that replace no member.
 _read_all_fields = attrgetter(*(each.name for each in fields(AgentSpec)))

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from math import ceil
 
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 _HUNDRED_PERCENT = 100
 _CANARY_PATTERN = re.compile(r"([0-9]{1,4}) ?(%?)")

@@ -22,7 +22,7 @@ the intensity then.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from types import MappingProxyType
 from typing import assert_never
 
@@ -31,6 +31,7 @@ from quaestor_actors.core.restart import Backoff, Intensity, RestartType
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import hang_detection
 from quaestor_actors.core.tree.hang_detection import ActorHangCheckState, ProcessActivity
+from quaestor_actors.util.data_classes import dataclass
 
 READY_DEADLINE_S = 10.0
 """The seconds in which a new actor must report `Ready`.

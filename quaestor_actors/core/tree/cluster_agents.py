@@ -6,7 +6,7 @@ This module is about the members that the agents keep. `core.tree.child_actors` 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from graphlib import TopologicalSorter
 from types import MappingProxyType
 from typing import assert_never
@@ -21,6 +21,7 @@ from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, Condition
 from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

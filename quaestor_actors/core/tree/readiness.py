@@ -17,13 +17,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from types import MappingProxyType
 from typing import assert_never
 
 from quaestor_actors.core.member.state import HEALTHY_STATES, TERMINAL_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
 from quaestor_actors.core.states import MemberState
+from quaestor_actors.util.data_classes import dataclass
 
 TREE_START_ALLOWANCE_S = 5.0
 """The seconds that the supervision tree may take to start, before its members begin to start."""

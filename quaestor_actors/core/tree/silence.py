@@ -8,12 +8,13 @@ that hosts it, its carrier, answers pings. The prober is checked in the same way
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, ChildActor
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
+from quaestor_actors.util.data_classes import dataclass
 
 CARRIER_PING_RESULT_VALID_S: Final = 1.0
 """The seconds for which a ping answer from the actor that hosts the supervisors stays valid.

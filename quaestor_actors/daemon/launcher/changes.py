@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.view import ConfigurationView
@@ -27,6 +27,7 @@ from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util.data_classes import dataclass
 
 LAUNCH_ORIGIN = "launched"
 

@@ -8,7 +8,7 @@ ended.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, assert_never
 
 from quaestor_actors.actors.messages.configuration import (
@@ -43,6 +43,7 @@ from quaestor_actors.daemon.launcher.requested_changes import ConfigurationReque
 from quaestor_actors.daemon.root.running_members import describe_members
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import ports as machine_ports
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.environment import PortOperations

@@ -6,7 +6,7 @@ It merges their answers into one reply.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import islice
 from typing import assert_never
 
@@ -28,6 +28,7 @@ from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.offer_question import MAX_OLD_ADDRESSES_PER_OFFER_QUERY
 from quaestor_actors.daemon.root.child_plans import HOSTS_ACTOR_NAME, REGISTRY_ACTOR_NAME, ChildActorPlanner
+from quaestor_actors.util.data_classes import dataclass
 
 OFFER_REQUEST_TIMEOUT_WAKE_KEY = "offers"
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Container, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from quaestor_actors.actors.messages.agent import MemberCommand, MemberCommandMessage
 from quaestor_actors.actors.messages.view import MemberView
+from quaestor_actors.util.data_classes import dataclass
 
 _RESTART_COMMANDS = frozenset({MemberCommand.RESTART, MemberCommand.RESTART_ROLLING, MemberCommand.RUN_NOW})
 

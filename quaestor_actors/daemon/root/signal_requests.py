@@ -5,7 +5,7 @@ Unlike other commands, a signal is never repeated for a supervisor's successor: 
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from thespian.actors import ActorAddress
 
@@ -22,6 +22,7 @@ from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.member.signals import SignalOutcome, SignalResult
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.daemon.root.child_plans import format_supervisor_name
+from quaestor_actors.util.data_classes import dataclass
 
 SIGNAL_TIMEOUT_WAKE_KEY = "signals"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
@@ -43,6 +43,7 @@ from quaestor_actors.daemon.root.child_plans import (
 )
 from quaestor_actors.daemon.root.events import RootEventRecorder
 from quaestor_actors.daemon.root.member_views import MemberViews
+from quaestor_actors.util.data_classes import dataclass
 
 SILENCE_CHECK_WAKE_KEY = "silence"
 _STATES_SHOWING_ETCD_OUTAGE = frozenset(
