@@ -98,6 +98,13 @@ METRICS = (
         title="  the same as charged in ticks",
         digits=3,
     ),
+    Metric(
+        name="idle_sample_percent",
+        sample="idle_sample_percent",
+        statistic=first,
+        title="idle, the sample's tree, % of a core",
+        digits=3,
+    ),
     Metric(name="pss_1_mb", sample="pss_1_mb", statistic=first, title="PSS, 1 member, MB", digits=1),
     Metric(name="pss_100_mb", sample="pss_100_mb", statistic=first, title="PSS, 100 members, MB", digits=1),
     Metric(name="pss_1000_mb", sample="pss_1000_mb", statistic=first, title="PSS, 1,000 members, MB", digits=1),

@@ -52,6 +52,8 @@ TARGETS = (
     Target(metric="start_s", limit=0.7, unit="x", relative_to="s6"),
     Target(metric="gone_s", limit=1, unit="s"),
     Target(metric="idle_100_percent", limit=0.2, unit="%"),
+    Target(metric="idle_100_percent", limit=1, unit="x", relative_to="supervisord"),
+    Target(metric="idle_sample_percent", limit=0.3, unit="%"),
     Target(metric="idle_1000_percent", limit=1, unit="%"),
     Target(metric="sample_mb", limit=60, unit="MB"),
     Target(metric="agent_kb", limit=300, unit="KB"),

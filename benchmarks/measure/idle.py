@@ -13,11 +13,13 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 
+from peers.ours import Ours
 from peers.peer import Peer, Workload, among, sleepers
 
 from measure import processes
 from measure.deployment import Deployment
 from measure.follower import following
+from measure.our_tree import serving_sample
 from measure.session import Session, deployed, start
 
 COUNTS = (100, 1_000)
@@ -46,9 +48,15 @@ def _usage(deployment: Deployment) -> Usage:
 
 
 def measure(session: Session) -> None:
-    """Measure with each number of members."""
+    """Measure with each number of members, and the sample with its health checks and its balancer."""
     for members in COUNTS:
         rest(session, partial(_members, members), what=f"{members} members", sample=f"idle_{members}")
+    if isinstance(peer := session.peers.get("ours"), Ours):
+        with session.attempt("ours: the sample, idle"), serving_sample(session, peer) as deployment:
+            time.sleep(_SETTLE_S)
+            before = _usage(deployment)
+            time.sleep(session.thoroughness.idle_s)
+            _compare(session, peer.name, before, _usage(deployment), sample="idle_sample")
 
 
 def _members(count: int) -> list[Workload]:

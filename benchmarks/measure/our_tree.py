@@ -1,8 +1,10 @@
-"""Memory of the sample cluster, whose tree has every kind of actor."""
+"""Starts the sample cluster, whose tree has every kind of actor, and measures its memory."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from peers import ours
@@ -28,12 +30,19 @@ def measure(session: Session) -> None:
         session.figures.add("sample_workers_mb", peer.name, workers / BYTES_PER_MB)
 
 
-def _sample(session: Session, peer: ours.Ours) -> tuple[int, int]:
+@contextmanager
+def serving_sample(session: Session, peer: ours.Ours) -> Iterator[Deployment]:
+    """Run the sample for the block, which begins when all its members serve."""
     directory = session.new_directory()
     launch = peer.configure_sample(directory)
     with Deployment(launch, directory=directory, is_member=_is_worker) as deployment:
         deployment.start()
         _wait_until_serving(deployment)
+        yield deployment
+
+
+def _sample(session: Session, peer: ours.Ours) -> tuple[int, int]:
+    with serving_sample(session, peer) as deployment:
         time.sleep(SETTLE_S)
         members = deployment.members()
         return (

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import logging
 import os
+from collections.abc import Iterable
+from itertools import pairwise
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.parent_process import die_when_launcher_dies, die_with_parent
@@ -13,11 +15,12 @@ from quaestor_actors.transport.settings import TransportSettings
 from quaestor_actors.util.atomic_file import write_atomically
 
 
-def set_up_process(settings: TransportSettings, *, is_admin: bool) -> None:
+def set_up_process(settings: TransportSettings, *, is_admin: bool, kept_fds: Iterable[int]) -> None:
     """Prepare this freshly forked process to run an actor or Thespian's administrator."""
     # The child does not need the parent's descriptors: endpoints, pidfds, locked files. An inherited listening socket
     # would keep its port taken after its owner's death.
-    os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+    for kept, next_kept in pairwise((2, *sorted(kept_fds), os.sysconf("SC_OPEN_MAX"))):
+        os.closerange(kept + 1, next_kept)
     if not is_admin:
         die_with_parent()
         return

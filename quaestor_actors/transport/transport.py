@@ -26,7 +26,8 @@ from thespian.system.timing import ExpirationTimer
 from thespian.system.transport import ReceiveEnvelope, SendStatus
 from thespian.system.transport import TCPTransport as stock  # noqa: N813 - a module, not a class
 
-from quaestor_actors.transport import forked_process, settings, thespian_patches, wire
+from quaestor_actors.adapters.machine.heartbeat import Heartbeat, take_inherited_heartbeats
+from quaestor_actors.transport import forked_process, poll_selector, settings, thespian_patches, wire
 from quaestor_actors.transport.frames import FrameBuffer, MalformedFrameError, from_wire, to_wire
 from quaestor_actors.transport.routed_transport import RoutedTCPTransport
 from quaestor_actors.transport.sealing import (
@@ -99,8 +100,13 @@ class SealedTCPTransport(RoutedTCPTransport):
     def __init__(self, kind: Any, *args: Any) -> None:
         """Open an endpoint, in the process that will use it. The arguments are Thespian's."""
         own = settings.get_settings()
+        heartbeats: tuple[Heartbeat, ...] = ()
         if isinstance(kind, stock.TCPEndpoint):
-            forked_process.set_up_process(own, is_admin=kind.args[1] is not None)
+            heartbeats = take_inherited_heartbeats()
+            poll_selector.stop_heartbeat()
+            forked_process.set_up_process(
+                own, is_admin=kind.args[1] is not None, kept_fds=(each.fd for each in heartbeats)
+            )
         self._frame_cipher = FrameCipher(own.read_cookies, clock_skew_s=own.interface.clock_skew_s)
         self._access = own.access
         self._read_cookies = own.read_cookies
@@ -119,6 +125,9 @@ class SealedTCPTransport(RoutedTCPTransport):
         self.run_time = ExpirationTimer(None)
         super().__init__(kind, *args)
         self._own_endpoint_name = _format_endpoint_name(self.myAddress)
+        if heartbeats:
+            poll_selector.start_heartbeat(heartbeats[0], listener=self.socket.fileno())
+        self._has_heartbeat = bool(heartbeats)
         if self._allowed_networks:
             self.enable_routing(os.geteuid())
 
@@ -146,6 +155,8 @@ class SealedTCPTransport(RoutedTCPTransport):
         Nothing reads the watched descriptors any more, so a readable one would make the loop spin.
         """
         self.set_watch([])
+        if self._has_heartbeat:
+            poll_selector.stop_heartbeat()
         super().abort_run(drain)
 
     def serializer(self, intent: Any) -> bytes:

@@ -17,8 +17,11 @@ _REMOTE_FS_TYPES: Final = re.compile(
 _IN_MEMORY_FS_TYPES: Final = frozenset(
     {"tmpfs", "ramfs", "devtmpfs", "proc", "sysfs", "cgroup", "cgroup2", "devpts", "mqueue"}
 )
+_FS_TYPES_WITH_EVENTS: Final = re.compile(r"ext[234]|xfs|btrfs|zfs|f2fs|bcachefs|overlay|tmpfs|ramfs|rootfs")
+"""The file systems that only this kernel changes, so that inotify reports each change."""
+MOUNT_TABLE_PATH: Final = "/proc/self/mountinfo"
 _OCTAL_ESCAPE: Final = re.compile(r"\\([0-7]{3})")
-_MAX_SYMLINKS: Final = 40
+MAX_SYMLINKS: Final = 40
 """The maximum number of symlinks that are followed in a path, as in path_resolution(7)."""
 
 
@@ -31,6 +34,7 @@ class _MountTable:
     remote_mount_points: frozenset[str]
     """The mount points of the file systems that another machine or process serves."""
     remote_mount_ids: frozenset[str]
+    mount_points_without_events: frozenset[str]
     in_memory_devices: frozenset[str]
     """The devices of the file systems in memory, as `major:minor`."""
 
@@ -51,7 +55,7 @@ class _MountTableCache:
                 self._table = None
                 self.close()
                 with contextlib.suppress(OSError):
-                    self._descriptor = os.open("/proc/self/mountinfo", os.O_RDONLY | os.O_CLOEXEC)
+                    self._descriptor = os.open(MOUNT_TABLE_PATH, os.O_RDONLY | os.O_CLOEXEC)
                     self._change_poller.register(self._descriptor, select.POLLPRI)
                     with os.fdopen(self._descriptor, "rb", closefd=False) as file:
                         self._table = _parse_mountinfo(os.fsdecode(file.read()))
@@ -83,6 +87,9 @@ def _parse_mountinfo(text: str) -> _MountTable:
         non_root_mount_points=frozenset(place for _, place, _ in separate),
         remote_mount_points=frozenset(place for _, place in remote),
         remote_mount_ids=frozenset(number for number, _ in remote),
+        mount_points_without_events=frozenset(
+            place for _, _, place, kind in mounts if not _FS_TYPES_WITH_EVENTS.fullmatch(kind)
+        ),
         in_memory_devices=frozenset(device for _, device, _, kind in mounts if kind in _IN_MEMORY_FS_TYPES),
     )
 
@@ -97,6 +104,18 @@ def is_remote(path: Path) -> bool:
     """Return whether a path leads through a mount that another machine or process serves."""
     table = _table_cache.read()
     return table is not None and _passes_through_mount_point(str(path.absolute()), table.remote_mount_points)
+
+
+def list_mount_points_without_events() -> frozenset[str]:
+    """Return the mount points below which inotify may miss a change; the root directory if the mounts are not known."""
+    table = _table_cache.read()
+    return frozenset({"/"}) if table is None else table.mount_points_without_events
+
+
+def reports_all_changes(path: Path) -> bool:
+    """Return whether inotify reports each change of a file."""
+    places = list_mount_points_without_events()
+    return "/" not in places and not _passes_through_mount_point(str(path.absolute()), places)
 
 
 def may_be_in_memory(device: int) -> bool:
@@ -145,7 +164,7 @@ def _passes_through_mount_point(path: str, places: frozenset[str]) -> bool:
     The links are followed as the kernel does.
     """
     reached_path, ahead, links = "", path.split("/")[::-1], 0
-    while places and ahead and links < _MAX_SYMLINKS:
+    while places and ahead and links < MAX_SYMLINKS:
         if (name := ahead.pop()) in {"", os.curdir}:
             continue
         parent, reached_path = (

@@ -26,6 +26,7 @@ from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarg
 from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
 from quaestor_actors.adapters.machine.descriptors import DescriptorSet
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
+from quaestor_actors.adapters.machine.path_watch import PathWatch
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members import fencing_watchdog, start_prerequisites
 from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
@@ -110,6 +111,13 @@ class NoFileWatch:
 
     def watch_file(self, _path: Path) -> None:
         """Watch nothing."""
+
+
+class FakePathWatch(FakeMailbox):
+    """Reports only the changes that a test posts."""
+
+    def renew(self, _patterns: Iterable[str]) -> bool:
+        return not self.drain()
 
 
 class FakeLoop:
@@ -460,6 +468,10 @@ class World:
         self.mailboxes.append(FakeMailbox())
         return self.mailboxes[-1]
 
+    def _new_path_watch(self) -> FakePathWatch:
+        self.mailboxes.append(watch := FakePathWatch())
+        return watch
+
     def _start_warden(self) -> WatchedProcess:
         return self.processes.watch_child(self.processes.start("warden").pid)
 
@@ -482,6 +494,7 @@ class World:
             Timer: lambda **_: self.clock.timer(),
             DescriptorSet: FakeDescriptors,
             OneShotFileWatch: NoFileWatch,
+            PathWatch: self._new_path_watch,
             start_prerequisites.describe_missing_prerequisite: lambda spec: self.lacking.get(spec.agent_type, ""),
             EtcdStore: lambda *_, **__: self.store,
             FloatingMemberKiller: partial(Marked, self),

@@ -16,13 +16,13 @@ from quaestor_actors.actors.carrier import CarriedActor, Carrier
 from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.adapters.members.memory_kills import OomKillDetector
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
-from quaestor_actors.util import paths
+from quaestor_actors.util import bounded, mounts, paths
 
 POLL_INTERVAL_S = 5.0
 CHECK_FILE_SIZES_EVERY_N_POLLS = 12
 """The number of polls (a minute's worth) between two checks of the sizes of idle log files.
 
-Some file systems do not report writes.
+Only file systems that may not report a write need them.
 """
 
 FileState = tuple[int, int]
@@ -144,7 +144,9 @@ class SharedHostMonitor:
             if not directory.state or directory.state != before:
                 self._report_directory_change(directory)
         self._poll_count += 1
-        if self._poll_count % CHECK_FILE_SIZES_EVERY_N_POLLS == 0:
+        if self._poll_count % CHECK_FILE_SIZES_EVERY_N_POLLS == 0 and not all(
+            _reports_all_changes(path) for path, _ in self._directories
+        ):
             for number in [
                 number for number, file in self._watched_files.items() if _read_file_state(file.path) != file.state
             ]:
@@ -165,6 +167,13 @@ def _read_directory_state(path: Path, with_names: bool) -> tuple[int, ...]:  # n
     except OSError:
         return ()
     return found.st_dev, found.st_ino, found.st_mtime_ns if with_names else 0
+
+
+def _reports_all_changes(directory: Path) -> bool:
+    try:
+        return bounded.read_with_timeout(directory, mounts.reports_all_changes, directory)
+    except bounded.UnresponsiveError:
+        return False
 
 
 def _read_file_state(path: Path) -> FileState | None:

@@ -1,24 +1,27 @@
 """Supplies the registry with the services that peer group members on this machine have registered.
 
 The peers daemon has the list of these services, but it starts only when the first process joins a group. Until then,
-this module polls for the daemon's socket, and does not import the code that talks to it.
+this module waits for the daemon's socket, and does not import the code that talks to it.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.adapters.machine.path_watch import FIRST_POLL_DELAY_S, PathWatch, escape_paths
 from quaestor_actors.core.location import ClientTls, Location
-from quaestor_actors.util.peers_directory import find_peers_directory, has_control_socket
+from quaestor_actors.util.peers_directory import CONTROL_SOCKET_NAME, find_peers_directory, has_control_socket
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.peers.joined_services import GroupService, GroupServiceSubscription
 
 POLL_INTERVAL_S = 1.0
-"""The seconds between two checks for the peers daemon's socket."""
+"""The seconds between two checks for the peers daemon's socket, while the kernel does not watch its path."""
 
 SERVICE_RETENTION_S = 10.0
 """The seconds for which services stay registered after the peers daemon has ended, so it can restart.
@@ -48,6 +51,8 @@ class PeerGroupServiceWatcher:
         self._tls = tls
         self._on_change = on_change
         self._peers_daemon_directory = find_peers_directory(os.environ)
+        self._socket_watch: PathWatch | None = None
+        """The watch of the socket's path, while there is no connection."""
         self._connection: GroupServiceSubscription | None = None
         self._current_services: Mapping[Location, GroupService] = {}
         self._previous_services: Mapping[Location, GroupService] = {}
@@ -73,18 +78,36 @@ class PeerGroupServiceWatcher:
             self._on_change()
 
     def poll_daemon(self) -> None:
-        """Connect to the peers daemon if it is running, or else schedule another attempt."""
-        if has_control_socket(self._peers_daemon_directory):
+        """Connect to the peers daemon if it is running, or else wait for its socket."""
+        actor = self._registry_actor
+        watch = self._socket_watch = self._socket_watch or actor.env.create_adapter(PathWatch)
+        is_watched = watch.renew(escape_paths([Path(self._peers_daemon_directory, CONTROL_SOCKET_NAME)]))
+        if has_socket := has_control_socket(self._peers_daemon_directory):
             self._connect()
-        if self._connection is None:
-            self._registry_actor.wake_at(DAEMON_POLL_WAKE_KEY, self._registry_actor.env.clock() + POLL_INTERVAL_S)
+        if self._connection is not None:
+            self._close_socket_watch()
+        elif is_watched and not has_socket:
+            actor.watch(watch.fd, partial(self._resume_polling, watch))
+        else:
+            actor.wake_at(DAEMON_POLL_WAKE_KEY, actor.env.clock() + POLL_INTERVAL_S)
 
     def close(self) -> None:
-        """Close the connection to the daemon, if there is one."""
+        """Close the connection to the daemon, if there is one, and stop waiting for it."""
+        self._close_socket_watch()
         if self._connection is not None:
             self._registry_actor.unwatch(self._connection.fd)
             self._connection.close()
             self._connection = None
+
+    def _resume_polling(self, watch: PathWatch) -> None:
+        self._registry_actor.unwatch(watch.fd)
+        self._registry_actor.wake_at(DAEMON_POLL_WAKE_KEY, self._registry_actor.env.clock() + FIRST_POLL_DELAY_S)
+
+    def _close_socket_watch(self) -> None:
+        if self._socket_watch is not None:
+            self._registry_actor.unwatch(self._socket_watch.fd)
+            self._socket_watch.close()
+            self._socket_watch = None
 
     def _connect(self) -> None:
         # Imported only where a service has joined a group.

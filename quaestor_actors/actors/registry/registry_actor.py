@@ -87,10 +87,10 @@ SHUTDOWN_WRITE_TIMEOUT_S = 1.0
 MIN_REPORT_INTERVAL_S = 0.5
 """The minimum seconds between two status reports to the root, unless the store's state changes."""
 
-MEMORY_LEASE_REFRESH_INTERVAL_S = 5.0
+MEMORY_LEASE_REFRESH_INTERVAL_S = 3600.0
 """The seconds between two renewals of the lease in the in-memory store.
 
-That store cannot be lost, so the interval is long.
+That store ends with the registry, so no lease has to expire in it.
 """
 
 MAX_REGISTRATIONS_PER_MESSAGE = 2000
@@ -513,7 +513,9 @@ class CarriedRegistryActor(_RegistryActorBase, CarriedActor):
 
 def _build_registrar_rules(message: StartRegistry) -> RegistrarSettings:
     if not message.stores:
-        return RegistrarSettings(refresh_interval_s=MEMORY_LEASE_REFRESH_INTERVAL_S)
+        return RegistrarSettings(
+            ttl_s=2 * MEMORY_LEASE_REFRESH_INTERVAL_S, refresh_interval_s=MEMORY_LEASE_REFRESH_INTERVAL_S
+        )
     # The lease has to suit any store, because the first one that answers is used.
     ttl_s = min(store.lease_ttl_s for store in message.stores)
     return RegistrarSettings(ttl_s=ttl_s, refresh_interval_s=compute_lease_renewal_interval_s(ttl_s), tls=message.tls)

@@ -9,6 +9,7 @@ from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 
+from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 
@@ -44,6 +45,11 @@ class FileChangeDetector:
         self._last_reported_file_state = self._last_state = self._read_state()
         self.is_stable = True
         """Whether the last two calls of `has_changed` found the same state."""
+
+    @property
+    def watched_patterns(self) -> tuple[str, ...]:
+        """The glob patterns of all files that are compared."""
+        return (*escape_paths(self._paths), *self._patterns)
 
     def watch_patterns(self, patterns: Iterable[str], *, read_at_ns: int) -> None:
         """Also watch the files that match these glob patterns, which replace any earlier patterns.
@@ -82,7 +88,7 @@ class FileChangeDetector:
 
     def _read_state(self) -> tuple[tuple[FileSignature, ...], frozenset[GlobMatch]]:
         try:
-            # There may be hundreds, and they are checked every second.
+            # There may be hundreds, and they may be checked every second.
             return bounded.read_with_timeout("the configuration", self._stat_all_files, self._patterns)
         except UnresponsiveError:
             return self._stat_all_files(self._patterns)

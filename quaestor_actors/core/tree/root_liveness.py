@@ -1,14 +1,11 @@
 """Decides whether the root actor hangs and must be replaced by the launcher, or is only busy.
 
-The launcher pings the root regularly, and any message from the root counts as an answer. Time in which the root uses
+The launcher pings the root when its heartbeat is overdue, and any message from the root counts as an answer. Time in
+which the root uses or waits for a CPU counts only partly towards the timeout, because on an overloaded machine a new
+supervision tree would be even slower. With more agents, less of that time counts. If the launcher itself was suspended,
+that time counts as at most two check intervals.
 
-or waits for a CPU counts only partly towards the timeout, because on an overloaded machine a new supervision tree
-
-would be even slower. With more agents, less of that time counts. If the launcher itself was suspended, that time
-
-counts as at most two check intervals.
-
-The launcher checks Thespian's admin process in the same way, but less often, because each ping costs some time.
+The launcher checks Thespian's admin process in the same way.
 """
 
 from __future__ import annotations
@@ -16,6 +13,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 LIVENESS_CHECK_INTERVAL_S = 3.0
+"""The seconds between two checks of a process that has not answered its ping."""
+ROOT_HEARTBEAT_TIMEOUT_S = 3.0
+"""The seconds without a heartbeat after which the launcher pings the root."""
 ROOT_TIMEOUT_S = 15.0
 BUSY_TIME_FRACTION_COUNTED = 0.1
 """The fraction of the time in which the root actor is busy that counts towards its ping timeout.
@@ -24,8 +24,7 @@ So a busy root gets more time to answer than an idle one. The fraction shrinks a
 """
 AGENT_COUNT_THAT_DOUBLES_BUSY_TIMEOUT = 100
 ADMIN_TIMEOUT_S = 9.0
-ADMIN_PING_INTERVAL_S = 10.0
-"""The seconds that the launcher waits before it pings the actor system's administrator again."""
+ADMIN_HEARTBEAT_TIMEOUT_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,9 +38,6 @@ class RootLiveness:
     """The fraction of the root's busy time that counts towards its ping timeout."""
     checked_at: float
     timeout_s: float = ROOT_TIMEOUT_S
-    ping_interval_s: float = 0.0
-    """The seconds after an answer for which no new ping is sent."""
-    pinged_at: float = 0.0
     is_answer_pending: bool = True
     """Whether the root has yet to answer the last ping."""
     unanswered_s: float = 0.0
@@ -60,18 +56,22 @@ def create_root_liveness_state(agents: int, now: float) -> RootLiveness:
 
 def create_admin_liveness_state(now: float) -> RootLiveness:
     """Return the liveness state for the actor system's administrator, which is known to work just now."""
-    state = RootLiveness(
+    return RootLiveness(
         busy_time_fraction_counted=BUSY_TIME_FRACTION_COUNTED,
         checked_at=now,
         timeout_s=ADMIN_TIMEOUT_S,
-        ping_interval_s=ADMIN_PING_INTERVAL_S,
+        is_answer_pending=False,
     )
-    return replace(state, pinged_at=now, is_answer_pending=False)
 
 
-def compute_next_check_time(liveness: RootLiveness) -> float:
-    """Return the time at which the next liveness check of the root is due."""
-    return liveness.checked_at + LIVENESS_CHECK_INTERVAL_S
+def compute_next_check_time(liveness: RootLiveness) -> float | None:
+    """Return the time at which the next liveness check of the root is due, or None if it owes no answer."""
+    return liveness.checked_at + LIVENESS_CHECK_INTERVAL_S if liveness.is_answer_pending else None
+
+
+def record_ping(liveness: RootLiveness, now: float) -> RootLiveness:
+    """Return the liveness state after a ping of a root that owed no answer."""
+    return replace(liveness, is_answer_pending=True, checked_at=now)
 
 
 def record_answer(liveness: RootLiveness) -> RootLiveness:
@@ -80,20 +80,13 @@ def record_answer(liveness: RootLiveness) -> RootLiveness:
 
 
 def check_liveness(liveness: RootLiveness, now: float, *, is_busy: bool) -> RootLiveness:
-    """Run one liveness check of the root, and return the new state.
-
-    If an answer has become pending only now, the caller pings the root.
+    """Run one liveness check of a root that owes an answer, and return the new state.
 
     Args:
         liveness: the state so far.
         now: the time.
         is_busy: whether the root has worked since the last check, or waits for a CPU or a disk.
     """
-    if not liveness.is_answer_pending:
-        is_due = now >= liveness.pinged_at + liveness.ping_interval_s
-        return replace(
-            liveness, checked_at=now, is_answer_pending=is_due, pinged_at=now if is_due else liveness.pinged_at
-        )
     passed_s = min(now - liveness.checked_at, 2 * LIVENESS_CHECK_INTERVAL_S)
     silent_s = liveness.unanswered_s + passed_s * (liveness.busy_time_fraction_counted if is_busy else 1.0)
     return replace(liveness, checked_at=now, unanswered_s=silent_s, has_ping_timed_out=silent_s >= liveness.timeout_s)

@@ -8,9 +8,11 @@ from pathlib import Path
 
 from thespian.actors import ActorAddress, ActorSystem
 
+from quaestor_actors.adapters.machine.heartbeat import Heartbeat, pass_to_forked_actor
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.tree.root_liveness import ADMIN_HEARTBEAT_TIMEOUT_S, ROOT_HEARTBEAT_TIMEOUT_S
 from quaestor_actors.daemon.launcher.admin_record import ActorSystemAdminPidRecord
 from quaestor_actors.daemon.root.root import RootSupervisor
 from quaestor_actors.errors import NotRunningError, OperationError
@@ -24,8 +26,17 @@ KILL_WAIT_TIMEOUT_S = 2.0
 class ActorTree:
     """A running actor system, and its root actor as soon as `start_root` has created it."""
 
-    def __init__(self, system: ActorSystem, admin_process: WatchedProcess) -> None:
+    def __init__(
+        self,
+        system: ActorSystem,
+        admin_process: WatchedProcess,
+        *,
+        admin_heartbeat: Heartbeat,
+        root_heartbeat: Heartbeat,
+    ) -> None:
         """Wrap an actor system that this process has started."""
+        self.admin_heartbeat = admin_heartbeat
+        self.root_heartbeat = root_heartbeat
         self._actor_system = system
         self._admin_process = admin_process
         self._root_process: WatchedProcess | None = None
@@ -106,6 +117,8 @@ class ActorTree:
         if graceful:
             self._actor_system.shutdown()
         kill_and_wait(self._admin_process)
+        self.admin_heartbeat.close()
+        self.root_heartbeat.close()
 
 
 def start_tree(
@@ -123,6 +136,18 @@ def start_tree(
     Raises:
         OperationError: the actor system did not start.
     """
+    with contextlib.ExitStack() as on_failure:
+        admin = on_failure.enter_context(contextlib.closing(Heartbeat(ADMIN_HEARTBEAT_TIMEOUT_S)))
+        root = on_failure.enter_context(contextlib.closing(Heartbeat(ROOT_HEARTBEAT_TIMEOUT_S)))
+        with pass_to_forked_actor(admin, root):
+            system, admin_process = _start_admin(record, port, peers=peers, host=host, logs=logs)
+        on_failure.pop_all()
+    return ActorTree(system, admin_process, admin_heartbeat=admin, root_heartbeat=root)
+
+
+def _start_admin(
+    record: ActorSystemAdminPidRecord, port: int, *, peers: tuple[str, ...], host: str, logs: Path
+) -> tuple[ActorSystem, WatchedProcess]:
     record.reset_before_admin_start()
     try:
         system = actor_system.start_system(port, peers=peers, host=host)
@@ -135,7 +160,7 @@ def start_tree(
     admin_process = None if process is None else processes.watch(process)
     if admin_process is None:
         raise OperationError(f"the actor system ended while it was starting; its log is in {logs}")
-    return ActorTree(system, admin_process)
+    return system, admin_process
 
 
 def kill_and_wait(watched: WatchedProcess) -> None:

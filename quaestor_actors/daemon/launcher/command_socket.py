@@ -15,6 +15,7 @@ import struct
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.util import system_calls
 
@@ -83,7 +84,12 @@ class CommandSocket(EventSource):
             return
         self._listener, self._socket_file_id = listener, _read_file_id(self._path)
 
-    def tick(self) -> None:
+    @property
+    def watched_patterns(self) -> tuple[str, ...]:
+        """The socket's file."""
+        return () if self._path is None else escape_paths([self._path])
+
+    def poll_files(self) -> None:
         """Open the socket again if it is missing."""
         self.ensure_listening()
 

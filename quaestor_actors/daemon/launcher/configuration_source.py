@@ -15,10 +15,10 @@ from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.changes.plan import are_added_prerequisites_available
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.listening_ports import check_new_admin_port, check_new_balancer_ports
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 
-FILE_POLL_INTERVAL_S = 1.0
 CONFIG_READ_TIMEOUT_S = 30.0
 """The seconds after which a read of the configuration is given up.
 
@@ -101,7 +101,7 @@ class _PostponedRead:
     until: float = 0.0
 
 
-class ConfigurationWatcher:
+class ConfigurationWatcher(EventSource):
     """Polls a cluster's configuration files for changes, and reads them in the background.
 
     The launcher does not block on a read: each has a file descriptor to wait on, and a timeout. Without a
@@ -122,7 +122,7 @@ class ConfigurationWatcher:
         """The patterns of the additional files that the last usable configuration wants watched."""
         self._last_read_started_at_ns = source.read_at_ns if source else 0
         self.watch_patterns(source.watched_patterns if source else ())
-        self._next_poll_at = time.monotonic() + FILE_POLL_INTERVAL_S if source else None
+        self._have_files_changed = False
         self._pending_read: _PendingRead | None = None
         self._postponed_read: _PostponedRead | None = None
         self._missing_since_by_file: dict[str, float] = {}
@@ -135,12 +135,18 @@ class ConfigurationWatcher:
 
     @property
     def wake_at(self) -> float | None:
-        """The monotonic time of the next file poll or read timeout, or None if there is neither.
+        """The monotonic time at which the pending read times out, or None. Call `is_read_finished` then."""
+        return self._pending_read.give_up_at if self._pending_read else None
 
-        Call `have_files_changed` and `is_read_finished` at that time.
-        """
-        times = (self._next_poll_at, self._pending_read.give_up_at if self._pending_read else None)
-        return min((at for at in times if at is not None), default=None)
+    @property
+    def watched_patterns(self) -> tuple[str, ...]:
+        """The configuration files, and the files that they name."""
+        return self._file_change_detector.watched_patterns
+
+    @property
+    def needs_polling(self) -> bool:
+        """Whether the files are being edited."""
+        return not self._file_change_detector.is_stable or self._postponed_read is not None
 
     @property
     def fds_to_watch(self) -> tuple[int, ...]:
@@ -161,24 +167,29 @@ class ConfigurationWatcher:
         self._file_change_detector.watch_patterns(patterns, read_at_ns=self._last_read_started_at_ns)
 
     def have_files_changed(self) -> bool:
-        """Poll the configuration files if a poll is due, and return whether they have changed.
+        """Return whether a poll has found a change of the configuration files, once for each change."""
+        has_changed, self._have_files_changed = self._have_files_changed, False
+        return has_changed
 
-        This also restarts a postponed read when its time has come.
-        """
+    def tick(self) -> None:
+        """Read the events about the writers of files, before the kernel's queue is full."""
+        if self._source is not None:
+            self._source.writers.read_events()
+
+    def poll_files(self) -> None:
+        """Poll the configuration files, and restart a postponed read when its time has come."""
+        if self._source is None:
+            return
         now = time.monotonic()
-        if self._source is None or self._next_poll_at is None or now < self._next_poll_at:
-            return False
-        self._next_poll_at = now + FILE_POLL_INTERVAL_S
-        self._source.writers.read_events()
         has_changed, postponed = self._file_change_detector.has_changed(), self._postponed_read
         if postponed is None:
-            return has_changed
+            self._have_files_changed |= has_changed
+            return
         is_open = postponed.open_file is not None and self._source.writers.is_open_for_writing(postponed.open_file)
         if self._file_change_detector.is_stable and not is_open and (has_changed or now >= postponed.until):
             self.begin_read(
                 postponed.read_to_repeat.why, is_requested=postponed.read_to_repeat.is_requested_by_operator
             )
-        return False
 
     def read_spec_from_history(self, configuration: Configuration) -> ClusterSpec | None:
         """Read a configuration from the history, blocking, and return its specification.
@@ -228,6 +239,7 @@ class ConfigurationWatcher:
         """
         self.cancel()
         self._file_change_detector.reset_baseline()
+        self._have_files_changed = False
         self._last_read_started_at_ns = time.time_ns()
 
     def is_read_finished(self) -> bool:

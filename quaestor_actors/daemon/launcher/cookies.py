@@ -148,7 +148,7 @@ class LauncherCookies(EventSource):
 
     def _complete_phase(self) -> str:
         """Bring etcd's certificates up to date, and return what does not have the cookies of this phase yet."""
-        if self._runtime_files.next_write_retry_at is not None:
+        if self._runtime_files.has_write_failed:
             return f"its launcher cannot write {self._directory}"
         if error := write_etcd_certificates(self.spec, self._directory):
             return error

@@ -10,7 +10,7 @@ from quaestor_actors.actors.messages.hosts import LauncherRequest, MaintenanceRe
 class EventSource:
     """A component that the launcher's event loop calls when its descriptors are readable or a timer is due.
 
-    By default it has neither descriptors nor timers, and does nothing.
+    By default it has no descriptors, timers or files, and does nothing.
     """
 
     @property
@@ -22,6 +22,19 @@ class EventSource:
     def wake_at(self) -> float | None:
         """The monotonic time at which `tick` must be called next, or None if the component has no timer."""
         return None
+
+    @property
+    def watched_patterns(self) -> tuple[str, ...]:
+        """The glob patterns of the files whose changes `poll_files` must notice."""
+        return ()
+
+    @property
+    def needs_polling(self) -> bool:
+        """Whether `poll_files` and `tick` must be called again in a second, even if nothing happens."""
+        return False
+
+    def poll_files(self) -> None:
+        """Check this component's files. `FilePolls` calls this within a second after they or anything else changed."""
 
     def handle_readable(self, ready: Collection[int], /) -> None:
         """Handle this component's descriptors among those that are readable.
@@ -38,8 +51,8 @@ class EventSource:
     def tick(self) -> None:
         """Do this component's periodic work.
 
-        The event loop calls this on all components whenever any timer is due, which is about once a second or more
-        often.
+        The event loop calls this on all components whenever any timer is due: after each poll of the files, and at
+        least every three seconds.
         """
 
     def close(self) -> None:

@@ -31,6 +31,7 @@ from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.daemon.launcher.file_polls import FilePolls
 from quaestor_actors.daemon.launcher.history_replies import HistoryServer
 from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
 from quaestor_actors.daemon.launcher.host_list_sync import HostListSync
@@ -107,16 +108,17 @@ class LauncherLoop:
         self._signals = SignalDispatcher(self._stop_state, deploys)
         self._move_tree_at: float | None = None
         editor = HostListEditor(deploys, source, callbacks.print_line)
-        self._event_sources: tuple[EventSource, ...] = (
+        sources = (
             *(host.runtime_files, self._command_socket, host.etcd_access, host.cookies),
             JoinService(places.logs, lambda: deploys.spec, callbacks.print_line),
             LeaveHandler(lambda: deploys.running_spec, trees.send_to_root, callbacks.print_line),
             PortProbeServer(lambda: deploys.running_spec),
             HistoryServer(changes.read_history),
-            *(changes, trees, manager, deploys, self._stop_state),
+            *(changes, trees, manager, deploys.config_watcher, deploys, self._stop_state),
             *(editor, HostListSync(deploys, editor, places.logs, trees.send_to_root, callbacks.print_line)),
         )
-        """The launcher's components that have descriptors or timers.
+        self._event_sources: tuple[EventSource, ...] = (FilePolls(sources), *sources)
+        """The launcher's components that have descriptors, timers or files.
 
         They are woken in this order, and closed in the reverse one.
         """

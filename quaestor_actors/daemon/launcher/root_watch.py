@@ -1,15 +1,16 @@
-"""Detects that the root actor or the actor system's administrator has ended or hangs, by pinging them.
+"""Detects that the root actor or the actor system's administrator has ended or hangs.
 
-`core.tree.root_liveness` decides whether one hangs.
+A process whose heartbeat is overdue gets a ping. `core.tree.root_liveness` decides whether one hangs.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from quaestor_actors.actors.messages.launcher import Ping
 from quaestor_actors.actors.messages.supervision import ActorCrashed
+from quaestor_actors.adapters.machine.heartbeat import Heartbeat
 from quaestor_actors.adapters.members.processes import read_activity
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree import root_liveness
@@ -21,26 +22,44 @@ from quaestor_actors.transport.actor_system import ReadableDescriptors
 
 
 class RootLivenessWatch:
-    """Pings one root actor regularly, to detect that it hangs or has crashed."""
+    """Detects that one root actor hangs or has crashed."""
 
-    def __init__(self, process: ProcessId, *, agents: int, send_ping: Callable[[], None]) -> None:
+    def __init__(self, process: ProcessId, heartbeat: Heartbeat, *, agents: int, send_ping: Callable[[], None]) -> None:
         """Start watching a root actor that has not sent its first message yet.
 
         Args:
             process: the root's process.
+            heartbeat: the heartbeat of that process.
             agents: the number of agents that the root supervises.
             send_ping: asks it for a sign of life, and does not wait for the answer.
         """
         self._process = process
+        self._heartbeat = heartbeat
         self._last_busy_time_s = 0.0
         self._send_ping = send_ping
         self._liveness_state = root_liveness.create_root_liveness_state(agents, time.monotonic())
         self._crash_reason: str | None = None
 
     @property
-    def wake_at(self) -> float:
-        """The monotonic time at which `check_for_failure` must be called next."""
+    def wake_at(self) -> float | None:
+        """The monotonic time at which `check_for_failure` must be called next, or None if no answer is awaited."""
         return root_liveness.compute_next_check_time(self._liveness_state)
+
+    @property
+    def fds(self) -> tuple[int, ...]:
+        """The descriptor that is readable when the process needs a ping."""
+        return () if self._liveness_state.is_answer_pending else (self._heartbeat.fd,)
+
+    def handle_readable(self, ready: Collection[int]) -> None:
+        """Ping the process if its heartbeat is overdue."""
+        if self._heartbeat.fd in ready:
+            now = time.monotonic()
+            # An answer may come before the next beat.
+            self._heartbeat.renew(now)
+            activity = read_activity(self._process)
+            self._last_busy_time_s = 0.0 if activity is None else activity.runnable_s
+            self._liveness_state = root_liveness.record_ping(self._liveness_state, now)
+            self._send_ping()
 
     def record_message(self) -> None:
         """Record that a message of the root has arrived."""
@@ -56,13 +75,10 @@ class RootLivenessWatch:
     def check_for_failure(self) -> str | None:
         """Check the root's liveness if that is due, and return why it must be replaced, or None if it works."""
         now = time.monotonic()
-        if self._crash_reason is None and now >= self.wake_at:
-            was_asked = self._liveness_state.is_answer_pending
+        if self._crash_reason is None and self.wake_at is not None and now >= self.wake_at:
             self._liveness_state = root_liveness.check_liveness(
                 self._liveness_state, now, is_busy=self._is_process_busy(now - self._liveness_state.checked_at)
             )
-            if self._liveness_state.is_answer_pending and not was_asked:
-                self._send_ping()
         return "does not answer any more" if self._liveness_state.has_ping_timed_out else self._crash_reason
 
     def _is_process_busy(self, passed_s: float) -> bool:
@@ -79,20 +95,20 @@ class RootLivenessWatch:
 
 
 class AdminLivenessWatch(RootLivenessWatch):
-    """Pings the actor system's administrator, without which commands reach no actor.
+    """Watches the actor system's administrator, without which commands reach no actor.
 
     The administrator answers by accepting a message.
     """
 
     def __init__(self, tree: ActorTree) -> None:
         """Start watching an administrator process that has just responded."""
-        super().__init__(tree.admin_process, agents=0, send_ping=tree.ping_admin)
+        super().__init__(tree.admin_process, tree.admin_heartbeat, agents=0, send_ping=tree.ping_admin)
         self._liveness_state = root_liveness.create_admin_liveness_state(time.monotonic())
         self._tree = tree
 
     def check_for_failure(self) -> str | None:
         """Check the administrator's liveness if due, and return why the tree must be replaced, or None."""
-        if not self._tree.is_admin_ping_pending:
+        if self._liveness_state.is_answer_pending and not self._tree.is_admin_ping_pending:
             self.record_message()
         return super().check_for_failure()
 
@@ -107,7 +123,7 @@ class TreeWatch:
         """
         self._actor_tree = tree
         self._root_liveness_watch = RootLivenessWatch(
-            tree.root_process, agents=agents, send_ping=lambda: tree.send_without_waiting(Ping())
+            tree.root_process, tree.root_heartbeat, agents=agents, send_ping=lambda: tree.send_without_waiting(Ping())
         )
         self._admin_liveness_watch = AdminLivenessWatch(tree)
 
@@ -119,15 +135,17 @@ class TreeWatch:
         for name, watch in (("root actor", self._root_liveness_watch), ("actor system", self._admin_liveness_watch)):
             if (failure := watch.check_for_failure()) is not None:
                 return TreeLost(component_name=name, end_description=failure)
-        fds = (signal_fd, *self._actor_tree.process_pidfds, *(fd for source in sources for fd in source.fds))
-        wake_at = min(
-            [self._root_liveness_watch.wake_at, *(at for source in sources if (at := source.wake_at) is not None)]
-        )
+        watches = self._root_liveness_watch, self._admin_liveness_watch
+        waiting: tuple[RootLivenessWatch | EventSource, ...] = (*watches, *sources)
+        fds = (signal_fd, *self._actor_tree.process_pidfds, *(fd for each in waiting for fd in each.fds))
+        wake_at = min(at for each in waiting if (at := each.wake_at) is not None)
         event = self._actor_tree.actor_system_connection.receive(max(0.0, wake_at - time.monotonic()), watch_fds=fds)
         match event:
             case ReadableDescriptors(fds=ready):
                 if (process := self._actor_tree.find_ended_process(ready)) is not None:
                     return TreeLost(component_name=process)
+                for watch in watches:
+                    watch.handle_readable(ready)
             case ActorCrashed(reason=reason):
                 self._root_liveness_watch.record_crash(reason)
             case _ if event is not None:

@@ -1,7 +1,7 @@
 """Maintains the launcher's lock file, and the runtime files through which commands find the cluster.
 
 These files may be deleted while the cluster runs: when the user logs out, by a cleaner of old files, or by hand. So the
-launcher checks them every second, and restores each one that has changed.
+launcher restores each one within a second after it has changed.
 
 The launcher also reports here when the disk of the runtime directory or of the logs is full, because no other process
 could.
@@ -16,7 +16,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import disk_errors
+from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.adapters.records.kept_secrets import SECRETS_DIRECTORY_NAME
 from quaestor_actors.adapters.records.runtime_directory import (
     ACTOR_SYSTEM_FILE_NAME,
     ACTOR_SYSTEM_PID_FILE_NAME,
@@ -33,8 +35,6 @@ from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.mounts import is_on_root_disk
 
-FILE_CHECK_INTERVAL_S = 1.0
-WRITE_RETRY_INTERVAL_S = 1.0
 DISK_CHECK_INTERVAL_S = 3.0
 
 
@@ -73,16 +73,29 @@ class RuntimeFiles(EventSource):
         self._is_damaged_callbacks_by_file: dict[str, Callable[[bytes], bool]] = {}
         self._stat_at_last_check_by_file: dict[str, tuple[int, int, int]] = {}
         """The inode, size and change time of each file when its content was last verified."""
-        self._next_check_at = time.monotonic() + FILE_CHECK_INTERVAL_S
         self._next_disk_check_at = 0.0
         self._disk_errors: list[str] = []
-        self.next_write_retry_at: float | None = None
-        """The monotonic time at which a failed write of the files is retried, or None if all are written."""
+        self.has_write_failed = False
+        """Whether some files are not written, so that the next poll tries again."""
 
     @property
     def wake_at(self) -> float:
-        """The monotonic time at which the runtime files are next checked."""
-        return self._next_check_at if self.next_write_retry_at is None else self.next_write_retry_at
+        """The monotonic time at which the disks are next checked. No event tells that one is full."""
+        return self._next_disk_check_at
+
+    @property
+    def watched_patterns(self) -> tuple[str, ...]:
+        """The directories and files that are restored, including the secrets of `ConfigurationTracker`."""
+        files = (self._runtime_directory / name for name in (LOCK_FILE_NAME, *self._contents_by_name))
+        secrets, *others = escape_paths(
+            (self._runtime_directory / SECRETS_DIRECTORY_NAME, *self._list_directories(), *files)
+        )
+        return f"{secrets}/*", *others
+
+    @property
+    def needs_polling(self) -> bool:
+        """Whether something cannot be written, and must be tried again."""
+        return self.has_write_failed or not self._is_log_directory_available or bool(self._disk_errors)
 
     def acquire_lock(self, cluster: str) -> None:
         """Acquire the launcher's lock file, and recreate it from now on whenever it is lost.
@@ -92,11 +105,12 @@ class RuntimeFiles(EventSource):
             OperationError: the lock's file cannot be written.
         """
         self._lock = LauncherLock(self._runtime_directory, cluster)
-        self._next_check_at = time.monotonic() + FILE_CHECK_INTERVAL_S
 
     def tick(self) -> None:
-        """Restore missing files."""
-        self.restore_if_due()
+        """Check the disks if that is due."""
+        if (now := time.monotonic()) >= self._next_disk_check_at:
+            self._next_disk_check_at = now + DISK_CHECK_INTERVAL_S
+            self._check_disks()
 
     def close(self) -> None:
         """Release the lock."""
@@ -134,20 +148,16 @@ class RuntimeFiles(EventSource):
         except OSError as error:
             self._print_line(f"cannot remove {path}: {error.strerror}")
 
-    def restore_if_due(self) -> None:
-        """Restore the runtime files that were removed or changed, if a check is due.
+    def poll_files(self) -> None:
+        """Restore the runtime files that were removed or changed.
 
         Raises:
             ConflictError: the directory belongs to another launcher, which runs the cluster.
         """
-        now = time.monotonic()
-        if now < self.wake_at:
-            return
-        self._next_check_at = now + FILE_CHECK_INTERVAL_S
-        missing, was_written = self._list_missing_paths(), self.next_write_retry_at is None
+        missing, was_written = self._list_missing_paths(), not self.has_write_failed
         if missing or not was_written:
             self._try_write_missing_files()
-        if missing and was_written and self.next_write_retry_at is None:
+        if missing and was_written and not self.has_write_failed:
             self._print_line(f"restored after it was removed or changed: {', '.join(map(str, missing))}")
         # `_check_disks` reports a directory that does not answer.
         with suppress(UnresponsiveError):
@@ -156,9 +166,9 @@ class RuntimeFiles(EventSource):
                 self._is_log_directory_available and paths.is_directory(self._log_directory)
             ):
                 self._create_log_directory(self._log_directory)
-        if now >= self._next_disk_check_at:
-            self._next_disk_check_at = now + DISK_CHECK_INTERVAL_S
-            self._check_disks()
+
+    def _list_directories(self) -> tuple[Path, ...]:
+        return (*self._directories, *([self._log_directory] if self._log_directory else []))
 
     def _create_log_directory(self, logs: Path) -> None:
         try:
@@ -172,8 +182,7 @@ class RuntimeFiles(EventSource):
             self._print_line(f"restored after it was missing: {logs}")
 
     def _check_disks(self) -> None:
-        directories = (*self._directories, *([self._log_directory] if self._log_directory else []))
-        before, self._disk_errors = self._disk_errors, disk_errors.list_write_errors(directories)
+        before, self._disk_errors = self._disk_errors, disk_errors.list_write_errors(self._list_directories())
         for disk_error in self._disk_errors:
             if disk_error not in before:
                 self._print_line(
@@ -214,18 +223,18 @@ class RuntimeFiles(EventSource):
             self._write_missing_files()
         except (OSError, OperationError, ConflictError) as error:
             self._check_for_other_launcher()
-            if self.next_write_retry_at is None:
+            if not self.has_write_failed:
                 reason = (
                     f"cannot write {self._runtime_directory}: {error.strerror}" if isinstance(error, OSError) else error
                 )
                 self._print_line(
                     f"{reason}; members are kept, but commands do not find this cluster until this is corrected"
                 )
-            self.next_write_retry_at = time.monotonic() + WRITE_RETRY_INTERVAL_S
+            self.has_write_failed = True
             return
-        if self.next_write_retry_at is not None:
+        if self.has_write_failed:
             self._print_line("commands find this cluster again")
-        self.next_write_retry_at = None
+        self.has_write_failed = False
 
     def _write_missing_files(self) -> None:
         for directory in self._directories:
@@ -255,7 +264,7 @@ class RuntimeFiles(EventSource):
 def _read_stat_signature(path: Path) -> tuple[int, int, int] | None:
     """Return a file's inode, size and change time, as a cheap way to detect changes.
 
-    Reading all files every second would cost more than the rest.
+    Reading all files at each poll would cost more than the rest.
     """
     try:
         found = path.stat()

@@ -64,6 +64,11 @@ class ClusterShutdownState(EventSource):
         """The monotonic time by which the cluster must have stopped, or None if it is not stopping."""
         return self._shutdown_deadline
 
+    @property
+    def needs_polling(self) -> bool:
+        """Whether the cluster is stopping, so that `tick` has a time to report."""
+        return self.is_stopping
+
     def tick(self) -> None:
         """Report the seconds left until the shutdown deadline, if the cluster is stopping."""
         if self._shutdown_deadline is not None:

@@ -13,7 +13,6 @@ from quaestor_actors.core.process_id import ProcessId
 
 MAX_SYSTEM_LOG_BYTES = 10_000_000
 """The size in bytes above which the actors' log is rotated to `system.log.1`."""
-CHECK_INTERVAL_S = 1.0
 ROTATION_RETRY_S = 30.0
 """The seconds before a failed rotation is retried, which are many because each attempt copies the file.
 
@@ -32,15 +31,17 @@ class SystemLog:
         self._path = path
         self._file = MemberLogFile(path, admin)
         self._print_line = report
-        self._next_check_at = self._next_rotation_at = 0.0
+        self._next_rotation_at = 0.0
         self._has_last_rotation_failed = False
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether `maintain` has nothing to do until the file at the log's path changes."""
+        return self._file.inode_and_size_if_idle is not None and not self._has_last_rotation_failed
+
     def maintain(self) -> None:
-        """Recreate or rotate the log file as needed, if the next check is due."""
+        """Recreate or rotate the log file as needed."""
         now = time.monotonic()
-        if now < self._next_check_at:
-            return
-        self._next_check_at = now + CHECK_INTERVAL_S
         try:
             problem = self._file.check_file()
             if problem is not None and problem.label != LOG_IN_MEMORY_PROBLEM_LABEL:
@@ -57,6 +58,5 @@ class SystemLog:
 
     def close(self) -> None:
         """Check and rotate the log file one last time after the actors have ended, and close it."""
-        self._next_check_at = 0.0
         self.maintain()
         self._file.close()

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from quaestor_actors.actors.messages.launcher import StartRoot
 from quaestor_actors.actors.messages.supervision import ActorIdentity, StopActor
+from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.adapters.records.runtime_directory import (
     ACTOR_SYSTEM_FILE_NAME,
     ACTOR_SYSTEM_PID_FILE_NAME,
@@ -110,7 +111,7 @@ class TreeRunner(EventSource):
         gc.collect()
         gc.freeze()
         gc.enable()
-        self._host_setup.runtime_files.restore_if_due()
+        self._host_setup.runtime_files.poll_files()
         self._current_run = TreeRun(self._host_setup, self._print_line)
         return self._current_run
 
@@ -132,7 +133,17 @@ class TreeRunner(EventSource):
         if self._current_run is not None:
             self._current_run.tree.send(message)
 
-    def tick(self) -> None:
+    @property
+    def watched_patterns(self) -> tuple[str, ...]:
+        """The log file of the actors."""
+        return escape_paths([self._host_setup.directories.actor_system_log_path])
+
+    @property
+    def needs_polling(self) -> bool:
+        """Whether the log file needs care even if it does not change."""
+        return self._current_run is not None and not self._current_run.log.is_idle
+
+    def poll_files(self) -> None:
         """Rotate or repair the log file of the current actor tree, as needed."""
         if self._current_run is not None:
             self._current_run.log.maintain()

@@ -57,17 +57,17 @@ def test__publish__full_disk__is_reported_once_and_done_later(tmp_path: Path, lo
     with full_disk():
         publication.publish_system_record(RECORD)
         publication.publish_system_record(RECORD)
-        assert publication.next_write_retry_at is not None
+        assert publication.needs_polling
     assert len(printed) == 1
     assert "members are kept, but commands do not find this cluster" in printed[0]
 
     def is_published() -> bool:
-        publication.restore_if_due()
+        publication.poll_files()
         return runtime_directory.read_system_record(tmp_path) == RECORD
 
     wait_until(is_published, what="the record")
     assert printed[1:] == ["commands find this cluster again"]
-    assert publication.next_write_retry_at is None
+    assert not publication.needs_polling
 
 
 def test__publication__removed_while_the_disk_is_full__is_not_written_later(tmp_path: Path, lock: LauncherLock) -> None:
@@ -75,7 +75,8 @@ def test__publication__removed_while_the_disk_is_full__is_not_written_later(tmp_
     with full_disk():
         publication.publish_system_record(RECORD)
     publication.remove(runtime_directory.ACTOR_SYSTEM_FILE_NAME)
-    wait_until(lambda: publication.restore_if_due() or publication.next_write_retry_at is None, what="another try")
+    publication.poll_files()
+    assert not publication.has_write_failed
     assert runtime_directory.read_system_record(tmp_path) is None
 
 

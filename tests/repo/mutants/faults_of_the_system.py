@@ -81,7 +81,7 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="runtime files: a cluster whose files could not be written stays hidden",
         file="daemon/launcher/runtime_files.py",
-        old="            self.next_write_retry_at = time.monotonic() + WRITE_RETRY_INTERVAL_S\n",
+        old="            self.has_write_failed = True\n",
         new="",
         tests=("tests/unit/transport/test_finding_clusters.py",),
     ),

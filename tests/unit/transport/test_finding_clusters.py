@@ -69,14 +69,14 @@ def test__record_that_cannot_be_written__is_written_as_soon_as_it_can(tmp_path: 
     files.publish_system_record(RECORD)
     assert len(messages) == 1
     assert "members are kept, but commands do not find this cluster" in messages[0]
-    assert files.next_write_retry_at is not None
+    assert files.needs_polling
     directory.unlink()
 
     def is_there() -> bool:
-        files.restore_if_due()
+        files.poll_files()
         return runtime_directory.read_system_record(directory) == RECORD
 
     wait_until(is_there, what="the record")
     assert messages[1:] == ["commands find this cluster again"]
-    assert files.next_write_retry_at is None
+    assert not files.needs_polling
     lock.release()

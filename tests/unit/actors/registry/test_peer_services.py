@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.simple_environment import FakeMailbox, SimpleOutside
+from support.simple_environment import FakeMailbox, FakePathWatch, SimpleOutside
 from support.simple_system import EXTERNAL, SimpleSystem
 
 from quaestor_actors.actors.base import TreeActor
@@ -29,6 +29,12 @@ class FakeDaemon:
         self.socket = folder / "socket"
         self.trouble: Exception | None = None
         self.news = FakeMailbox()
+
+    def create_socket(self) -> None:
+        self.socket.touch()
+        for watch in self.system.world.mailboxes:
+            if isinstance(watch, FakePathWatch):
+                watch.post(self.socket)
 
     def connect(self, _folder: str, _tls: Mapping[str, Any]) -> FakeDaemon:
         if self.trouble is not None:
@@ -123,7 +129,7 @@ def story(system: SimpleSystem, daemon: FakeDaemon, tmp_path: Path) -> RegistryS
 
 def begin(daemon: FakeDaemon, *ports: int) -> None:
     """Let the daemon begin to listen, and list its services."""
-    daemon.socket.touch()
+    daemon.create_socket()
     pass_time(daemon.system, POLL_INTERVAL_S)
     daemon.lists(*ports)
     pass_time(daemon.system, 0.0)
@@ -168,7 +174,7 @@ def test__unusable_daemon__is_in_the_log_once(
     story: RegistryStory, daemon: FakeDaemon, caplog: pytest.LogCaptureFixture
 ) -> None:
     daemon.trouble = PermissionError("it belongs to uid 7")
-    daemon.socket.touch()
+    daemon.create_socket()
     pass_time(daemon.system, 5 * POLL_INTERVAL_S)
     assert [each.getMessage() for each in caplog.records] == ["cannot connect to the peers daemon: it belongs to uid 7"]
     daemon.trouble = None
@@ -186,7 +192,7 @@ def test__folder_that_no_daemon_can_use__does_not_matter(
 def test__next_registry__awaits_the_list_before_followers_get_a_view(
     system: SimpleSystem, daemon: FakeDaemon, tmp_path: Path
 ) -> None:
-    daemon.socket.touch()
+    daemon.create_socket()
     story = RegistryStory(system, tmp_path)
     story.ask()
     assert story.replies == []

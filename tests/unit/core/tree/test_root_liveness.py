@@ -11,11 +11,17 @@ AGENTS = 100
 SILENCE_S = root_liveness.ROOT_TIMEOUT_S
 
 
+def next_check_time(state: RootLiveness) -> float:
+    at = root_liveness.compute_next_check_time(state)
+    assert at is not None
+    return at
+
+
 def checked(state: RootLiveness, *, until: float, is_busy: bool = False) -> RootLiveness:
     """Run all checks that are due, until the root counts as hanging or the time is over."""
     now = state.checked_at
     while now < until and not state.has_ping_timed_out:
-        now = root_liveness.compute_next_check_time(state)
+        now = next_check_time(state)
         state = root_liveness.check_liveness(state, now, is_busy=is_busy)
     return state
 
@@ -31,9 +37,9 @@ def test__root_that_answers__never_hangs() -> None:
     state = root_liveness.create_root_liveness_state(AGENTS, 0.0)
     for _ in range(1000):
         state = root_liveness.record_answer(state)
-        state = root_liveness.check_liveness(state, root_liveness.compute_next_check_time(state), is_busy=False)
-        assert state.is_answer_pending
-        state = root_liveness.check_liveness(state, root_liveness.compute_next_check_time(state), is_busy=False)
+        assert root_liveness.compute_next_check_time(state) is None
+        state = root_liveness.record_ping(state, state.checked_at + 60.0)
+        state = root_liveness.check_liveness(state, next_check_time(state), is_busy=False)
         assert not state.has_ping_timed_out
 
 
@@ -53,11 +59,8 @@ def test__suspended_launcher__does_not_blame_the_root() -> None:
     assert checked(state, until=7200.0).has_ping_timed_out
 
 
-def test__administrator__is_asked_now_and_then__and_hangs_if_it_stays_silent() -> None:
-    state, asked = root_liveness.create_admin_liveness_state(0.0), 0
-    while state.checked_at < 100.0:
-        state = root_liveness.check_liveness(state, root_liveness.compute_next_check_time(state), is_busy=False)
-        if state.is_answer_pending:
-            asked, state = asked + 1, root_liveness.record_answer(state)
-    assert asked == pytest.approx(100 / root_liveness.ADMIN_PING_INTERVAL_S, abs=3)
-    assert 100 + root_liveness.ADMIN_TIMEOUT_S <= checked(state, until=1000.0).checked_at < 125
+def test__administrator__is_checked_only_after_a_ping__and_hangs_if_it_stays_silent() -> None:
+    state = root_liveness.create_admin_liveness_state(0.0)
+    assert root_liveness.compute_next_check_time(state) is None
+    state = checked(root_liveness.record_ping(state, 100.0), until=1000.0)
+    assert state.checked_at == 100 + root_liveness.ADMIN_TIMEOUT_S

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -117,9 +118,9 @@ def test__deadline_of_a_reading__wakes_the_launcher(files: Files, monkeypatch: p
     before = files.watch.wake_at
     files.watch.begin_read("SIGHUP")
     after = files.watch.wake_at
-    assert before is not None
+    assert before is None
     assert after is not None
-    assert after < before
+    assert after < time.monotonic()
 
 
 def test__files_change_while_they_are_read__are_read_again(files: Files) -> None:
@@ -131,18 +132,19 @@ def test__files_change_while_they_are_read__are_read_again(files: Files) -> None
     assert files.watch.fds_to_watch == (files.readings[1].fileno(),)
 
 
-def test__files_change_and_are_read_on_request__are_not_read_a_second_time(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(configuration_source, "FILE_POLL_INTERVAL_S", 0.0)
+def test__files_change_and_are_read_on_request__are_not_read_a_second_time(tmp_path: Path) -> None:
     file = tmp_path / "quaestor.cluster.config.yml"
     file.write_text("old")
     watch = ConfigurationWatcher(ConfigurationSource(files=(file,), begin_reading=lambda _: Reading()), lambda _: None)
     file.write_text("changed")
     watch.begin_read("asked to read the configuration again")
-    assert not any(watch.have_files_changed() for _ in range(3))
+    watch.poll_files()
+    assert (watch.have_files_changed(), watch.needs_polling) == (False, False)
     file.write_text("changed once more")
-    assert any(watch.have_files_changed() for _ in range(3))
+    watch.poll_files()
+    assert (watch.have_files_changed(), watch.needs_polling) == (False, True)
+    watch.poll_files()
+    assert (watch.have_files_changed(), watch.needs_polling) == (True, False)
     watch.cancel()
 
 

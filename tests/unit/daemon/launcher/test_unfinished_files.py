@@ -21,7 +21,7 @@ from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher import configuration_source, start_configuration
+from quaestor_actors.daemon.launcher import start_configuration
 from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
 from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand, StartConfiguration
@@ -105,6 +105,8 @@ class Site:
     def poll(self) -> ClusterSpec | None:
         """Do what the launcher does for some seconds; return the specification that it gets."""
         for _ in range(3):
+            self.watch.poll_files()
+            self.watch.tick()
             if self.watch.have_files_changed():
                 self.watch.begin_read("saved", is_requested=False)
             if self.watch.is_read_finished() and (spec := self.watch.finish_read(self.running)) is not None:
@@ -155,7 +157,6 @@ class Site:
 
 @pytest.fixture
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
-    monkeypatch.setattr(configuration_source, "FILE_POLL_INTERVAL_S", 0.0)
     for name in ("RUNTIME", "LOG", "SECRETS"):
         monkeypatch.setenv(f"QUAESTOR_{name}_DIR", str(tmp_path / name.lower()))
     made = Site(tmp_path)
