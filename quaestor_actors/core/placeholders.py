@@ -40,6 +40,8 @@ def fill_placeholders(
         value: for `{MemberValue}`, likewise.
         pid: for `{Pid}`, likewise.
     """
+    if "{" not in text:
+        return text
     values = {
         HOST_NAME_PLACEHOLDER: host_name,
         PORT_PLACEHOLDER: "" if port is None else port,

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
-from dataclasses import MISSING, dataclass, fields, is_dataclass
+from dataclasses import MISSING, fields, is_dataclass
 from itertools import cycle
 from operator import attrgetter
 from typing import Any, TypeGuard
+
+from quaestor_actors.util.data_classes import dataclass
 
 PROTOCOL_VERSIONS_CAPABILITY = "Quaestor Protocol"
 """The name of the Thespian capability in which a host announces its range of protocol versions."""

@@ -1,14 +1,15 @@
-"""Finds out whether the interpreter that the `#!` line of a script names exists."""
+"""Finds out whether the interpreter that the `#!` line of a script names exists, and where a program loads from."""
 
 from __future__ import annotations
 
 import codecs
 import os
 import re
+import struct
 from pathlib import PurePath
 from typing import Final
 
-from quaestor_actors.util import bounded, paths
+from quaestor_actors.util import bounded, mounts, paths
 
 _MAX_SHEBANG_BYTES: Final = 256
 """The bytes of a script that the system reads at most to find its interpreter; see execve(2)."""
@@ -18,6 +19,16 @@ _ENV_PROGRAM_PATTERN: Final = re.compile(r"-S\s*(\w[\w.+-]*)(?:\s.*)?|([^-=][^=]
 _ENV_PROBLEM_PREFIX: Final = "env takes"
 _BINARY_PATTERN: Final = re.compile(rb"[\x00-\x08\x0e-\x1f\x7f]")
 _SHELL_NAMES: Final = frozenset({"sh", "bash", "dash", "ash", "ksh", "zsh"})
+_MAX_INTERPRETER_DEPTH: Final = 6
+"""The most files that one execve(2) opens: the program, four more scripts or programs, and a loader."""
+_ELF_START: Final = b"\x7fELF\x02\x01"
+"""The first bytes of a little-endian program for 64 bits; see elf(5)."""
+_ELF_HEADER: Final = struct.Struct("<32xQ14xHH")
+"""The offset of the table of segments, the size of an entry, and their number."""
+_ELF_SEGMENT: Final = struct.Struct("<I4xQ16xQ")
+"""A segment's type, offset and size."""
+_PT_INTERP: Final = 3
+_PAGE_BYTES: Final = 4096
 
 
 def describe_missing_interpreter(path: str, *, directory: str | None = None, search_path: str | None = None) -> str:
@@ -74,6 +85,42 @@ def suggest_interpreter_remedy(problem: str) -> str:
         return "write `env -S` there"
     is_crlf = problem.startswith("the first line")
     return "save it with LF line ends" if is_crlf else "install that program, or correct the line"
+
+
+def loads_only_from_root_disk(program: str) -> bool:
+    """Return whether a program, its interpreters and their loader are all known to be on the root file system."""
+    if mounts.are_all_paths_on_root_disk():
+        return True
+    for _ in range(_MAX_INTERPRETER_DEPTH):
+        if not mounts.is_on_root_disk(program):
+            return False
+        try:
+            program = _read_interpreter(program)
+        except (OSError, ValueError, OverflowError, struct.error):
+            return False
+        if not program:
+            return True
+    return False
+
+
+def _read_interpreter(path: str) -> str:
+    """Return the interpreter of a script or the loader of a program, or "" if the program needs none.
+
+    Raises:
+        ValueError: the file has another format.
+    """
+    with paths.open_regular_file(path) as file:
+        start = os.pread(file.fileno(), _PAGE_BYTES, 0)
+        if not start.startswith(_ELF_START):
+            if found := _SHEBANG_PATTERN.fullmatch(os.fsdecode(start[:_MAX_SHEBANG_BYTES].partition(b"\n")[0])):
+                return found["interpreter"]
+            raise ValueError(path)
+        table, entry_size, count = _ELF_HEADER.unpack_from(start)
+        for number in range(count):
+            kind, offset, size = _ELF_SEGMENT.unpack_from(start, table + number * entry_size)
+            if kind == _PT_INTERP:
+                return os.fsdecode(os.pread(file.fileno(), min(size, _PAGE_BYTES), offset).rstrip(b"\0"))
+    return ""
 
 
 def _read_first_line(path: str) -> bytes:

@@ -133,8 +133,14 @@ def is_on_root_disk(path: str) -> bool:
     return (
         table is not None
         and path.startswith("/")
-        and not _passes_through_mount_point(path, table.non_root_mount_points)
+        and not (table.non_root_mount_points and _passes_through_mount_point(path, table.non_root_mount_points))
     )
+
+
+def are_all_paths_on_root_disk() -> bool:
+    """Return whether nothing is mounted but the root file system and those in memory."""
+    table = _table_cache.read()
+    return table is not None and not table.non_root_mount_points
 
 
 def is_on_same_mount(pid: int, descriptor: int, path: Path) -> bool:

@@ -8,7 +8,7 @@ entry stays the same, and out of the diff, for as long as its member does not ch
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, TypeVar
 
@@ -55,6 +55,7 @@ from quaestor_actors.operations.views.text import (
     format_state,
     format_timestamp,
 )
+from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.web.overview_tree import build_actor_entries, build_agent_entries
 
 if TYPE_CHECKING:

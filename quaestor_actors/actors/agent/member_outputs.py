@@ -159,6 +159,8 @@ class MemberLogFiles:
         self._adopted_members: set[str] = set()
         self._rotation_retry_times: dict[str, float] = {}
         self._poll_count = 0
+        self._last_used_log = "", directory
+        """A member's id and its log file. A start asks for the same path several times, and building it is slow."""
 
     def prepare_log(self, member_id: str) -> Path:
         """Return the log file for a member that is about to start."""
@@ -169,7 +171,9 @@ class MemberLogFiles:
 
     def get_log_path(self, member_id: str) -> Path:
         """Return the log file of a member."""
-        return build_log_path(self._directory, strip_successor_suffix(member_id))
+        if self._last_used_log[0] != member_id:
+            self._last_used_log = member_id, build_log_path(self._directory, strip_successor_suffix(member_id))
+        return self._last_used_log[1]
 
     def take_status_at_start(self, member_id: str) -> os.stat_result | None:
         """Return the status of a member's log without what its new process has written, or None if there is no log.
@@ -242,12 +246,13 @@ class MemberLogFiles:
         """
         file = self._files.pop(member_id)
         self._polled_files.pop(member_id, None)
+        self._last_used_log = member_id, file.path
         name = strip_successor_suffix(member_id)
         if name == member_id:
             self._check_log_file(member_id, file)
         return EndedProcessOutput(
             self._directory,
-            self.get_log_path(member_id),
+            file.path,
             self._log_sizes_at_process_start[member_id],
             file,
             is_adopted=member_id in self._adopted_members,

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:

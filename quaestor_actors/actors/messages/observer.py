@@ -5,11 +5,10 @@ The root passes the requests on to the actor of the API.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from quaestor_actors.actors.messages.status import TreeDifference
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

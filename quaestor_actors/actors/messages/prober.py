@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 from thespian.actors import ActorAddress
@@ -13,6 +13,7 @@ from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,10 +5,10 @@ They have their own module so that a command that needs only them starts faster.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util.data_classes import dataclass
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:

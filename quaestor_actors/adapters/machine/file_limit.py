@@ -5,14 +5,19 @@ A supervisor needs a descriptor for each member. Its members keep the limit of t
 
 from __future__ import annotations
 
+import os
 import resource
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 MAX_OPEN_FILES = 65_536
+_SPARE_DESCRIPTOR_COUNT = 8
+"""More descriptors than a start opens: for the output, the input and the pipe of `subprocess`."""
 
 _original_limits: tuple[int, int] | None = None
 """The original soft and hard limits of open files, or None if this process has not raised them."""
+_spare_descriptors: list[int] = []
+"""Descriptors that keep low numbers free for starts. Under the original limit, higher ones cannot be used."""
 
 
 def raise_open_file_limit() -> None:
@@ -23,6 +28,23 @@ def raise_open_file_limit() -> None:
     if soft != resource.RLIM_INFINITY and soft < highest:
         resource.setrlimit(resource.RLIMIT_NOFILE, (highest, hard))
         _original_limits = soft, hard
+        take_spare_descriptors()
+
+
+def take_spare_descriptors() -> None:
+    """Keep some low descriptor numbers for the next start, if this process has raised its limit."""
+    # Without a free descriptor, the next start fails and reports that.
+    with suppress(OSError):
+        while _original_limits is not None and len(_spare_descriptors) < _SPARE_DESCRIPTOR_COUNT:
+            _spare_descriptors.append(
+                os.dup(_spare_descriptors[0]) if _spare_descriptors else os.open(os.devnull, os.O_RDONLY)
+            )
+
+
+def release_spare_descriptors() -> None:
+    """Free the low descriptor numbers for a start, after which `take_spare_descriptors` must be called."""
+    while _spare_descriptors:
+        os.close(_spare_descriptors.pop())
 
 
 @contextmanager

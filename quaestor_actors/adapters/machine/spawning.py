@@ -2,7 +2,7 @@
 
 Starting a program blocks until the new process has entered its working directory and opened its executable.
 `os.posix_spawn` holds the GIL during that wait, and so does `subprocess` before Python 3.11.5. So this module calls the
-C library's posix_spawn through ctypes.
+C library's posix_spawn through ctypes, unless the program cannot block.
 """
 
 from __future__ import annotations
@@ -28,6 +28,24 @@ _FORKED_WITHOUT_EXEC_FLAG: Final = 0x40
 """The flag PF_FORKNOEXEC of proc_pid_stat(5), set while a forked process has not run exec."""
 
 _libc = ctypes.CDLL(None)
+
+
+def spawn_holding_gil(
+    command: Sequence[str], environment: Mapping[str, str], *, output: int, default_signals: tuple[int, ...]
+) -> int:
+    """Do the same as `spawn` in less time, but block all threads until the program has begun."""
+    actions = (
+        (os.POSIX_SPAWN_DUP2, output, 1),
+        (os.POSIX_SPAWN_DUP2, output, 2),
+        (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
+    )
+    try:
+        return os.posix_spawn(
+            command[0], list(command), environment, file_actions=actions, setsid=True, setsigdef=default_signals
+        )
+    except NotImplementedError:
+        # This Python was built against old headers.
+        return spawn(command, environment, output=output, default_signals=default_signals)
 
 
 def spawn(

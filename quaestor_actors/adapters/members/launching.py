@@ -11,6 +11,7 @@ import contextlib
 import ctypes
 import errno
 import functools
+import operator
 import os
 import pwd
 import resource
@@ -18,13 +19,11 @@ import shlex
 import signal
 import subprocess
 import sys
-import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import fields, replace
 from pathlib import Path
 
-from quaestor_actors.adapters.machine import spawning
-from quaestor_actors.adapters.machine.file_limit import use_original_file_limit
+from quaestor_actors.adapters.machine import file_limit, spawning
 from quaestor_actors.adapters.members import etcd_start, member_groups
 from quaestor_actors.adapters.members.environment_tags import MEMBER_TAG_VARIABLE, set_rlimit_tag_for_child
 from quaestor_actors.adapters.output.output_file import open_output
@@ -38,7 +37,11 @@ from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.directory_names import find_replaced_cwd, find_retargeted_links, replace_symlinks_with_targets
-from quaestor_actors.util.interpreter import describe_missing_interpreter, suggest_interpreter_remedy
+from quaestor_actors.util.interpreter import (
+    describe_missing_interpreter,
+    loads_only_from_root_disk,
+    suggest_interpreter_remedy,
+)
 from quaestor_actors.util.mounts import is_on_root_disk
 
 _UNINHERITED_VARIABLES = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_TAG_VARIABLE})
@@ -70,6 +73,7 @@ def start_process(
     if spec.working_directory is None and (directory := find_replaced_cwd()) is not None:
         # Another directory has taken the name of the one in which the cluster was launched.
         spec = replace(spec, working_directory=directory)
+    file_limit.release_spare_descriptors()
     try:
         spec = pin_paths_to_original_link_targets(spec)
         account = look_up_account(spec)
@@ -85,7 +89,7 @@ def start_process(
             account = None
         log = _open_log(log_path)
         try:
-            return _start_process_on_thread(spec, account, command, variables, log, environment_tag)
+            return _start_prepared_process(spec, account, command, variables, log, environment_tag)
         finally:
             os.close(log)
     except UnresponsiveError as error:
@@ -97,6 +101,8 @@ def start_process(
     except ValueError as error:
         # An unclosed quote, a NUL, or `=` in a variable's name; a specification from Python may have them.
         raise SpawnError(f"{error}; check the arguments and the environment of agent {spec.agent_type}") from error
+    finally:
+        file_limit.take_spare_descriptors()
 
 
 def _build_etcd_options(
@@ -175,11 +181,10 @@ def remove_uninheritable_variables(environment: Mapping[str, str]) -> Mapping[st
     processes of the cluster would count as that member's, and a fencing watchdog would kill itself along with the
     member.
     """
-    return {
-        name: value
-        for name, value in strip_member_attributes(environment).items()
-        if name not in _UNINHERITED_VARIABLES
-    }
+    kept = dict(strip_member_attributes(environment))
+    for name in _UNINHERITED_VARIABLES:
+        kept.pop(name, None)
+    return kept
 
 
 def remove_pwd_variables_that_may_hang(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
@@ -214,10 +219,15 @@ def build_environment(
         **{name: spec.fill_placeholders(value, port=port) for name, value in spec.environment},
         MEMBER_TAG_VARIABLE: environment_tag,
     }
-    return {
-        **variables,
-        **build_telemetry_variables(variables, environment_tag, host=os.uname().nodename, instance=str(uuid.uuid4())),
-    }
+    variables |= build_telemetry_variables(variables, environment_tag, host=os.uname().nodename, instance=_draw_uuid())
+    return variables
+
+
+def _draw_uuid() -> str:
+    """Return a random UUID (RFC 9562, version 4), in a fraction of the time of `uuid.uuid4`."""
+    digits = os.urandom(16).hex()
+    variant = "89ab"[int(digits[16], 16) % 4]
+    return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-{variant}{digits[17:20]}-{digits[20:]}"
 
 
 def _select_inherited_variables(spec: LaunchSpec, environment: Mapping[str, str]) -> Mapping[str, str]:
@@ -333,14 +343,22 @@ def _can_use_posix_spawn(spec: LaunchSpec, account: UserAccount | None) -> bool:
 
     The start must keep the user, and set only fields that posix_spawn is known to apply.
     """
-    others = (each for each in fields(spec) if each.name not in _SPEC_FIELDS_THAT_NEED_NO_FORK)
     changes_user = account is not None and not account.is_current_user
     # posix_spawn searches no PATH. Only a stop command may name its program in that way.
     is_path = "/" in (spec.executable or "")
-    return is_path and not changes_user and all(getattr(spec, each.name) in (None, (), each.default) for each in others)
+    return is_path and not changes_user and _build_check_for_unset_fields(type(spec))(spec)
 
 
-def _start_process_on_thread(
+@functools.cache
+def _build_check_for_unset_fields(kind: type[LaunchSpec]) -> Callable[[LaunchSpec], bool]:
+    """Return a quick function that tells whether all fields that need a fork are unset."""
+    others = [each for each in fields(kind) if each.name not in _SPEC_FIELDS_THAT_NEED_NO_FORK]
+    get_values = operator.attrgetter(*(each.name for each in others))
+    unset_values = [(None, (), each.default) for each in others]
+    return lambda spec: all(map(operator.contains, unset_values, get_values(spec)))
+
+
+def _start_prepared_process(
     spec: LaunchSpec,
     account: UserAccount | None,
     command: list[str],
@@ -348,7 +366,9 @@ def _start_process_on_thread(
     log: int,
     environment_tag: str,
 ) -> int:
-    """Start a process on another thread, and return its pid, even if it is slow to reach exec.
+    """Start a process, and return its pid, even if it is slow to reach exec.
+
+    A start that may block is made on another thread.
 
     Raises:
         UnresponsiveError: its directory or program does not answer; the process is killed.
@@ -358,12 +378,14 @@ def _start_process_on_thread(
         require_responsive_paths(spec)
     if _can_use_posix_spawn(spec, account):
         # `subprocess.Popen` takes three times as long.
-        start = functools.partial(
-            spawning.spawn, command, environment, output=log, default_signals=_prepare_process_for_spawning()
-        )
+        signals = _prepare_process_for_spawning()
+        if loads_only_from_root_disk(command[0]):
+            with set_rlimit_tag_for_child(environment_tag, spec.main_pid), file_limit.use_original_file_limit():
+                return spawning.spawn_holding_gil(command, environment, output=log, default_signals=signals)
+        start = functools.partial(spawning.spawn, command, environment, output=log, default_signals=signals)
     else:
         start = functools.partial(_start_with_popen, spec, account, command, environment, log)
-    with set_rlimit_tag_for_child(environment_tag, spec.main_pid), use_original_file_limit():
+    with set_rlimit_tag_for_child(environment_tag, spec.main_pid), file_limit.use_original_file_limit():
         call = bounded.BackgroundCall(start)
         call.wait(bounded.get_current_timeout_s())
     while not call.wait(_SPAWN_POLL_INTERVAL_S):

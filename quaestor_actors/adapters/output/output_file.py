@@ -140,6 +140,11 @@ class MemberLogFile:
         self._unlinked_fd: int | None = None
         """The descriptor of the removed or in-memory file that the member still writes to, if any."""
 
+    @property
+    def path(self) -> Path:
+        """The path of the log."""
+        return self._path
+
     def set_writing_process(self, process: ProcessId) -> None:
         """Track the output of another process, which writes to the same file."""
         self._writing_process = process

@@ -493,8 +493,8 @@ class _AgentStateTransition:
         while self._unhandled_member_exit_notices:
             notices, self._unhandled_member_exit_notices = self._unhandled_member_exit_notices, []
             # Ends of the same moment arrive in any order. The specification's order decides whose strategy comes first.
-            order = list(self._members)
-            for notice in sorted(notices, key=lambda each: order.index(each.member_id)):
+            positions = {name: position for position, name in enumerate(self._members)}
+            for notice in sorted(notices, key=lambda each: positions[each.member_id]):
                 self._handle_member_notice(notice)
         self._allow_sibling_restart_once_stopped()
         self._fail_members_not_offered_in_time()

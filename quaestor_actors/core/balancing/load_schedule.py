@@ -14,10 +14,11 @@ from __future__ import annotations
 import math
 from collections import OrderedDict
 from collections.abc import Hashable
-from dataclasses import dataclass
 from enum import StrEnum
 from itertools import islice
 from typing import Generic, TypeVar
+
+from quaestor_actors.util.data_classes import dataclass
 
 CLIENT_DEMAND_WINDOW_S = 3.0
 """The seconds after a client's last request during which loads are kept fresh."""

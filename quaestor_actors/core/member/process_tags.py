@@ -21,6 +21,8 @@ _INCARNATION_BITS = 8
 _MEMBER_SHIFT = _PID_BITS + _INCARNATION_BITS
 _LAYOUT_BIT = 1 << 32
 """The bit above a member's checksum. It is not set in the tags of 0.2.0, which have a checksum of the whole tag."""
+_AGENT_AND_MEMBER_PATTERN = re.compile(r"([^/]+)\.json (\1/[0-9]+) [0-9]+ [0-9]+", re.DOTALL)
+"""The pattern of the agent's state file, the member, its incarnation and its port."""
 _INCARNATION_AND_PORT_PATTERN = re.compile(r" ([0-9]{1,18}) [0-9]+\Z")
 
 
@@ -155,8 +157,7 @@ def parse_agent_and_member(environment_tag: str) -> tuple[str, str]:
 
     Both are "" if the tag does not have the form that a supervisor writes. The names may contain spaces.
     """
-    # The agent's state file, the member, its incarnation and its port.
-    parts = re.fullmatch(r"([^/]+)\.json (\1/[0-9]+) [0-9]+ [0-9]+", environment_tag, re.DOTALL)
+    parts = _AGENT_AND_MEMBER_PATTERN.fullmatch(environment_tag)
     return (parts[1], parts[2]) if parts else ("", "")
 
 

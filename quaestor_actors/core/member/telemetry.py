@@ -6,7 +6,9 @@ https://opentelemetry.io/docs/specs/semconv/resource/#service say what they mean
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final
 from urllib.parse import quote
 
@@ -20,6 +22,7 @@ It takes precedence over the attribute `service.name`.
 """
 OTEL_UNTRACED_SERVICES_ENV_VARIABLE: Final = "OTEL_PYTHON_GRPC_EXCLUDED_SERVICES"
 
+_NEEDS_QUOTING_PATTERN: Final = re.compile(r"[^\w./~-]", re.ASCII)
 _SERVICE_ATTRIBUTE: Final = "service.name"
 _MEMBER_ATTRIBUTE: Final = "quaestor.member"
 _MEMBER_RESOURCE_ATTRIBUTES: Final = (
@@ -60,22 +63,33 @@ def build_telemetry_variables(
     if not member:
         return {}
     given = environment.get(OTEL_ATTRIBUTES_VARIABLE, "")
-    known = {item.partition("=")[0].strip() for item in given.split(",")}
+    template, has_service_name = _build_attribute_template(given)
     values = (directory.rpartition("/")[2], instance, host, member, of_member.rsplit(" ", 2)[1])
-    own = [
-        f"{key}={quote(value)}"
-        for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict=True)
-        if key not in known
-    ]
-    excluded = environment.get(OTEL_UNTRACED_SERVICES_ENV_VARIABLE, "").split(",")
+    needs_quoting = _NEEDS_QUOTING_PATTERN.search("".join(values))
     named = {
-        OTEL_ATTRIBUTES_VARIABLE: ",".join([given, *own] if given else own),
-        OTEL_UNTRACED_SERVICES_ENV_VARIABLE: ",".join(filter(None, dict.fromkeys((*excluded, *_UNTRACED_SERVICES)))),
+        OTEL_ATTRIBUTES_VARIABLE: template.format(given, *(map(quote, values) if needs_quoting else values)),
+        OTEL_UNTRACED_SERVICES_ENV_VARIABLE: _add_untraced_services(
+            environment.get(OTEL_UNTRACED_SERVICES_ENV_VARIABLE, "")
+        ),
     }
     # An empty variable counts as unset.
-    if _SERVICE_ATTRIBUTE not in known and not environment.get(OTEL_SERVICE_NAME_VARIABLE):
+    if not has_service_name and not environment.get(OTEL_SERVICE_NAME_VARIABLE):
         named[OTEL_SERVICE_NAME_VARIABLE] = agent
     return named
+
+
+# A replacement waits for these functions, and their arguments seldom differ.
+@lru_cache(maxsize=16)
+def _build_attribute_template(given: str) -> tuple[str, bool]:
+    """Return a format for the given attributes and the member's values, and whether the service is named already."""
+    known = {item.partition("=")[0].strip() for item in given.split(",")}
+    own = [f"{key}={{{number}}}" for number, key in enumerate(_MEMBER_RESOURCE_ATTRIBUTES, 1) if key not in known]
+    return ",".join(["{0}", *own] if given else own), _SERVICE_ATTRIBUTE in known
+
+
+@lru_cache(maxsize=16)
+def _add_untraced_services(given: str) -> str:
+    return ",".join(filter(None, dict.fromkeys((*given.split(","), *_UNTRACED_SERVICES))))
 
 
 def strip_member_attributes(environment: Mapping[str, str]) -> Mapping[str, str]:
@@ -83,7 +97,9 @@ def strip_member_attributes(environment: Mapping[str, str]) -> Mapping[str, str]
 
     This cluster may have inherited such attributes, if it was launched by a member of another cluster.
     """
-    items = environment.get(OTEL_ATTRIBUTES_VARIABLE, "").split(",")
+    if OTEL_ATTRIBUTES_VARIABLE not in environment:
+        return environment
+    items = environment[OTEL_ATTRIBUTES_VARIABLE].split(",")
     if not any(item.startswith(f"{_MEMBER_ATTRIBUTE}=") for item in items):
         return environment
     left = ",".join(item for item in items if item.partition("=")[0].strip() not in _MEMBER_RESOURCE_ATTRIBUTES)

@@ -464,3 +464,27 @@ def test__another_user__without_being_root__is_refused() -> None:
     command = [sys.executable, "-c", BECOME_NOBODY, str(NOBODY.pw_uid)]
     told = subprocess.run(command, check=True, capture_output=True, text=True, timeout=20).stdout
     assert told == "only root can start members as root; run the cluster as root, or remove `user`\n"
+
+
+CROWDED_SUPERVISOR = """
+import os, resource, sys
+from pathlib import Path
+from quaestor_actors.adapters.machine import file_limit
+from quaestor_actors.adapters.members import processes
+from quaestor_actors.core.agent.launch import build_launch_spec
+from quaestor_actors.core.spec import AgentSpec
+resource.setrlimit(resource.RLIMIT_NOFILE, (32, 256))
+file_limit.raise_open_file_limit()
+for directory in (None, "/", None, "/"):
+    for _ in range(32):
+        os.dup(0)
+    agent = AgentSpec(agent_type="A", executable="/bin/sh", arguments="-c 'ulimit -n'", working_directory=directory)
+    child = processes.spawn(build_launch_spec(agent, 1), member="m", port=1, environment={}, log_path=Path(sys.argv[1]))
+    processes.wait(child, timeout_s=10)
+"""
+
+
+def test__spawn__with_more_descriptors_than_the_original_limit__members_start_with_that_limit(tmp_path: Path) -> None:
+    log = tmp_path / "member.log"
+    subprocess.run([sys.executable, "-c", CROWDED_SUPERVISOR, log], stdin=subprocess.DEVNULL, check=True, timeout=60)
+    assert log.read_text().split() == ["32"] * 4
