@@ -215,7 +215,7 @@ class NotifierActor(ProcessActor):
         Polling is needed because a balancer on another host does not notify this host when it ejects a member.
         """
         if not self._is_cluster_ending:
-            self.send(self.parent, LoadsRequest(request_id=""))
+            self.send(self.parent, LoadsRequest(request_id="", needs_only_ejected=True))
             self.wake_at("loads", self.env.clock() + CONDITION_POLL_INTERVAL_S)
 
     def _check_alert_conditions(self) -> None:

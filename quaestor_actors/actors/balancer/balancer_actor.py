@@ -17,7 +17,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.balancer import BalancerChanged, ListLoads, ListXdsClients, StartBalancer
-from quaestor_actors.actors.messages.loads import LoadsReply
+from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
@@ -152,8 +152,10 @@ class BalancerActor(ProcessActor):
             self._balancer.change_registrations(added=added, removed=parts[0].removed_locations)
 
     def _list_loads(self, request: ListLoads) -> tuple[LoadView, ...]:
-        locations = self._balancer.build_status().locations
-        wanted = (each for each in locations if each.registration.location.address in request.addresses)
+        addresses = request.addresses
+        if ALL_EJECTED_ADDRESSES in addresses:
+            addresses = self._balancer.list_ejected_addresses()
+        wanted = self._balancer.build_status(addresses).locations if addresses else ()
         return tuple(_build_load_view(each, self.to_wall_clock_time) for each in wanted)
 
     def _list_xds_clients(self, request: ListXdsClients) -> None:

@@ -32,7 +32,7 @@ from quaestor_actors.actors.messages.hosts import (
     MaintenanceRequest,
     StartHosts,
 )
-from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest, merge_loads
+from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest, merge_loads
 from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, merge_not_offered_reasons
 from quaestor_actors.actors.messages.operator import (
@@ -152,7 +152,8 @@ class HostsActor(ProcessActor):
                     request, {host.name: request for host in self._list_hosts_to_ask_for_offers()}, message.reply_to
                 )
             case ForwardedRequest(request=LoadsRequest() as request):
-                self._send_to_hosts(request, dict.fromkeys(self._host_membership.hosts, request), message.reply_to)
+                ask = replace(request, addresses=(ALL_EJECTED_ADDRESSES,)) if request.needs_only_ejected else request
+                self._send_to_hosts(request, dict.fromkeys(self._host_membership.hosts, ask), message.reply_to)
             case StatusReply() | StatusDifferenceReply():
                 self._store_tree(message)
                 self._handle_answer(message)

@@ -12,6 +12,9 @@ from quaestor_actors.actors.messages.view import LoadView
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
+ALL_EJECTED_ADDRESSES = "ejected"
+"""The entry of `LoadsRequest.addresses` that stands for the addresses of all ejected locations."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadsRequest(WireMessage):
@@ -27,6 +30,8 @@ class LoadsRequest(WireMessage):
     A host lists its own members here to learn what another host's balancer knows about them. Hosts that run quaestor
     0.2.0 ignore this field.
     """
+    needs_only_ejected: bool = False
+    """Whether the locations that are not ejected may be left out, which saves traffic between hosts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

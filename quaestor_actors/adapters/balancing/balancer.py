@@ -293,13 +293,18 @@ class BalancerServer:
         """Return the connected xDS clients without blocking the balancer, or none if xDS is not configured."""
         return () if self._engine.xds is None else self._engine.xds.list_clients()
 
-    def build_status(self) -> BalancerStatus:
+    def list_ejected_addresses(self) -> frozenset[str]:
+        """Return the addresses of the ejected locations, without blocking the balancer."""
+        return frozenset(location.address for location in self._engine.traffic_tracker.list_ejected_members())
+
+    def build_status(self, addresses: frozenset[str] | None = None) -> BalancerStatus:
         """Return a snapshot of the balancer's state, without blocking the balancer.
 
-        Call this after `start`.
+        Call this after `start`. With `addresses`, it has only the locations at these.
         """
-        now = self._loop.time()
-        entries = sorted(self._engine.view.iter_entries(), key=lambda entry: entry.registration.location)
+        now, known = self._loop.time(), self._engine.view.iter_entries()
+        wanted = (entry for entry in known if addresses is None or entry.registration.location.address in addresses)
+        entries = sorted(wanted, key=lambda entry: entry.registration.location)
         return BalancerStatus(
             host_name=self._spec.host_name,
             port=self._port,

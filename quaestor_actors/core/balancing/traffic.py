@@ -322,6 +322,13 @@ class TrafficTracker:
         service, _ = self._find_member(location)
         return MemberErrorStats() if service is None else service.ejection_tracker.describe_member(location, now=now)
 
+    def list_ejected_members(self) -> list[Location]:
+        """Return the ejected members of all services."""
+        trackers = [service.ejection_tracker for service in tuple(self._services.values())]
+        return [
+            each for one in trackers for each in one.reduced_shares if one.describe_member(each).ejection is not None
+        ]
+
     def describe_departed(self, service: ServiceKey) -> CallCounts:
         """Return the summed recent call counts of the members that were lately removed from a service."""
         return self._removed_member_calls.get(service, (0.0, CallCounts()))[1]

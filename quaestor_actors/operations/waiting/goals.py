@@ -159,12 +159,12 @@ def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, hos
     outcomes: dict[str, WantedState] = {
         name: WantedState.REPLACED for agent in tree.agents for name in agent.to_replace
     }
-    present: dict[str, list[str]] = {}
+    current: dict[str, list[str]] = {}
     for member in sort_members(tree):
-        present.setdefault(member.agent, []).append(member.member)
+        current.setdefault(member.agent, []).append(member.member)
     configured = {agent.agent_type: agent for agent in spec.agents}
     for action in plan.actions:
-        outcomes.update(_derive_wanted_states(action, configured, present))
+        outcomes.update(_derive_wanted_states(action, configured, current))
     # A member that was stopped by hand is not replaced. The root of an earlier version plans that all the same.
     stopped = {member.member for member in tree.members if member.state == MemberState.STOPPED and not member.completed}
     wanted = (name for name, outcome in outcomes.items() if outcome is not WantedState.RESTARTED or name not in stopped)
@@ -173,7 +173,7 @@ def build_plan_goals(plan: ChangePlan, spec: ClusterSpec, tree: TreeView, *, hos
 
 
 def _derive_wanted_states(
-    action: PlanAction, configured: Mapping[str, AgentSpec], present: Mapping[str, Sequence[str]]
+    action: PlanAction, configured: Mapping[str, AgentSpec], current: Mapping[str, Sequence[str]]
 ) -> dict[str, WantedState]:
     states_by_action: dict[str, WantedState] = {
         PlanActionKind.START: WantedState.REPLACED,
@@ -186,7 +186,7 @@ def _derive_wanted_states(
     if "/" in action.subject:
         return {action.subject: outcome}
     if outcome is WantedState.GONE:
-        return dict.fromkeys(present.get(action.subject, ()), outcome)
+        return dict.fromkeys(current.get(action.subject, ()), outcome)
     return dict.fromkeys(configured[action.subject].members, outcome) if action.subject in configured else {}
 
 

@@ -6,9 +6,11 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from support.census import find_mentions
 from thespian.actors import ActorSystemConventionUpdate
 from thespian.system import timing
 from thespian.system.messages.convention import ConventionRegister
+from thespian.system.transport import SendStatus
 from thespian.system.transport.TCPTransport import TCPTransport
 
 from quaestor_actors.transport import convention, settings
@@ -61,6 +63,18 @@ def notified(sends: list[Any]) -> list[bool]:
 
 def lost(sends: list[Any]) -> bool:
     return not all(notified(sends))
+
+
+def test__removed_host__nothing_of_it_stays(alone: Convention, clock: Clock) -> None:
+    (heartbeat,) = alone.setup_convention()
+    heartbeat.tx_done(SendStatus.Sent)
+    assert find_mentions(alone, "127.0.0.2")
+    settings.update_access(peer_admin_addresses=())
+    for _ in range(4):
+        greet(alone)
+        clock.now += 0.5
+        alone.check_convention()
+    assert (find_mentions(alone, "127.0.0.2"), list(alone._conventionMembers.values())) == ([], [])
 
 
 def test__silence__is_a_loss_at_once(alone: Convention, clock: Clock) -> None:

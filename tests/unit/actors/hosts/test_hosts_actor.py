@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.census import find_mentions
 from support.large_trees import build_large_tree
 from support.simple_system import SimpleSystem
 from testbed.event_rings import events_in
@@ -21,12 +22,13 @@ from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (
     ALL_HOSTS_WILDCARD,
     HOST_REPLY_TIMEOUT_S,
+    ConfigureHosts,
     ForwardedRequest,
     HostsReply,
     HostsRequest,
     StartHosts,
 )
-from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
+from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest, XdsClientsRequest
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
@@ -79,6 +81,12 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
                 objections = tuple("withheld" if each.service == self.name else "" for each in message.questions)
                 counted = tuple(LocationCallCounts(service=service, address=at) for service, at in message.watched)
                 self.send(sender, OffersReply(request_id=message.request_id, objections=objections, counted=counted))
+            case LoadsRequest() if message.addresses == (ALL_EJECTED_ADDRESSES,):
+                ejected = tuple(
+                    LoadView(service="W", address=address, standing="offered", load=0, ejected_at=1.0)
+                    for address in ("a1:1", "a2:1")
+                )
+                self.send(sender, LoadsReply(request_id=message.request_id, loads=ejected if self.name == "a3" else ()))
             case LoadsRequest():
                 # Only the balancers of the other hosts have heard of calls.
                 known = LoadView(
@@ -145,9 +153,9 @@ class World:
         self.pass_time(HOST_REPLY_TIMEOUT_S)
         return [one for one in self.system.heard if isinstance(one, OffersReply)][-1].objections
 
-    def ask_loads(self) -> LoadsReply:
+    def ask_loads(self, **fields: Any) -> LoadsReply:
         external = self.system._base.actorRegistry["System:ExternalRequester"].address
-        request = LoadsRequest(request_id="", addresses=("a1:1",))
+        request = LoadsRequest(request_id="", addresses=("a1:1",), **fields)
         self.system.send(self.hosts, ForwardedRequest(request=request, reply_to=external))
         self.settle()
         self.pass_time(LOADS_REQUEST_TIMEOUT_S)
@@ -183,6 +191,27 @@ def test__loads__come_from_the_balancers_of_all_hosts_that_answer(world: World) 
     Root.silent = {"a2"}
     reply = world.ask_loads()
     assert ([each.calls for each in reply.loads], reply.is_complete) == ([(("a3", 10, 1),)], False)
+
+
+def test__ejected_members__are_asked_for_without_a_list_of_all(world: World) -> None:
+    reply = world.ask_loads(needs_only_ejected=True)
+    assert [(each.address, each.ejected_at) for each in reply.loads] == [("a1:1", 1.0)]
+
+
+def test__removed_hosts__nothing_of_them_stays(world: World) -> None:
+    for number in range(4, 8):
+        name = f"g{number}ne"
+        world.roots[name] = world.system.create_actor(Root)
+        world.system.send(world.roots[name], name)
+        world.system.send(world.hosts, ConfigureHosts(hosts=(*HOSTS, HostSpec(name=name, address=f"10.0.0.{number}"))))
+        world.heard(name)
+        Root.silent = {name}
+        world.ask((ALL_HOSTS_WILDCARD, STATUS))
+    actor = world.system._base.actorRegistry[world.hosts.actorAddressString].instance
+    assert find_mentions(actor, "g7ne")
+    world.system.send(world.hosts, ConfigureHosts(hosts=HOSTS))
+    world.settle()
+    assert [each for number in range(4, 8) for each in find_mentions(actor, f"g{number}ne")] == []
 
 
 def test__all_answer__the_reply_comes_at_once(world: World) -> None:
