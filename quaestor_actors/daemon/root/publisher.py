@@ -8,6 +8,7 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
+from quaestor_actors.actors.tree_versions import VersionedTree
 from quaestor_actors.core.tree import silence
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import PROBER_ACTOR_NAME, SUPERVISOR_CARRIER_ACTOR_NAME
@@ -34,7 +35,8 @@ class TreePublisher:
         self._tree_subscribers = followers
         self._agent_start_order = order
         self._floating_agents = floating_agents
-        self._status_requests: list[tuple[str, ActorAddress]] = []
+        self._versions = VersionedTree()
+        self._status_requests: list[tuple[StatusRequest, ActorAddress]] = []
         """The status requests that wait while the root pings the process in which the supervisors run.
 
         They are answered when that process has replied, or when the ping has timed out.
@@ -46,7 +48,7 @@ class TreePublisher:
         The request is answered only after the pings, so that the reply does not show outdated states from a hanging
         actor as current.
         """
-        self._status_requests.append((request.request_id, sender))
+        self._status_requests.append((request, sender))
         for name in (SUPERVISOR_CARRIER_ACTOR_NAME, PROBER_ACTOR_NAME):
             child = self._child_actors.state.children.get(name)
             if child is not None and silence.is_ping_due(child, self._root_actor.env.clock()):
@@ -56,8 +58,8 @@ class TreePublisher:
         """Answer the queued status requests, unless a ping of the carrier or the prober is still pending."""
         if self._status_requests and not self._root_status_view.is_liveness_ping_pending:
             requests, self._status_requests, tree = self._status_requests, [], self._build_tree_view()
-            for request_id, sender in requests:
-                self._root_actor.send(sender, StatusReply(request_id=request_id, tree=tree))
+            for request, sender in requests:
+                self._root_actor.send(sender, self._versions.answer(request, tree))
 
     def add_subscriber(self, name: str, address: ActorAddress) -> None:
         """Subscribe a child actor to the tree's changes, and send it the current state in full."""
