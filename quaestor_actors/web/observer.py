@@ -100,7 +100,13 @@ class HostObserver:
                     self._is_tree_outdated = False
             case TreeChanged():
                 self._versioned_host_state.update_members(message.members, removed_names=message.gone)
-                is_more = message.agents or message.actors or message.registry or message.configuration
+                is_more = (
+                    message.agents
+                    or message.removed_agents
+                    or message.actors
+                    or message.registry
+                    or message.configuration
+                )
                 if (is_more or message.silences is not None) and self._has_recent_subscribers:
                     self._api_actor.wake_at("refresh", self._tree_last_requested_at + MIN_TREE_REQUEST_INTERVAL_S)
             case LoadsReply() if message.request_id == _REQUEST_ID_FOR_ROOT_QUERIES:

@@ -124,6 +124,9 @@ class LatestClusterViews:
             self.members.pop(name, None)
         self.agents.update({each.agent: each for each in change.agents})
         self.actors.update({each.name: each for each in change.actors})
+        for name in change.removed_agents:
+            self.agents.pop(name, None)
+            self.actors.pop(f"agent/{name}", None)
         self.registry = change.registry or self.registry
         self.configuration = change.configuration or self.configuration
         self.silences = self.silences if change.silences is None else change.silences

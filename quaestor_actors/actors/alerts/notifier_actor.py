@@ -191,7 +191,7 @@ class NotifierActor(ProcessActor):
             case TreeChanged(configuration=configuration):
                 self._views.apply_change(update)
                 if configuration is not None:
-                    # Nobody reports the agents and actors that a new configuration has removed.
+                    # Nobody reports the floating members of a new configuration, nor the actors that it has removed.
                     self.send(self.parent, SubscribeToTree(name=self.identity.name))
         self._check_alert_conditions()
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import field, replace
 from types import MappingProxyType
 from typing import Any
@@ -18,7 +18,7 @@ class MultiHostRequest:
     """The names of hosts that have not answered yet."""
     deadline: float
     """The time after which answers do not count, in monotonic seconds."""
-    answers: Mapping[str, Any] = field(default_factory=lambda: MappingProxyType({}))
+    answers: MappingProxyType[str, Any] = field(default_factory=lambda: MappingProxyType({}))
     """The answers so far, by host."""
 
     def is_finished(self, now: float) -> bool:
@@ -35,7 +35,7 @@ def add_answer(inquiry: MultiHostRequest, host: str, answer: Any) -> MultiHostRe
     """Return the request with a host's answer added, unless that host has already answered."""
     if host not in inquiry.hosts_yet_to_answer:
         return inquiry
-    answers = MappingProxyType({**inquiry.answers, host: answer})
+    answers = MappingProxyType(inquiry.answers | {host: answer})
     return replace(inquiry, hosts_yet_to_answer=inquiry.hosts_yet_to_answer - {host}, answers=answers)
 
 

@@ -37,7 +37,8 @@ def host(tmp_path: Path, metrics_port: int) -> Iterator[HostCluster]:
         hosts = make_hosts(tmp_path, addresses=("127.0.0.1", "127.0.0.2"), agents=agents, cluster_extra="METRICS")
         for each, port in zip(hosts, (metrics_port, free_port()), strict=True):
             file = each.directory / "quaestor.cluster.config.yml"
-            file.write_text(file.read_text().replace("METRICS", f"metrics: {{port: {port}}}"))
+            notify = f"notify: {{ops: {{program: /usr/bin/tee -a {tmp_path}/alerts, unhealthySeconds: 1}}}}"
+            file.write_text(file.read_text().replace("METRICS", f"metrics: {{port: {port}}}\n  {notify}"))
         try:
             start_hosts(hosts)
             yield hosts[0]
@@ -63,6 +64,7 @@ def test__member_that_fails_its_calls__is_shown_as_ejected_until_it_recovers(
             f"quaestor_member_ejected{{{labels}}} 1" in text and f'failed_calls_total{{{labels},balancer="a2"}}' in text
         )
 
+    (alerts := tmp_path / "alerts").touch()
     with calling("Shop", ports):
         wait_until(lambda: host.member("Shop/2")["error_rate"] == 0, what="the first calls")
         fails.touch()
@@ -71,6 +73,7 @@ def test__member_that_fails_its_calls__is_shown_as_ejected_until_it_recovers(
         wait_until(lambda: host.run("explain").stdout.startswith("Shop/2@a1: ejected"), what="its explanation")
         wait_until(is_in_metrics, what="it in the metrics")
         wait_until(lambda: has_event("ejected"), what="its event")
+        wait_until(lambda: "ejected with an error rate" in alerts.read_text(), what="its alert")
         fails.unlink()
         wait_until(lambda: has_event("restored"), what="its recovery")
         assert host.member("Shop/2")["ejected_at"] is None

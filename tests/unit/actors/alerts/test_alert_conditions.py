@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from support.census import find_mentions
+from support.large_trees import build_large_tree
 
 from quaestor_actors.actors.alerts.alert_conditions import (
     RECOVERY_PERIOD_S,
@@ -15,6 +17,7 @@ from quaestor_actors.actors.alerts.alert_conditions import (
     find_lost_host_conditions,
     suppress_duplicate_conditions,
 )
+from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import HostView, RegistryView, TreeView
 from quaestor_actors.core.alerts.incidents import AlertCondition
 from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
@@ -42,6 +45,14 @@ def test__lost_hosts__are_reported_by_the_first_that_is_there() -> None:
     assert found("lost", "here", "joined", own="a2") == ["host a1"]
     assert found("lost", "joined", "here", own="a3") == ["host a1?"]
     assert found("lost", "lost", "here", own="a3") == ["host a1", "host a2"]
+
+
+def test__removed_agents_and_hosts__nothing_of_them_stays() -> None:
+    views, tree = LatestClusterViews(), build_large_tree(1)
+    views.replace_from_snapshot(tree)
+    views.apply_change(TreeChanged(gone=("Sleeper0/1",), removed_agents=("Sleeper0",)))
+    assert find_mentions(views, "Sleeper0") == []
+    assert compute_expected_hosts(hosts("here", "joined", "joined"), frozenset({"a2", "gone"})) == {"a2", "a3"}
 
 
 def test__awaited_host__is_lost_only_if_it_should_be_there() -> None:
