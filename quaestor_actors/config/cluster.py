@@ -23,7 +23,6 @@ from quaestor_actors.config.balancer import (
 from quaestor_actors.config.checks.certificate import check_ca_file, check_client_tls
 from quaestor_actors.config.checks.cookie_file import check_cookie_file
 from quaestor_actors.config.checks.dependencies import check_dependencies
-from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates
 from quaestor_actors.config.checks.job import check_job_count, check_job_keys, warn_of_unknown_local_zone
 from quaestor_actors.config.checks.member_values import check_member_placeholders
 from quaestor_actors.config.checks.open_etcd import warn_of_exposed_etcd
@@ -562,6 +561,9 @@ def _check_and_build_agent_spec(
     if (risk := describe_second_process_risk(spec)) is not None:
         report.warn(agent.parsed_section.locate_key("executablePath"), "; ".join(risk))
     if etcd is not None and agent is etcd.agent:
+        # Its library for certificates is slow to load.
+        from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates  # noqa: PLC0415
+
         spec = with_generated_etcd_arguments(etcd, spec, cluster=context.cluster, report=report)
         check_etcd_certificates(spec, agent.parsed_section.locate_key("commandLineArguments"), report)
     return spec

@@ -5,6 +5,8 @@ Both sides use an X25519 key only once, and never store it. The sealed transport
 
 from __future__ import annotations
 
+from functools import cached_property
+
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -21,9 +23,10 @@ _NONCE = bytes(12)
 class CookieReceiver:
     """The launcher's side of the exchange."""
 
-    def __init__(self) -> None:
-        """Generate the first key."""
-        self._key = X25519PrivateKey.generate()
+    @cached_property
+    def _key(self) -> X25519PrivateKey:
+        # Most launchers never need one, and the first key loads a megabyte of the library.
+        return X25519PrivateKey.generate()
 
     @property
     def public_key(self) -> bytes:
@@ -41,7 +44,7 @@ class CookieReceiver:
             cookie = _derive_cipher(self._key, sender).decrypt(_NONCE, encrypted, sender + self.public_key)
         except (InvalidTag, ValueError) as error:
             raise OperationError("the new cookie was encrypted for a key that its launcher does not have") from error
-        self._key = X25519PrivateKey.generate()
+        del self._key
         return cookie
 
 

@@ -11,7 +11,6 @@ import re
 import shlex
 import site
 import sys
-import tomllib
 from collections.abc import Iterator, Sequence
 from importlib import metadata
 from importlib.util import find_spec
@@ -70,6 +69,8 @@ def _build_uv_tool_command(extra: str) -> list[str] | None:
 
     It is None if this is no tool of uv, if its source is gone, or if its receipt has more than the command would keep.
     """
+    import tomllib  # noqa: PLC0415 - each reading of a configuration imports this module
+
     try:
         receipt = tomllib.loads((Path(sys.prefix) / "uv-receipt.toml").read_text(encoding="utf-8"))["tool"]
         origin = json.loads(_read_own_metadata("direct_url.json"))

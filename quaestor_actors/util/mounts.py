@@ -7,9 +7,10 @@ import os
 import re
 import select
 import threading
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from quaestor_actors.util.data_classes import dataclass
 
 _REMOTE_FS_TYPES: Final = re.compile(
     r"nfs4?|cifs|smb3|fuse.*|autofs|virtiofs|9p|ceph|afs|lustre|gpfs|beegfs|coda|pvfs2|vboxsf"

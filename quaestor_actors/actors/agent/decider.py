@@ -14,7 +14,6 @@ from quaestor_actors.actors.agent.host_starts import HostStartLimiter
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.event_ring import EventRecorder
-from quaestor_actors.adapters.records.job_file import JobHistoryFile
 from quaestor_actors.core.agent import start_slots
 from quaestor_actors.core.agent.group import AgentStateAndEffects, apply_agent_events, find_next_agent_deadline
 from quaestor_actors.core.agent.state import AgentState, Event
@@ -72,6 +71,7 @@ class AgentDecider:
         if self.job is None:
             # Few clusters have jobs, and the libraries for them take memory.
             from quaestor_actors.actors.agent.job_runs import JobRunManager  # noqa: PLC0415
+            from quaestor_actors.adapters.records.job_file import JobHistoryFile  # noqa: PLC0415
 
             file = JobHistoryFile(
                 self._log_directory, plan.spec.agent_type, runtime=self._agent_specs.runtime_directory

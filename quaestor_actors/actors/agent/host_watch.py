@@ -8,7 +8,7 @@ only by a change.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.adapters.members.memory_kills import OomKillDetector
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.util import bounded, mounts, paths
+from quaestor_actors.util.data_classes import dataclass
 
 POLL_INTERVAL_S = 5.0
 CHECK_FILE_SIZES_EVERY_N_POLLS = 12

@@ -24,7 +24,6 @@ from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import MemberRules, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
-from quaestor_actors.core.secrets.masking import mask_secrets
 from quaestor_actors.core.secrets.secret_values import select_secrets
 from quaestor_actors.core.spec import AgentSpec
 
@@ -78,7 +77,11 @@ class AgentSpecifications:
         secrets = (
             self._secret_values_to_mask | kept_secrets.read_secret_values(self.runtime_directory) if text else None
         )
-        return mask_secrets(text, secrets) if secrets else text
+        if not secrets:
+            return text
+        from quaestor_actors.core.secrets.masking import mask_secrets  # noqa: PLC0415 - many clusters have no secrets
+
+        return mask_secrets(text, secrets)
 
     def remember_spec_of_running_members(self, members: Mapping[str, SupervisedMember], spec: AgentSpec) -> None:
         """Remember the agent settings that the running members were started with, before they are replaced."""

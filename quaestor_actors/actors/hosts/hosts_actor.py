@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from pathlib import Path
 from typing import Any
 
@@ -58,6 +58,7 @@ from quaestor_actors.core.spec import HostSpec
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 
 POLL_INTERVAL_S = 5.0
 """The seconds between two status requests to each host.

@@ -346,11 +346,12 @@ def _can_use_posix_spawn(spec: LaunchSpec, account: UserAccount | None) -> bool:
     changes_user = account is not None and not account.is_current_user
     # posix_spawn searches no PATH. Only a stop command may name its program in that way.
     is_path = "/" in (spec.executable or "")
-    return is_path and not changes_user and _build_check_for_unset_fields(type(spec))(spec)
+    spec_class: type = type(spec)
+    return is_path and not changes_user and _build_check_for_unset_fields(spec_class)(spec)
 
 
 @functools.cache
-def _build_check_for_unset_fields(kind: type[LaunchSpec]) -> Callable[[LaunchSpec], bool]:
+def _build_check_for_unset_fields(kind: type) -> Callable[[LaunchSpec], bool]:
     """Return a quick function that tells whether all fields that need a fork are unset."""
     others = [each for each in fields(kind) if each.name not in _SPEC_FIELDS_THAT_NEED_NO_FORK]
     get_values = operator.attrgetter(*(each.name for each in others))

@@ -13,7 +13,6 @@ from pathlib import Path
 
 from quaestor_actors.adapters.output.log_parts import LogLineQuery, build_read_error, read_inode, read_lines_in_order
 from quaestor_actors.adapters.output.rotation import build_rotated_path
-from quaestor_actors.core.member.last_error import find_error_line
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util import bounded, paths
@@ -136,6 +135,8 @@ def read_last_error(
         is_shared: whether another process writes to the same file. Its lines may follow the error.
         mask: as for `read_log_excerpt`.
     """
+    from quaestor_actors.core.member.last_error import find_error_line  # noqa: PLC0415 - its patterns are slow to compile
+
     lines = [
         _TERMINAL_SEQUENCE.sub("", _truncate_line(line, _MAX_LINE_CHARS))
         for line in _try_read_tail(path, since, until, _ERROR_SEARCH_TAIL_BYTES)

@@ -3,6 +3,8 @@
 An expired certificate is only a warning: clocks differ, and the peer's clock decides.
 """
 
+# ruff: noqa: PLC0415 - `util.pem` takes a tenth of a reading's time to load, and most clusters have no certificates
+
 from __future__ import annotations
 
 from datetime import UTC, datetime
@@ -15,14 +17,6 @@ from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.core.keys.declaration import SectionKeys
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.util.paths import exists_or_is_unresponsive, make_absolute
-from quaestor_actors.util.pem import (
-    SUPPORTED_KEY_TYPES,
-    PemProblem,
-    UnusablePemError,
-    allows_digital_signature,
-    parse_ca_bundle,
-    parse_certificate_with_key,
-)
 from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, PRIVATE_KEY_FILE_RULES
 
 if TYPE_CHECKING:
@@ -33,6 +27,7 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
     from quaestor_actors.core.keys.balancer import LoadBalancerKeys
     from quaestor_actors.core.keys.cluster import ApiKeys
+    from quaestor_actors.util.pem import PemProblem
 
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 
@@ -122,6 +117,8 @@ def check_ca_file(
     content = _read_pem_file(path, place=place, report=report)
     if content is None:
         return path
+    from quaestor_actors.util.pem import parse_ca_bundle
+
     try:
         ends = parse_ca_bundle(content).expiry_times
     except ValueError:
@@ -210,6 +207,13 @@ def _check_certificate_and_key(
     secret = chain if key is None else _read_pem_file(key, place=key_place, report=report, is_secret=True)
     if chain is None or secret is None:
         return
+    from quaestor_actors.util.pem import (
+        PemProblem,
+        UnusablePemError,
+        allows_digital_signature,
+        parse_certificate_with_key,
+    )
+
     try:
         leaf = parse_certificate_with_key(chain, secret).certificate
     except UnusablePemError as error:
@@ -223,6 +227,8 @@ def _check_certificate_and_key(
 
 
 def _describe_pem_problem(problem: PemProblem, certificate: str, key: str | None) -> str:
+    from quaestor_actors.util.pem import SUPPORTED_KEY_TYPES, PemProblem
+
     match problem:
         case PemProblem.NO_CERTIFICATE:
             return f"{certificate} is not a certificate chain in PEM form"

@@ -6,8 +6,6 @@ import ipaddress
 import socket
 from typing import TYPE_CHECKING
 
-import psutil
-
 from quaestor_actors.config.keys.messages import format_name_list
 
 if TYPE_CHECKING:
@@ -31,6 +29,8 @@ def list_local_addresses() -> tuple[str, ...]:
 
     A link-local address is usable only with an interface suffix, such as `%eth0`.
     """
+    import psutil  # noqa: PLC0415 - most clusters have one host
+
     found = (address.address for addresses in psutil.net_if_addrs().values() for address in addresses)
     return tuple(sorted(address for address in found if _is_ip_address(address) and "%" not in address))
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeVar
+from functools import cache
+from typing import TYPE_CHECKING, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
 from quaestor_actors.config.keys.value_rules import add_validators
 from quaestor_actors.core.keys.declaration import SectionKeys
-from quaestor_actors.core.keys.sections import KEY_SECTIONS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 
 
+@cache
 def _build_pydantic_model(kind: type[SectionKeys]) -> type[BaseModel]:
     """Build the pydantic model that validates one section of the configuration.
 
@@ -31,9 +32,6 @@ def _build_pydantic_model(kind: type[SectionKeys]) -> type[BaseModel]:
     return type(kind.__name__, (BaseModel,), namespace)
 
 
-_PYDANTIC_MODELS_BY_SECTION: Final = {kind: _build_pydantic_model(kind) for kind in KEY_SECTIONS}
-
-
 def validate_keys(kind: type[KeysT], values: Mapping[str, object]) -> KeysT:
     """Validate a configuration section with pydantic, and return it as an instance of the class `kind`.
 
@@ -42,5 +40,6 @@ def validate_keys(kind: type[KeysT], values: Mapping[str, object]) -> KeysT:
     Raises:
         pydantic.ValidationError: values break the rules of their types.
     """
-    model = _PYDANTIC_MODELS_BY_SECTION[kind].model_validate(values)
+    section_class: type = kind
+    model = _build_pydantic_model(section_class).model_validate(values)
     return kind(**{attribute: getattr(model, attribute) for attribute in model.model_fields_set})

@@ -5,7 +5,7 @@ calls in the same time, so nobody is ejected if all members fail. The window end
 siblings, or when it is ejected. After a delay, an ejected member is on *probation*: it gets a few calls, and its share
 grows with each call unless it is ejected again.
 
-The balancer and the SDK's channels both use this module, so it imports only the standard library. The state changes in
+The balancer and the SDK's channels both use this module, so it imports nothing else of the core. The state changes in
 place, because a channel records each call.
 """
 
@@ -13,10 +13,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Hashable, Iterable, Mapping
-from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
 from quaestor_actors.util.backoff import grow_delay
+from quaestor_actors.util.data_classes import dataclass
 
 EJECTION_ERROR_RATE_MARGIN = 0.05
 EJECTION_ODDS_RATIO = 2.0

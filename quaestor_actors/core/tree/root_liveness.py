@@ -10,7 +10,9 @@ The launcher checks Thespian's admin process in the same way.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
+
+from quaestor_actors.util.data_classes import dataclass
 
 LIVENESS_CHECK_INTERVAL_S = 3.0
 """The seconds between two checks of a process that has not answered its ping."""

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from quaestor_actors.adapters.connections.cookie_identity import make_identity_for_cookies
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.records import store_file
 from quaestor_actors.adapters.records.drain_file import DRAIN_FILE_NAME
@@ -70,6 +69,9 @@ class EtcdAccessServer(EventSource):
     def issue_identity(self) -> bytes:
         """Return the certificate, key and CAs that are handed out. They stay the same until the cookies change."""
         if not self._tls_identity:
+            # Only a cluster with its own etcd needs it.
+            from quaestor_actors.adapters.connections.cookie_identity import make_identity_for_cookies  # noqa: PLC0415
+
             self._tls_identity = json.dumps(make_identity_for_cookies(self._cookies, ())._asdict()).encode()
         return self._tls_identity
 

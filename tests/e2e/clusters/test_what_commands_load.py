@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 from testbed.cluster import Cluster
 from testbed.waiting import wait_until
@@ -59,6 +60,45 @@ def test__status_that_the_launcher_runs__loads_next_to_nothing_itself(running: C
         "quaestor_actors.util.system_calls",
     }
     assert {"click", "json", "socket"} & loaded == set()
+
+
+LAUNCHER_PROGRAM = """
+import os, sys
+from pathlib import Path
+from quaestor_actors.cli import launcher
+from quaestor_actors.cli.commands import launch
+from quaestor_actors.daemon.root.child_plans import preload_actor_modules
+from quaestor_actors.transport.cookie_exchange import CookieReceiver
+
+def read(directory):
+    result = launch.read_cluster_config(directory)
+    print(*sys.modules, flush=True)
+    return result
+
+spec = launch.ConfigurationReader(read, Path(sys.argv[1])).wait_for_result().spec
+CookieReceiver()
+print(*sys.modules)
+preload_actor_modules(spec)
+print(*sys.modules)
+"""
+
+
+def test__launcher_of_the_sample__loads_only_what_its_actors_need() -> None:
+    """Every actor is a fork of the launcher, so it has all of these modules."""
+    sample = Path(__file__).parents[3] / "conf"
+    output = subprocess.check_output([sys.executable, "-c", LAUNCHER_PROGRAM, sample], text=True, timeout=60)
+    reader, plain, with_grpc = (
+        {name.removeprefix("quaestor_actors.") for name in line.split()} for line in output.splitlines()
+    )
+    assert ("pydantic" in reader, "grpc" in plain, "grpc" in with_grpc) == (True, False, True)
+    assert {"cryptography.x509", "psutil", "tomllib", "grpc"} & reader == set()
+    unneeded = {
+        *("pydantic", "yaml", "psutil", "cronsim", "cryptography.x509", "cryptography.hazmat.backends.openssl"),
+        *("config", "web", "peers", "adapters.xds", "adapters.dns", "adapters.keeper", "adapters.etcd.store"),
+        *("actors.alerts", "actors.hosts", "actors.metrics", "actors.user_actor", "actors.agent.job_runs"),
+        *("core.member.last_error", "core.secrets.masking", "adapters.connections.cookie_identity"),
+    }
+    assert unneeded & with_grpc == set()
 
 
 def test__help__loads_no_verb(cluster: Cluster) -> None:
