@@ -88,10 +88,13 @@ if TYPE_CHECKING:
         duration_s: float
 
 
+_FIELD_NAMES = tuple(field.name for field in fields(Event))
+
+
 def encode_event(event: Event) -> EventJson:
     """Convert an event to a JSON dictionary, leaving out the fields that are None."""
     # `asdict` would copy each value, and hundreds of members may change at once.
-    document = {field.name: value for field in fields(event) if (value := getattr(event, field.name)) is not None}
+    document = {name: value for name in _FIELD_NAMES if (value := getattr(event, name)) is not None}
     return cast("EventJson", document)
 
 
@@ -105,7 +108,7 @@ def decode_event(document: object) -> Event:
     """
     if not isinstance(document, dict):
         raise TypeError("an event must be a mapping")
-    known = cast("EventJson", {field.name: document.get(field.name) for field in fields(Event)})
+    known = cast("EventJson", {name: document.get(name) for name in _FIELD_NAMES})
     known["at"], known["kind"] = float(document["at"]), EventKind(document["kind"])
     event = Event(**known)
     texts = (event.subject, event.after, event.reason)

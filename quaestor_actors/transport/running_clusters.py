@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
@@ -247,17 +247,32 @@ def find_cluster_of_user(environ: Mapping[str, str], name: str | None) -> Path:
         NotRunningError: no cluster of this name runs.
         OperationError: several clusters run, and `name` is None.
     """
-    usual = runtime_directory.find_runtime_base_directory(environ)
-    others = [
-        each
-        for each in runtime_directory.list_alternative_runtime_base_dirs(environ)
-        if is_cluster_directory_readable(each) or not each.exists()
-    ]
-    places = (usual, *others)
-    running = (each for each in places if _filter_directories_by_cluster_name(list_running_clusters(each), name))
-    lost = (each for each in places if _find_actor_systems_without_pid_file(each, name))
+    places = _list_readable_base_directories(environ)
     left = (each for each in places if any(name in {None, cluster} for cluster in find_orphans_under(each)))
-    return find_cluster(next(chain(running, lost, left), usual), name)
+    return find_cluster(next(chain(_iter_bases_with_cluster(places, name), left), places[0]), name)
+
+
+def find_cluster_if_running(environ: Mapping[str, str], name: str | None) -> Path | None:
+    """Return what `find_cluster_of_user` finds, or None. Unlike its error, this needs no search of all processes.
+
+    Raises:
+        OperationError: several clusters run, and `name` is None.
+    """
+    base = next(_iter_bases_with_cluster(_list_readable_base_directories(environ), name), None)
+    try:
+        return None if base is None else find_cluster(base, name)
+    except NotRunningError:
+        return None
+
+
+def _list_readable_base_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
+    usual, *others = _list_base_directories(environ)
+    return usual, *(each for each in others if is_cluster_directory_readable(each) or not each.exists())
+
+
+def _iter_bases_with_cluster(places: tuple[Path, ...], name: str | None) -> Iterator[Path]:
+    yield from (each for each in places if _filter_directories_by_cluster_name(list_running_clusters(each), name))
+    yield from (each for each in places if _find_actor_systems_without_pid_file(each, name))
 
 
 def find_live_cluster(environ: Mapping[str, str], name: str | None) -> Path:

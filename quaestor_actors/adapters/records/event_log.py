@@ -12,15 +12,15 @@ from __future__ import annotations
 
 import errno
 import json
+import math
 import os
 import stat
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cache, lru_cache
-from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
 from quaestor_actors.core.event import Event, decode_event, encode_event
@@ -35,6 +35,14 @@ If that event is longer, this shortcut is not used, and the log is read as usual
 """
 MAX_EVENT_WRITE_DELAY_S = 10.0
 """The maximum seconds by which an event may reach its log late or out of order."""
+_BLOCK_BYTES = 120_000
+"""The bytes of one read. The allocator would ask the kernel for each larger buffer."""
+_TIME_PREFIX = b'{"at":'
+_STAMP_PREFIX = b'"boot":'
+"""The beginning of a line's last part, its *stamp*. The stamp changes with each boot, and each step of the clock."""
+
+FileRange = tuple[int, int, int]
+"""The inode of a file, and two offsets in it."""
 
 
 if TYPE_CHECKING:
@@ -97,11 +105,15 @@ class EventLogReader:
     It misses none unless a file is dropped twice between two reads.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path | str) -> None:
         """Create a reader that starts at the oldest event of the log."""
-        self._path = path
+        # Texts and descriptors, because there may be thousands of logs, and paths and file objects are slow.
+        self._path = os.fspath(path)
+        self._older_path = f"{self._path}.1"
         self._inode: int | None = None
         self._offset = 0
+        self.has_missed_lines = False
+        """Whether `read_again` has come too late."""
 
     def read_new_lines(self) -> list[bytes]:
         """Return the whole lines that were added since the last call, unparsed, because parsing is slow.
@@ -109,35 +121,76 @@ class EventLogReader:
         Raises:
             OperationError: only another user can read them.
         """
-        try:
-            newer = paths.open_regular_file(self._path)
-        except FileNotFoundError:
-            return []
-        except PermissionError as error:
-            raise OperationError(f"cannot read {self._path}: {error.strerror}") from error
-        with newer:
-            inode = os.fstat(newer.fileno()).st_ino
-            before = [] if inode == self._inode else self._read_rest_of_older_file()
-            if inode != self._inode:
-                self._inode, self._offset = inode, 0
-            return before + self._read_whole_lines(newer)
+        return [line for _, data in self.iter_new_blocks() for line in data.splitlines()]
 
-    def _read_rest_of_older_file(self) -> list[bytes]:
-        try:
-            older = paths.open_regular_file(build_older_log_path(self._path))
-        except FileNotFoundError:
-            return []
-        with older:
-            if os.fstat(older.fileno()).st_ino != self._inode:
-                self._offset = 0
-            return self._read_whole_lines(older)
+    def iter_new_blocks(self) -> Iterator[tuple[FileRange, bytes]]:
+        """Yield the whole lines that were added since the last call in blocks, each with its place.
 
-    def _read_whole_lines(self, file: BinaryIO) -> list[bytes]:
-        file.seek(self._offset)
-        data = file.read()
-        whole = data[: data.rfind(b"\n") + 1]
-        self._offset += len(whole)
-        return whole.splitlines()
+        Raises:
+            OperationError: only another user can read them.
+        """
+        if (newer := _open_log_file(self._path)) is None:
+            return
+        descriptor, status = newer
+        try:
+            if status.st_ino != self._inode and (older := _open_log_file(self._older_path)) is not None:
+                try:
+                    yield from self._iter_rest_of_file(*older)
+                finally:
+                    os.close(older[0])
+            yield from self._iter_rest_of_file(descriptor, status)
+        finally:
+            os.close(descriptor)
+
+    def _iter_rest_of_file(self, descriptor: int, status: os.stat_result) -> Iterator[tuple[FileRange, bytes]]:
+        if status.st_ino != self._inode:
+            self._inode, self._offset = status.st_ino, 0
+        size = _BLOCK_BYTES
+        while self._offset < status.st_size:
+            data = os.pread(descriptor, size, self._offset)
+            if end := data.rfind(b"\n") + 1:
+                start, self._offset, size = self._offset, self._offset + end, _BLOCK_BYTES
+                yield (status.st_ino, start, self._offset), data[:end]
+            elif len(data) == size:
+                size *= 2
+            else:
+                return
+
+    def read_again(self, place: FileRange) -> bytes:
+        """Return a part of a block, or nothing if the writer has dropped its file meanwhile."""
+        inode, start, end = place
+        # In this order, because a rotation moves the file from the first path to the second.
+        for path in (self._path, self._older_path):
+            if (opened := _open_log_file(path)) is not None:
+                try:
+                    # A new file may have got the inode of a dropped one.
+                    if opened[1].st_ino == inode and opened[1].st_size >= end:
+                        return os.pread(opened[0], end - start, start)
+                finally:
+                    os.close(opened[0])
+        self.has_missed_lines = True
+        return b""
+
+
+def _open_log_file(path: str) -> tuple[int, os.stat_result] | None:
+    """Return a descriptor and the status of a regular file. Anything else counts as missing, as it might block."""
+    try:
+        if not stat.S_ISREG(os.stat(path).st_mode):  # noqa: PTH116 - a text
+            return None
+        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return None
+    except PermissionError as error:
+        raise OperationError(f"cannot read {path}: {error.strerror}") from error
+    return descriptor, os.fstat(descriptor)
+
+
+def list_event_log_names(directory: Path) -> list[str]:
+    """Return the sorted file names of the event logs in a directory; none if it cannot be read."""
+    try:
+        return sorted(name for name in os.listdir(directory) if name.endswith(".events"))  # noqa: PTH208 - paths are slow
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return []
 
 
 def build_older_log_path(path: Path) -> Path:
@@ -147,14 +200,83 @@ def build_older_log_path(path: Path) -> Path:
 
 def parse_event(line: bytes) -> Event | None:
     """Parse a line of an event log, or return None if it holds no valid event."""
-    try:
-        document: _EventLineJson = json.loads(line)
-        if document.get("boot") == _read_short_boot_id():
-            # Whole seconds, so that an event has the same time at each reading.
-            document["at"] += round(_compute_boot_time() - float(document["booted"]))
-        return decode_event(document)
-    except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
-        return None
+    return EventClock().parse_event(line)
+
+
+class EventClock:
+    """Reads the times of lines by the wall clock as it is set now, so that each reading gives the same time."""
+
+    def __init__(self) -> None:
+        """Read the clock."""
+        self._booted_at = _compute_boot_time()
+
+    def parse_event(self, line: bytes) -> Event | None:
+        """Parse a line of an event log, or return None if it holds no valid event."""
+        try:
+            document: _EventLineJson = json.loads(line)
+            if correction_s := _compute_correction_s(document, self._booted_at):
+                document["at"] += correction_s
+            return decode_event(document)
+        except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
+            return None
+
+    def read_time(self, line: bytes) -> float:
+        """Return the time of a line's event, much faster than `parse_event`. Without an event, it may be -inf."""
+        if line.startswith(_TIME_PREFIX):
+            try:
+                at, stamp_at = float(line[len(_TIME_PREFIX) : line.find(b",")]), line.rfind(_STAMP_PREFIX)
+                return at if stamp_at < 0 else at + _read_correction_s(line[stamp_at:], self._booted_at)
+            except (KeyError, TypeError, ValueError, OverflowError):
+                pass
+        event = self.parse_event(line) if line else None
+        return -math.inf if event is None else event.at
+
+    def find_lines_since(self, data: bytes, since: float) -> tuple[int, float]:
+        """Return an offset in whole lines before which no event is as late as `since`, and a bound for the latest time.
+
+        Lines with the same stamp were written while the clock ran steadily, so only a few of them are read.
+        """
+        offset, latest_at, end = len(data), -math.inf, len(data) - 1
+        while end > 0:
+            first = last = data.rfind(b"\n", 0, end) + 1
+            first_at = at = self.read_time(data[last:end])
+            if (stamp_at := data.rfind(_STAMP_PREFIX, last, end)) >= 0 and math.isfinite(at):
+                start, start_at = self._read_line_at(data, data.find(data[stamp_at : end + 1]))
+                if start_at <= at:
+                    first, first_at, at = start, start_at, at + MAX_EVENT_WRITE_DELAY_S
+            if at >= since:
+                offset = first if first_at >= since else self._bisect(data, first, last, since)
+                latest_at = max(latest_at, at)
+            end = first - 1
+        return offset, latest_at
+
+    def _bisect(self, data: bytes, first: int, last: int, since: float) -> int:
+        """Return the offset of a line between two with the same stamp, before which none is as late as `since`."""
+        while first < last:
+            middle, at = self._read_line_at(data, (first + last) // 2)
+            if -math.inf < at < since - MAX_EVENT_WRITE_DELAY_S:
+                first = data.index(b"\n", middle) + 1
+            else:
+                last = middle
+        return first
+
+    def _read_line_at(self, data: bytes, offset: int) -> tuple[int, float]:
+        """Return the start and the time of the line that contains an offset."""
+        start = data.rfind(b"\n", 0, offset) + 1
+        return start, self.read_time(data[start : data.index(b"\n", offset)])
+
+
+def _compute_correction_s(document: _EventLineJson, booted_at: float) -> int:
+    """Return by how much the clock was set since a line of this boot was written.
+
+    These are whole seconds, so that an event has the same time at each reading.
+    """
+    return round(booted_at - float(document["booted"])) if document.get("boot") == _read_short_boot_id() else 0
+
+
+@lru_cache(maxsize=64)
+def _read_correction_s(stamp: bytes, booted_at: float) -> int:
+    return _compute_correction_s(json.loads(b"{" + stamp), booted_at)
 
 
 @cache
@@ -168,58 +290,6 @@ def _compute_boot_time() -> float:
 
 
 # All rings of a cluster
-
-
-class ClusterEventReader:
-    """Reads the new events of all event logs in a directory, including logs that appear later."""
-
-    def __init__(self, directory: Path) -> None:
-        """Create a reader that starts at the oldest events in the directory."""
-        self._directory = directory
-        self._readers_by_path: dict[Path, EventLogReader] = {}
-
-    def read_new_events(
-        self,
-        selectors: Sequence[str] = (),
-        *,
-        since: float = 0.0,
-        until: float | None = None,
-        count: int | None = None,
-        changed_rings: Iterable[Path] = (),
-    ) -> list[Event]:
-        """Return the events that were added since the last call, the oldest first, filtered as by `filter_events`.
-
-        Of each event log, only the newest `count` matching events are parsed. If the caller knows which event logs have
-        changed, it passes their paths as `changed_rings`, and only those are read.
-        """
-        found: list[Event] = []
-        for path in sorted(changed_rings or self._directory.glob("*.events")):
-            lines = self._readers_by_path.setdefault(path, EventLogReader(path)).read_new_lines()
-            newest = islice(_iter_newest_matches(lines, selectors, since, until), count)
-            found += reversed(list(newest))
-            if count is not None and len(found) > 2 * count:
-                # There may be hundreds of rings.
-                found = _select_last_events(found, count)
-        return _select_last_events(found, count)
-
-
-def _select_last_events(events: list[Event], count: int | None) -> list[Event]:
-    """Return the newest events, the oldest of them first. Events of one writer with the same time keep their order."""
-    found = sorted(events, key=lambda event: event.at)
-    return found if count is None else found[max(0, len(found) - count) :]
-
-
-def _iter_newest_matches(
-    lines: Sequence[bytes], selectors: Sequence[str], since: float, until: float | None
-) -> Iterator[Event]:
-    """Yield the events in log lines that match the selectors and the period, the newest first."""
-    # As they are written in JSON. A line without any of these names need not be parsed.
-    names = [json.dumps(selector.removesuffix("/*"))[1:-1].encode() for selector in selectors]
-    for line in reversed(lines):
-        if names and not any(name in line for name in names):
-            continue
-        if (event := parse_event(line)) is not None and _matches_event_filter(event, selectors, since, until):
-            yield event
 
 
 def read_latest_events(directory: Path, *, max_bytes: int, since: float = 0.0) -> tuple[list[Event], float]:
@@ -306,17 +376,17 @@ def filter_events(
         until: likewise; later events are left out.
         count: the number of newest events to return; None: all.
     """
-    found = [event for event in events if _matches_event_filter(event, selectors, since, until)]
+    found = [event for event in events if matches_event_filter(event, selectors, since, until)]
     return found if count is None else found[max(0, len(found) - count) :]
 
 
-def _matches_event_filter(event: Event, selectors: Sequence[str], since: float, until: float | None) -> bool:
+def matches_event_filter(event: Event, selectors: Sequence[str], since: float, until: float | None) -> bool:
     """Return whether an event lies in a period and matches one of the selectors.
 
     `Worker/2` matches a member; `Worker` and `Worker/*` match all events of an agent.
     """
-    is_named = any(_matches_subject(event.subject, selector.removesuffix("/*")) for selector in selectors)
-    return since <= event.at and (until is None or event.at <= until) and (not selectors or is_named)
+    is_named = not selectors or any(_matches_subject(event.subject, each.removesuffix("/*")) for each in selectors)
+    return since <= event.at and (until is None or event.at <= until) and is_named
 
 
 def _matches_subject(subject: str, name: str) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NoReturn
 
@@ -25,7 +25,12 @@ from quaestor_actors.operations.queries.records import (
     find_log_directory,
 )
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing, format_event_line
+from quaestor_actors.operations.views.events import (
+    HostEvent,
+    build_host_events_listing,
+    format_event_line,
+    render_host_events,
+)
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing, render_line, render_listing
 
 
@@ -62,14 +67,22 @@ def events(
         source = AllHostsEventReader(
             logs, create_remote_log_fetcher_by_name(cluster) if cluster else RemoteLogFetcher(), selectors
         )
-        found = source.read_newest_events(period, count)
+        found = source.select_newest_events(period, count)
     except NotRunningError as error:
         emit_remark(f"these are the events of this host alone ({error})")
         source = AllHostsEventReader(logs, RemoteLogFetcher(), selectors)
-        found = source.read_newest_events(period, count)
+        found = source.select_newest_events(period, count)
     if is_followed:
         _follow_events(source, found, cluster=cluster, output=output)
-    output.print_or_watch_listing(lambda: build_host_events_listing(found, cluster=cluster, remarks=source.warnings))
+    form, screen, is_empty = output.output_format, output.measure_screen(), True
+    for text in render_host_events(found, form, cluster=cluster, width=screen.width, has_colours=screen.has_colours):
+        click.echo(text, color=screen.has_colours)
+        is_empty = False
+    if form.is_human_readable:
+        for remark in (*(("no events",) if is_empty else ()), *source.warnings):
+            click.echo(remark, err=True)
+    for remark in source.take_remarks_on_overwritten_logs():
+        emit_remark(remark)
 
 
 def _choose_log_directory(name: str | None, selectors: Sequence[str]) -> Path | None:
@@ -99,7 +112,7 @@ def _are_all_selectors_peer_groups(selectors: Sequence[str]) -> bool:
 
 
 def _follow_events(
-    source: AllHostsEventReader, found: Sequence[HostEvent], *, cluster: str, output: OutputOptions
+    source: AllHostsEventReader, found: Iterable[HostEvent], *, cluster: str, output: OutputOptions
 ) -> NoReturn:
     if output.output_format is OutputFormat.TSV:
         click.echo(render_listing(build_host_events_listing((), cluster=cluster), OutputFormat.TSV))
@@ -108,6 +121,8 @@ def _follow_events(
             listing = build_host_events_listing([one], cluster=cluster)
             _print_event(listing.rows[0], listing, output)
         sys.stdout.flush()
+        for remark in source.take_remarks_on_overwritten_logs():
+            emit_remark(remark)
         time.sleep(source.poll_interval_s)
         found = source.read_new_events()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from quaestor_actors.adapters.records.event_log import ClusterEventReader
+from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.operations.queries.hosts import index_hosts_by_name
 from quaestor_actors.operations.queries.records import create_remote_log_fetcher, require_log_directory
 from quaestor_actors.operations.views.canary import CanaryCohort, build_canary_cohorts

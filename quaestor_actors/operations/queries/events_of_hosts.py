@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import heapq
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.adapters.records.event_log import ClusterEventReader, filter_events
+from quaestor_actors.adapters.records.event_log import filter_events, list_event_log_names
+from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.near_names import find_nearest_name, format_name_list
 from quaestor_actors.core.hosts.selector import ALL_SELECTORS, expand_wildcard_selectors
@@ -29,6 +33,25 @@ DEFAULT_EVENT_DISPLAY_LIMIT = 50
 """The number of newest events to show if the user gives neither a number nor a period."""
 _NON_AGENT_FILE_STEMS = frozenset({"cluster", "hosts"})
 """The stems of the event files that belong to the root actor and the hosts actor instead of an agent."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _HostEvents:
+    """Events by time, of which those in the cluster's logs on this host may be read at each iteration."""
+
+    own_host: str
+    from_logs: Iterable[Event]
+    others: Sequence[HostEvent]
+    count: int | None = None
+    """The number of newest events to keep. `from_logs` has at most as many."""
+
+    def __iter__(self) -> Iterator[HostEvent]:
+        own = (HostEvent(host=self.own_host, event=event) for event in self.from_logs)
+        if not self.others:
+            return own
+        surplus = 0 if self.count is None else sum(1 for _ in self.from_logs) + len(self.others) - self.count
+        merged = heapq.merge(own, _sort_by_time(self.others), key=lambda host_event: host_event.event.at)
+        return islice(merged, max(0, surplus), None)
 
 
 class AllHostsEventReader:
@@ -62,7 +85,13 @@ class AllHostsEventReader:
         self.has_other_hosts = records.has_other_hosts
 
     def read_newest_events(self, period: Period, count: int | None) -> list[HostEvent]:
+        """Return the events of `select_newest_events` as a list."""
+        return list(self.select_newest_events(period, count))
+
+    def select_newest_events(self, period: Period, count: int | None) -> Iterable[HostEvent]:
         """Return the newest events within a period, in chronological order.
+
+        The result can be iterated more than once, and does not hold the events of this host in memory.
 
         Args:
             period: the time range of the events.
@@ -81,10 +110,17 @@ class AllHostsEventReader:
         # A host of an earlier version does not know the end of the period.
         others = [host_event for host_event in _extract_events(answers) if period.contains(host_event.event.at)]
         self._recent_remote_events = dict.fromkeys(others)
-        found = _sort_by_time([*self._read_local_events(since=since, until=until, count=count), *others])
+        found = self._select_local_events(since=since, until=until, count=count, others=others)
         is_complete = self._selectors_by_host.keys() <= {self._remote_log_fetcher.own_host, *answers}
-        self.warnings = (*warnings, *(self._suggest_agents_for_unknown_names() if is_complete and not found else ()))
-        return found if count is None else found[max(0, len(found) - count) :]
+        suggestions = list(self._suggest_agents_for_unknown_names()) if is_complete else []
+        self.warnings = (*warnings, *(suggestions if suggestions and next(iter(found), None) is None else ()))
+        return found
+
+    def take_remarks_on_overwritten_logs(self) -> list[str]:
+        """Return a remark for each log whose writer has dropped selected events before these were iterated."""
+        reader = self._local_cluster_event_reader
+        names = () if reader is None else reader.take_overwritten_logs()
+        return [f"left out: the oldest events of {name}, which were overwritten meanwhile" for name in names]
 
     def _normalize_selectors(self, selectors: Sequence[str]) -> tuple[str, ...]:
         """Return the selectors plus the names of the agents that they match, without duplicates.
@@ -141,7 +177,7 @@ class AllHostsEventReader:
                 known.
         """
         self._last_answered_at_by_host[self._remote_log_fetcher.own_host] = time.monotonic()
-        return self._read_local_events(among=() if self._log_directory in changed else changed)
+        return list(self._select_local_events(among=() if self._log_directory in changed else changed))
 
     def fetch_new_remote_events(self) -> list[HostEvent]:
         """Ask the other hosts for their new events."""
@@ -159,31 +195,35 @@ class AllHostsEventReader:
         }
         return _sort_by_time(others)
 
-    def _read_local_events(
+    def _select_local_events(
         self,
         *,
         since: float = 0.0,
         until: float | None = None,
         count: int | None = None,
         among: Collection[Path] = (),
-    ) -> list[HostEvent]:
+        others: Sequence[HostEvent] = (),
+    ) -> _HostEvents:
+        """Return the new events of this host's logs and groups, merged with those of other hosts."""
         own = self._remote_log_fetcher.own_host
         if own not in self._selectors_by_host:
-            return []
-        selectors, found = self._selectors_by_host[own], list[Event]()
+            return _HostEvents(own_host=own, from_logs=(), others=others, count=count)
+        selectors = self._selectors_by_host[own]
+        from_logs: Iterable[Event] = ()
         rings = [path for path in among if path != self._group_event_reader.path]
         if self._local_cluster_event_reader is not None and (rings or not among):
-            found += self._local_cluster_event_reader.read_new_events(
+            from_logs = self._local_cluster_event_reader.select_new_events(
                 selectors, since=since, until=until, count=count, changed_rings=rings
             )
         if self._group_event_reader.path in among or not among:
-            found += self._group_event_reader.read_new_events(selectors, since=since, until=until, count=count)
-        return [HostEvent(host=own, event=event) for event in found]
+            of_groups = self._group_event_reader.read_new_events(selectors, since=since, until=until, count=count)
+            others = [*(HostEvent(host=own, event=event) for event in of_groups), *others]
+        return _HostEvents(own_host=own, from_logs=from_logs, others=others, count=count)
 
 
 def list_agents_with_events(logs: Path) -> list[str]:
     """Return the agents that have ever recorded an event in a log directory."""
-    return sorted(each.stem for each in logs.glob("*.events") if each.stem not in _NON_AGENT_FILE_STEMS)
+    return sorted({name.removesuffix(".events") for name in list_event_log_names(logs)} - _NON_AGENT_FILE_STEMS)
 
 
 def _extract_events(answers: Mapping[str, EventsReply]) -> list[HostEvent]:

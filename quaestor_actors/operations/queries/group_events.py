@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import islice
 from pathlib import Path
 
-from quaestor_actors.adapters.records.event_log import EventLogReader, filter_events, parse_event
+from quaestor_actors.adapters.records.event_log import EventLogReader
+from quaestor_actors.adapters.records.event_selection import select_new_events
 from quaestor_actors.core.event import Event
 from quaestor_actors.operations.queries.peers import get_daemon_directory
 
@@ -39,12 +39,4 @@ class GroupEventReader:
         Only events that match `selectors` and lie between `since` and `until` are returned, and of these the newest
         `count`.
         """
-        newest = (
-            event
-            for line in reversed(self._event_file_reader.read_new_lines())
-            if (event := parse_event(line)) is not None
-        )
-        found = islice(
-            (event for event in newest if filter_events([event], selectors, since=since, until=until)), count
-        )
-        return list(found)[::-1]
+        return list(select_new_events([self._event_file_reader], selectors, since=since, until=until, count=count))

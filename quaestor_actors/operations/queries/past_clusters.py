@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from quaestor_actors.adapters.records.event_log import ClusterEventReader
+from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.states import (
     ClusterPhase,

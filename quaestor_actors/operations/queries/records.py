@@ -11,11 +11,12 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.adapters.records.event_log import list_event_log_names
 from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAME_PATTERN
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
-from quaestor_actors.transport.running_clusters import find_cluster_of_user, get_owner_name, require_system_record
+from quaestor_actors.transport.running_clusters import find_cluster_if_running, get_owner_name, require_system_record
 from quaestor_actors.util.bounded import UnresponsiveError
 
 POLL_INTERVAL_S = 0.25
@@ -34,8 +35,9 @@ def find_log_directory(name: str | None) -> Path:
         NotRunningError: there are no logs of it, or none at all.
         OperationError: several clusters run, or only another user can read the logs.
     """
-    with contextlib.suppress(NotRunningError):
-        return require_log_directory(find_cluster_of_user(os.environ, name))
+    if (running := find_cluster_if_running(os.environ, name)) is not None:
+        with contextlib.suppress(NotRunningError):
+            return require_log_directory(running)
     if name is not None:
         directory = runtime_directory.find_default_log_directory(os.environ, name)
         remote_disks.require_responsive_disk(directory)
@@ -103,8 +105,10 @@ def _list_clusters_latest_first(base: Path) -> list[str]:
     readable = [each for each in directories if os.access(each, os.R_OK | os.X_OK)]
     if directories and not readable:
         raise _build_unreadable_logs_error(directories[0])
-    rings = {each.name: [ring.stat().st_mtime for ring in each.glob("*.events")] for each in readable}
-    names = sorted((name for name, times in rings.items() if times), key=lambda name: max(rings[name]), reverse=True)
+    rings = {each.name: found for each in readable if (found := list_event_log_names(each))}
+    names = list(rings)
+    if len(names) > 1:
+        names.sort(key=lambda name: max((base / name / ring).stat().st_mtime for ring in rings[name]), reverse=True)
     # A balancer that runs alone is meant only if there is nothing else.
     return sorted(names, key=lambda name: BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(name) is not None)
 
@@ -115,11 +119,7 @@ def _build_unreadable_logs_error(directory: Path) -> OperationError:
 
 def is_cluster_running(cluster: str) -> bool:
     """Return whether a cluster runs here, so that its supervisors manage the logs."""
-    try:
-        find_cluster_of_user(os.environ, cluster)
-    except NotRunningError:
-        return False
-    return True
+    return find_cluster_if_running(os.environ, cluster) is not None
 
 
 def create_remote_log_fetcher_by_name(cluster: str) -> RemoteLogFetcher:
@@ -128,8 +128,9 @@ def create_remote_log_fetcher_by_name(cluster: str) -> RemoteLogFetcher:
     Raises:
         NotRunningError: the cluster runs on several hosts, and the root of this one does not answer.
     """
+    if (directory := find_cluster_if_running(os.environ, cluster)) is None:
+        return RemoteLogFetcher()
     try:
-        directory = find_cluster_of_user(os.environ, cluster)
         require_system_record(directory)
     except NotRunningError:
         return RemoteLogFetcher()

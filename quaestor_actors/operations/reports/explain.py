@@ -13,7 +13,7 @@ from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.output.member_output import find_log_paths, read_last_lines
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.adapters.records.event_log import ClusterEventReader
+from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.near_names import find_nearest_name, suggest_names
 from quaestor_actors.core.hosts.selector import match_name_ignoring_case, split_selector

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, tzinfo
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.event import Event, EventKind
@@ -18,17 +20,21 @@ from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Colour,
     Column,
+    OutputFormat,
     OutputListing,
     TableDetailLevel,
     TextSpan,
     build_host_field,
     choose_state_colour,
+    render_listing,
 )
 from quaestor_actors.operations.views.text import (
     MISSING_VALUE_TEXT,
+    escape_unprintable,
     format_optional_number,
     format_state,
     format_timestamp,
+    measure_display_width,
 )
 from quaestor_actors.util.data_classes import dataclass
 
@@ -36,6 +42,7 @@ if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import EventDocument, EventsDocument, EventWithHostDocument
 
 _RESTART_REASON_PATTERN = re.compile(r"(.+); (restarted[^;]*)", re.DOTALL)
+EVENTS_PER_PIECE = 1000
 _SUBJECT_WIDTH = 12
 _STATES_WIDTH = 24
 
@@ -60,7 +67,7 @@ class HostEvent:
 
 
 def build_host_events_listing(
-    host_events: Sequence[HostEvent], *, cluster: str, zone: tzinfo | None = None, remarks: Sequence[str] = ()
+    host_events: Sequence[HostEvent], *, cluster: str, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
     """Build the listing of events from one or more hosts.
 
@@ -70,20 +77,85 @@ def build_host_events_listing(
         host_events: the oldest first.
         cluster: its name.
         zone: of the times for people; None: of this machine.
-        remarks: further remarks beside the list.
     """
-    events: list[EventWithHostDocument] = [
-        {**build_event_document(one.event), **build_host_field(one.host)} for one in host_events
-    ]
-    document: EventsDocument = {"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "events": events}
+
+    def build_document() -> EventsDocument:
+        events = [_build_host_event_document(one) for one in host_events]
+        return {"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "events": events}
+
     return OutputListing(
         columns=build_event_columns(zone),
-        rows=[
-            replace(one.event, subject=append_host_to_member_name(one.event.subject, one.host)) for one in host_events
-        ],
-        document=document,
-        remarks=(*(() if host_events else ("no events",)), *remarks),
+        rows=[_build_row(one) for one in host_events],
+        document=build_document,
     )
+
+
+def _build_host_event_document(one: HostEvent) -> EventWithHostDocument:
+    return {**build_event_document(one.event), **build_host_field(one.host)}
+
+
+def _build_row(one: HostEvent) -> Event:
+    subject = append_host_to_member_name(one.event.subject, one.host)
+    return one.event if subject == one.event.subject else replace(one.event, subject=subject)
+
+
+def render_host_events(
+    host_events: Iterable[HostEvent], form: OutputFormat, *, cluster: str, width: int | None, has_colours: bool
+) -> Iterator[str]:
+    """Yield the text of `build_host_events_listing` in pieces of whole lines, with few events in memory.
+
+    A long table iterates the events twice, because its first line depends on its widest cells.
+    """
+
+    def render(events: Sequence[HostEvent]) -> str:
+        listing = build_host_events_listing(events, cluster=cluster)
+        return render_listing(listing, form, width=width, has_colours=has_colours)
+
+    batches = _iter_batches(host_events)
+    first = next(batches, [])
+    if len(first) < EVENTS_PER_PIECE:
+        yield from filter(None, [render(first)])
+        return
+    if form is OutputFormat.JSON:
+        yield from _render_json(render(()), chain([first], batches))
+        return
+    widest: list[HostEvent] = []
+    if form.is_human_readable:
+        for batch in chain([first], batches):
+            widest = _select_widest_events([*widest, *batch])
+        batches = _iter_batches(host_events)
+        first = next(batches, [])
+    head_count = len(render(()).splitlines()) or 1
+    for number, batch in enumerate(chain([first], batches)):
+        lines = render([*widest, *batch]).split("\n")
+        yield "\n".join([*(() if number else lines[:head_count]), *lines[head_count + len(widest) :]])
+
+
+def _iter_batches(host_events: Iterable[HostEvent]) -> Iterator[list[HostEvent]]:
+    rest = iter(host_events)
+    while batch := list(islice(rest, EVENTS_PER_PIECE)):
+        yield batch
+
+
+def _select_widest_events(host_events: Sequence[HostEvent]) -> list[HostEvent]:
+    """Return for each column an event with its widest cell."""
+    rows, widest = [_build_row(one) for one in host_events], []
+    for column in build_event_columns(None):
+        widths = [measure_display_width(escape_unprintable(column.text(row))) for row in rows]
+        widest.append(host_events[widths.index(max(widths))])
+    return widest
+
+
+def _render_json(empty_document: str, batches: Iterable[Sequence[HostEvent]]) -> Iterator[str]:
+    # With `indent`, Python's own encoder would write it, which takes four times as long.
+    encode = json.JSONEncoder(separators=(",\n      ", ": ")).encode
+    head, _, tail = empty_document.rpartition("]")
+    piece, separator = head, ""
+    for batch in batches:
+        yield piece + separator
+        members = (encode(_build_host_event_document(one))[1:-1] for one in batch)
+        piece, separator = ",\n".join(f"    {{\n      {each}\n    }}" for each in members), ","
+    yield f"{piece}\n  ]{tail}"
 
 
 def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:

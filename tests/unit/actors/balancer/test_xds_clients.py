@@ -10,7 +10,7 @@ from support.xds_clients import BAD_POLICY, client
 
 from quaestor_actors.actors.balancer import xds_clients
 from quaestor_actors.actors.messages.operator import XdsClientsReply, XdsClientsRequest
-from quaestor_actors.adapters.records.event_log import ClusterEventReader
+from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import Rejection

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.adapters.output.member_output import LogTailReader, read_last_lines
-from quaestor_actors.adapters.records.event_log import ClusterEventReader
+from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.queries import records
 

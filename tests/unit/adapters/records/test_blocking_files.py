@@ -35,7 +35,7 @@ from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.adapters.output.write_times import WriteTimeRecorder
 from quaestor_actors.adapters.records import alert_file, runtime_directory
-from quaestor_actors.adapters.records.event_log import ClusterEventReader
+from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.adapters.records.history import ConfigurationHistoryStore
 from quaestor_actors.adapters.records.job_file import JobHistoryFile
 from quaestor_actors.config import CLUSTER_FILE, load_cluster

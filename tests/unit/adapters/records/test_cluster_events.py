@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 from testbed.command_line import quaestor
 
-from quaestor_actors.adapters.records.event_log import ClusterEventReader, EventLog, filter_events
+from quaestor_actors.adapters.records.event_log import EventLog, filter_events
+from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.core.event import Event, EventKind
 
 COUNTS = {"": 50, "--since 1h": 60, "--since 1h --lines 7": 7, "--lines 0": 0}
