@@ -165,6 +165,7 @@ class PeersDaemon:
                 return DaemonExitReason.BROKEN
             self._sessions.close_unused_sessions()
             self._lazily_started_components.poll_hosts_and_etcd_space()
+            self._lazily_started_components.forget_counts_of_ended_groups()
             self._managed_etcd.maintain_log_and_data()
             if self._sessions.has_needed_sessions():
                 busy_at = time.monotonic()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from math import inf
@@ -324,9 +325,10 @@ class DaemonEtcdSession:
             )
         return self._shared_state_server
 
-    def count_state_changes(self, group: str) -> int:
-        """Return how often the members on this host have changed the shared states of a group."""
-        return 0 if self._shared_state_server is None else self._shared_state_server.change_count_by_group[group]
+    @property
+    def state_change_counts(self) -> Counter[str]:
+        """How often the members on this host have changed the shared states of each group."""
+        return Counter() if self._shared_state_server is None else self._shared_state_server.change_count_by_group
 
     def write_value(
         self, connection: ControlConnection, request: Json, key: str, *, value: str | None, token: int

@@ -68,6 +68,15 @@ class LazyDaemonComponents:
         if self._etcd_host_monitor is not None:
             self._etcd_host_monitor.poll_hosts()
 
+    def forget_counts_of_ended_groups(self) -> None:
+        """Forget the messages and the changes of states that were counted for groups that have no member any more."""
+        router = self._message_router
+        tables = [] if router is None else [router.delivered_count_by_group, router.failed_count_by_group]
+        for counts in (*tables, *(session.state_change_counts for session in self._sessions)):
+            for group in list(counts):
+                if not any(group in session.session_state.groups for session in self._sessions):
+                    del counts[group]
+
     def on_connection_lost(self, connection: ControlConnection) -> None:
         """Tell the message router, if there is one, that a member's connection has closed."""
         if self._message_router is not None:

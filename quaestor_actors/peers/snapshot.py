@@ -121,7 +121,7 @@ def _describe_group(
         "leader_changes": group.leader_change_count,
         "messages": messages,
         "messages_failed": failed,
-        "state_changes": session.count_state_changes(name),
+        "state_changes": session.state_change_counts[name],
         "peers": [
             _describe_peer(group, member.peer, is_here=identifier in here)
             for identifier, member in sorted(group.members.items())

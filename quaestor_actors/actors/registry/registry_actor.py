@@ -78,6 +78,9 @@ STARTUP_WAIT_PER_UNANNOUNCED_AGENT_S = 0.05
 Hundreds of supervisors share the CPUs.
 """
 
+LATE_MESSAGE_TIMEOUT_S = 30.0
+"""The least seconds for which the last messages of a replaced supervisor are recognised, and ignored."""
+
 MAX_LOGGED_MISSING_AGENTS = 3
 """The maximum number of agents that the warning about missing registrations names."""
 
@@ -116,6 +119,8 @@ class _RegistryActorBase(TreeActor):
         super().__init__()
         self._registry = LocalRegistry()
         self._connection_numbers_by_agent: dict[str, int] = {}
+        self._recent_senders: set[str] = set()
+        """The agents that have sent something since the timer `late messages` last fired."""
         self._this_host_registrations: dict[Location, Registration] = {}
         self._registrar = RegistrarState()
         self._registrar_settings = RegistrarSettings()
@@ -189,6 +194,8 @@ class _RegistryActorBase(TreeActor):
             case "report":
                 self._is_report_scheduled = False
                 self._report_status(force=True)
+            case "late messages":
+                self._forget_silent_agents()
             case "last writes":
                 self._finish_stop()
             case _ if key in {DAEMON_POLL_WAKE_KEY, FORGET_SERVICES_WAKE_KEY}:
@@ -310,7 +317,19 @@ class _RegistryActorBase(TreeActor):
     ) -> bool:
         newest = self._connection_numbers_by_agent.get(message.owner, 0)
         self._connection_numbers_by_agent[message.owner] = max(newest, message.registry_connection_number)
+        if not self._recent_senders:
+            self.wake_at("late messages", self.env.clock() + LATE_MESSAGE_TIMEOUT_S)
+        self._recent_senders.add(message.owner)
         return message.registry_connection_number < newest
+
+    def _forget_silent_agents(self) -> None:
+        """Forget the agents that have no registrations and have sent nothing for a while. They may be removed."""
+        owners = {entry.owner for entry in self._registry.entries.values()}
+        recent, self._recent_senders = self._recent_senders, set()
+        numbers = self._connection_numbers_by_agent.items()
+        self._connection_numbers_by_agent = {name: each for name, each in numbers if name in owners or name in recent}
+        if recent:
+            self.wake_at("late messages", self.env.clock() + LATE_MESSAGE_TIMEOUT_S)
 
     def _update_local_registry(self, found: LocalRegistry) -> None:
         self._registry = found

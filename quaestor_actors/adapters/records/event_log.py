@@ -245,12 +245,12 @@ class EventClock:
                 if start_at <= at:
                     first, first_at, at = start, start_at, at + MAX_EVENT_WRITE_DELAY_S
             if at >= since:
-                offset = first if first_at >= since else self._bisect(data, first, last, since)
+                offset = first if first_at >= since else self._find_start_by_bisection(data, first, last, since)
                 latest_at = max(latest_at, at)
             end = first - 1
         return offset, latest_at
 
-    def _bisect(self, data: bytes, first: int, last: int, since: float) -> int:
+    def _find_start_by_bisection(self, data: bytes, first: int, last: int, since: float) -> int:
         """Return the offset of a line between two with the same stamp, before which none is as late as `since`."""
         while first < last:
             middle, at = self._read_line_at(data, (first + last) // 2)

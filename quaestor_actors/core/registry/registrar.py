@@ -536,7 +536,12 @@ def _handle_write_done(state: RegistrarState, done: KeyWriteSucceeded, now: floa
         # We deleted it ourselves, so the limit on rewriting does not apply.
         times.pop(key, None)
     return replace(
-        state, stored_locations=stored, last_write_by_key=times, is_writing=False, has_last_write_succeeded=True
+        state,
+        stored_locations=stored,
+        last_write_by_key=times,
+        is_writing=False,
+        locations_being_deleted={},
+        has_last_write_succeeded=True,
     )
 
 

@@ -198,7 +198,7 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="events: times are not corrected when the clock was set",
         file="adapters/records/event_log.py",
-        old='document["at"] += round(_compute_boot_time() - float(document["booted"]))',
+        old='document["at"] += correction_s',
         new='document["at"] += 0',
         tests=("tests/unit/adapters/records/test_event_log.py",),
     ),
