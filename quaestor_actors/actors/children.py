@@ -26,6 +26,7 @@ from quaestor_actors.actors.messages.supervision import (
     LivenessReply,
     StopActor,
 )
+from quaestor_actors.adapters.machine.heartbeat import Heartbeat, pass_to_forked_actor
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
@@ -71,6 +72,8 @@ class ChildActors:
         self._addresses: dict[str, ActorAddress | CarriedActorAddress] = {}
         self._processes: dict[str, WatchedProcess] = {}
         """The processes of the children that do not run in a carrier, by name."""
+        self._heartbeats: dict[str, Heartbeat] = {}
+        """The heartbeats of those processes that are pinged when they stand still, by name."""
         self._on_ready = on_ready
         self._on_change = on_change
         self._on_removed = on_removed
@@ -204,6 +207,9 @@ class ChildActors:
         ended = self._processes.pop(name)
         self._parent_actor.unwatch(ended.pidfd)
         self._parent_actor.env.processes.forget(ended)
+        if (heartbeat := self._heartbeats.pop(name, None)) is not None:
+            self._parent_actor.unwatch(heartbeat.fd)
+            heartbeat.close()
         self._apply_event(child_actors.ChildEnded(name=name, incarnation=incarnation))
 
     def _apply_event(self, event: child_actors.Event, now: float | None = None) -> None:
@@ -247,12 +253,25 @@ class ChildActors:
         if plan.spec.carrier_name:
             self._create_in_carrier(plan, incarnation)
             return
-        self._addresses[name] = self._parent_actor.createActor(plan.actor_class)
+        with pass_to_forked_actor(*([self._watch_heartbeat(name)] if plan.spec.needs_pings else [])):
+            self._addresses[name] = self._parent_actor.createActor(plan.actor_class)
         env = self._parent_actor.env
         started = env.processes.watch_child(env.get_newest_child_pid(self._parent_actor))
         self._processes[name] = started
         self._parent_actor.watch(started.pidfd, lambda: self._on_child_exited(name, incarnation))
         self._parent_actor.send(self._addresses[name], plan.first_message(incarnation))
+
+    def _watch_heartbeat(self, name: str) -> Heartbeat:
+        env = self._parent_actor.env
+        heartbeat = self._heartbeats[name] = env.create_adapter(Heartbeat, child_actors.HEARTBEAT_TIMEOUT_S)
+
+        def ping() -> None:
+            heartbeat.renew(env.clock())
+            self.check_liveness(name)
+
+        heartbeat.renew(env.clock())
+        self._parent_actor.watch(heartbeat.fd, ping)
+        return heartbeat
 
     def _create_in_carrier(self, plan: ChildActorPlan, incarnation: int) -> None:
         name, process = plan.spec.name, self._addresses[plan.spec.carrier_name]

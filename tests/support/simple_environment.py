@@ -25,6 +25,7 @@ from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, Sto
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
 from quaestor_actors.adapters.health.idleness import IdlenessPoller, IdlenessTarget
 from quaestor_actors.adapters.machine.descriptors import DescriptorSet
+from quaestor_actors.adapters.machine.heartbeat import Heartbeat
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.path_watch import PathWatch
 from quaestor_actors.adapters.machine.timer import Timer
@@ -118,6 +119,22 @@ class FakePathWatch(FakeMailbox):
 
     def renew(self, _patterns: Iterable[str]) -> bool:
         return not self.drain()
+
+
+class FakeHeartbeat:
+    """The heartbeat of an actor that never beats, so that it gets pings; unless `do_actors_beat` is set."""
+
+    def __init__(self, world: World, timeout_s: float) -> None:
+        self._world = world
+        self._timeout_s = timeout_s
+        self._timer = world.clock.timer()
+        self.fd = self._timer.fd
+
+    def renew(self, now: float) -> None:
+        self._timer.set(None if self._world.do_actors_beat else now + self._timeout_s)
+
+    def close(self) -> None:
+        self._timer.set(None)
 
 
 class FakeLoop:
@@ -445,6 +462,7 @@ class World:
         self.processes = SeenProcesses(self.clock, self.lacking)
         self.store = SharedStore(self.clock.now)
         self.loop = asyncio.new_event_loop()
+        self.do_actors_beat = False
         # Leases in memory end by the simulated clock.
         self.loop.time = self.clock.now  # type: ignore[method-assign]
 
@@ -494,6 +512,7 @@ class World:
             Timer: lambda **_: self.clock.timer(),
             DescriptorSet: FakeDescriptors,
             OneShotFileWatch: NoFileWatch,
+            Heartbeat: partial(FakeHeartbeat, self),
             PathWatch: self._new_path_watch,
             start_prerequisites.describe_missing_prerequisite: lambda spec: self.lacking.get(spec.agent_type, ""),
             EtcdStore: lambda *_, **__: self.store,

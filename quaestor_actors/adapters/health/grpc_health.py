@@ -20,11 +20,10 @@ from __future__ import annotations
 
 import asyncio
 import math
-import random
 import re
 import time
 from collections.abc import Awaitable, Callable, Collection, Hashable
-from dataclasses import field
+from dataclasses import field, replace
 from functools import partial
 from typing import Any, Generic, TypeVar
 
@@ -112,8 +111,15 @@ MIN_LIVENESS_TIMEOUT_S = 2.0
 It is generous, because the agent kills a server that seems to hang, while the machine may only be overloaded.
 """
 
-HEARTBEAT_JITTER = 0.25
-"""The fraction of its interval by which a periodic health check may randomly come earlier."""
+CONNECTIONS_CHECKED_TOGETHER = 16
+"""The number of connections whose periodic health checks are sent at the same moment.
+
+Each moment wakes gRPC's threads dozens of times, however many checks it has. But a thousand checks at once would delay
+each other.
+"""
+
+_GOLDEN_RATIO = (1 + math.sqrt(5)) / 2
+"""The fractional parts of its multiples are evenly spread, however many are used."""
 
 FIRST_POLL_INTERVAL_S = 0.05
 """The initial interval for polling a server that has no `Watch` RPC and does not serve yet.
@@ -186,6 +192,8 @@ class HealthTiming:
     """The seconds between the periodic `Check` RPCs that find hung servers, whose connections stay open."""
     poll_interval_s: float = 1.0
     """The seconds between two polls of a server that has no `Watch` RPC."""
+    heartbeat_phase: float = 0.0
+    """When a connection's periodic `Check` is due in each interval of the monotonic clock, from 0 to 1."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -275,6 +283,7 @@ class HealthWatch(Generic[Key]):
         """The connections that new targets may share."""
         self._lost_connections: set[_SharedConnection[Key]] = set()
         self._last_reports: dict[Key, HealthReport[Key]] = {}
+        self._opened_connection_count = 0
 
     def add(self, key: Key, target: HealthTarget) -> None:
         """Start watching a target's health under the caller's key, replacing any previous target of that key."""
@@ -352,7 +361,7 @@ class HealthWatch(Generic[Key]):
         link = HealthCheckConnection(
             server=server,
             process=target.process,
-            timing=self._health_timing,
+            timing=replace(self._health_timing, heartbeat_phase=self._choose_heartbeat_phase()),
             connect_limit=self._connect_limit,
             compute_reconnect_delay=partial(
                 self._compute_reconnect_delay,
@@ -367,6 +376,12 @@ class HealthWatch(Generic[Key]):
         if target.process is None:
             self._reusable_connections_by_server[server] = newest
         return newest
+
+    def _choose_heartbeat_phase(self) -> float:
+        batch_count = len(self._watched_targets) // CONNECTIONS_CHECKED_TOGETHER + 1
+        batch = self._opened_connection_count // CONNECTIONS_CHECKED_TOGETHER % batch_count
+        self._opened_connection_count += 1
+        return batch * _GOLDEN_RATIO % 1
 
     def _stop_reusing_connection(self, server: ServerTarget, shared: _SharedConnection[Key]) -> None:
         if self._reusable_connections_by_server.get(server) is shared:
@@ -694,9 +709,8 @@ class HealthCheckConnection:
             # There are no names while the link is being dropped.
             await self._check_service_health(stub, next(iter(self._tasks_by_service), ""))
             self._record_answer()
-            # Random, so that a thousand servers that were found at the same time are not always asked at the same time.
-            spread = random.uniform(1 - HEARTBEAT_JITTER, 1)  # noqa: S311 - no secret
-            await asyncio.sleep(self._health_timing.heartbeat_interval_s * spread)
+            interval_s, phase = self._health_timing.heartbeat_interval_s, self._health_timing.heartbeat_phase
+            await asyncio.sleep(interval_s - (time.monotonic() - phase * interval_s) % interval_s)
 
     async def _check_service_health(self, stub: Any, name: str) -> ServiceHealth:
         """Check a service's health with the `Check` RPC, without a deadline."""

@@ -45,8 +45,8 @@ START_SLOT_TIMEOUT_S = 5.0
 EXIT_DEADLINE_S = 1.0
 """The seconds after which an actor that reported its crash or its stop, but still exists, is killed."""
 
-PING_INTERVAL_S = 5.0
-"""The seconds between two pings of an actor on which others depend."""
+HEARTBEAT_TIMEOUT_S = 5.0
+"""The seconds without a heartbeat after which an actor on which others depend is pinged."""
 
 PING_ANSWER_DEADLINE_S = 5.0
 """The seconds in which an actor must answer a ping.
@@ -114,7 +114,7 @@ class ChildSpec:
     carrier_name: str = ""
     """The name of the actor in whose process this actor runs, or empty if it has a process of its own."""
     needs_pings: bool = False
-    """Whether the supervisor pings the actor regularly, because nothing else would show that it hangs."""
+    """Whether the supervisor watches the actor's heartbeat and pings it, because nothing else shows a hang."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -230,7 +230,7 @@ class ChildAnswered:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PingRequested:
-    """A request to ping an actor now, before the regular time."""
+    """A request to ping an actor, because its heartbeat is overdue or a status needs its answer."""
 
     name: str
 
@@ -624,9 +624,8 @@ def _on_child_ready(state: SupervisorState, event: ChildReady, now: float) -> Su
     child = replace(child, created_at=None)
     if child.state is not ActorState.STARTING or child.is_being_replaced:
         return _with_children(state, child)
-    ask_at = now + PING_INTERVAL_S if child.spec.needs_pings else None
     return _with_children(
-        state, replace(child, state=ActorState.RUNNING, pid=event.pid, since=now, last_response_at=now, deadline=ask_at)
+        state, replace(child, state=ActorState.RUNNING, pid=event.pid, since=now, last_response_at=now, deadline=None)
     )
 
 
@@ -636,9 +635,7 @@ def _on_child_answered(state: SupervisorState, event: ChildAnswered, now: float)
         return state
     return _with_children(
         state,
-        replace(
-            child, has_unanswered_ping=False, missed_deadline=None, last_response_at=now, deadline=now + PING_INTERVAL_S
-        ),
+        replace(child, has_unanswered_ping=False, missed_deadline=None, last_response_at=now, deadline=None),
     )
 
 
@@ -651,14 +648,11 @@ def _may_be_pinged(child: ChildActor) -> bool:
     )
 
 
-def _record_ping(child: ChildActor, now: float) -> ChildActor:
-    return replace(child, has_unanswered_ping=True, pinged_at=now, deadline=now + PING_ANSWER_DEADLINE_S)
-
-
 def _ping_child(state: SupervisorState, child: ChildActor, now: float) -> SupervisorStateAndEffects:
     if not _may_be_pinged(child):
         return state, ()
-    return _with_children(state, _record_ping(child, now)), (PingChild(name=child.spec.name),)
+    pinged = replace(child, has_unanswered_ping=True, pinged_at=now, deadline=now + PING_ANSWER_DEADLINE_S)
+    return _with_children(state, pinged), (PingChild(name=child.spec.name),)
 
 
 def _on_child_crashed(state: SupervisorState, event: ChildCrashed, now: float) -> SupervisorState:
@@ -984,9 +978,6 @@ def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: fl
         if _is_stuck_after_kill(child, event.activities.get(child.spec.name)):
             changed.append(replace(child, deadline=now + EXIT_DEADLINE_S))
             effects.append(TreatKilledChildAsEnded(name=child.spec.name, incarnation=child.incarnation))
-        elif _may_be_pinged(child):
-            changed.append(_record_ping(child, now))
-            effects.append(PingChild(name=child.spec.name))
         elif child.state is ActorState.BACKING_OFF:
             state, created = _create_children(state, [child], f"{child.state_reason}; restarted", now)
             effects.extend(created)

@@ -12,7 +12,7 @@ from dataclasses import field
 from typing import Final, NamedTuple
 
 from quaestor_actors.core.states import ActorState
-from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, ChildActor
+from quaestor_actors.core.tree.child_actors import FINAL_ACTOR_STATES, HEARTBEAT_TIMEOUT_S, ChildActor
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util.data_classes import dataclass
 
@@ -131,7 +131,9 @@ def find_unresponsive_supervisors(
             if name in before.unresponsive_since_by_supervisor or now >= ended[name] + FIRST_REPORT_TIMEOUT_S:
                 silent[name] = ended[name]
         elif is_silent or (late and name in before.unresponsive_since_by_supervisor):
-            silent[name] = before.unresponsive_since_by_supervisor.get(name, carrier.last_response_at)
+            # An older heartbeat would have caused an earlier ping.
+            alive_at = max(carrier.last_response_at, carrier.pinged_at - HEARTBEAT_TIMEOUT_S)
+            silent[name] = before.unresponsive_since_by_supervisor.get(name, alive_at)
     times = [at + FIRST_REPORT_TIMEOUT_S for name, at in ended.items() if name not in silent]
     if carrier.has_unanswered_ping and not is_silent:
         times.append(now + CARRIER_PING_TIMEOUT_S if late else carrier.pinged_at + CARRIER_PING_TIMEOUT_S)

@@ -13,8 +13,8 @@ from quaestor_actors.core.states import ActorState
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import (
     CARRIER_ENDED_REASON,
+    HEARTBEAT_TIMEOUT_S,
     PING_ANSWER_DEADLINE_S,
-    PING_INTERVAL_S,
     ActorDeadlinePassed,
     ChildAnswered,
     ChildCrashed,
@@ -27,6 +27,7 @@ from quaestor_actors.core.tree.child_actors import (
     GiveUpSupervision,
     KillChild,
     PingChild,
+    PingRequested,
     ReportAllStopped,
     RestartRule,
     StartChildren,
@@ -100,7 +101,8 @@ def test__carrier_that_backs_off__its_actors_wait_for_it() -> None:
 
 def test__carrier_is_asked__its_answer_counts() -> None:
     story = Story().running()
-    story.tell(ActorDeadlinePassed(), after_s=PING_INTERVAL_S)
+    assert child_actors.compute_next_deadline(story.state) is None
+    story.tell(PingRequested(name="agents"))
     assert story.effects == (PingChild(name="agents"),)
     story.tell(ChildAnswered(name="agents", incarnation=1), after_s=PING_ANSWER_DEADLINE_S - 1)
     story.tell(ActorDeadlinePassed(), after_s=2.0)
@@ -109,7 +111,7 @@ def test__carrier_is_asked__its_answer_counts() -> None:
 
 def test__carrier_does_not_answer__it_is_killed_only_if_its_process_sleeps() -> None:
     for used_s, is_killed in ((0.0, True), (1.0, False)):
-        story = Story().running().tell(ActorDeadlinePassed(), after_s=PING_INTERVAL_S)
+        story = Story().running().tell(PingRequested(name="agents"))
         for second in range(6):
             activity = ProcessActivity(cpu_s=second * used_s, is_waiting_for_cpu_or_disk=False)
             at = PING_ANSWER_DEADLINE_S if second == 0 else 1.0
@@ -120,7 +122,9 @@ def test__carrier_does_not_answer__it_is_killed_only_if_its_process_sleeps() -> 
 
 
 def test__carrier_hangs_while_its_actors_start__only_the_carrier_is_killed() -> None:
-    story = Story().tell(StartChildren()).ready("agents")
+    story = (
+        Story().tell(StartChildren()).ready("agents").tell(PingRequested(name="agents"), after_s=HEARTBEAT_TIMEOUT_S)
+    )
     killed: list[str] = []
     for _ in range(30):
         late = child_actors.list_overdue_children(story.state, story.now + 1.0)
