@@ -198,7 +198,7 @@ class ChurnedCluster:
         for pid in sorted(self.deployment.tree() - {self.deployment.top}):
             title = " ".join(processes.command_line(pid)).strip()
             if "quaestor" in title:
-                found[title.rpartition(": ")[2][-30:]] = pid
+                found["notify standby" if "notify_standby" in title else title.rpartition(": ")[2]] = pid
         daemons, _ = daemon_processes(self._directory / "peers")
         return found | {f"peers daemon {number}": pid for number, pid in enumerate(sorted(daemons), 1)}
 
@@ -222,7 +222,8 @@ def _compare(kind: str, before: Census, after: Census) -> list[Goal]:
         print(f"{name:32}" + "".join(f"{f'{round(a, 1):g} -> {round(b, 1):g}':>18}" for a, b in pairs.values()))
         for column, (old, new) in pairs.items():
             growth[column].append(new - old)
-    counts = {f"{column} of a process": max(growth[column]) for column in columns[1:]} | {
+    # Threads have no target: gRPC adds and ends some by itself.
+    counts = {f"{column} of a process": max(growth[column]) for column in ("descriptors", "watches")} | {
         "runtime files": after.runtime_files - before.runtime_files,
         "metric series": after.metric_series - before.metric_series,
     }

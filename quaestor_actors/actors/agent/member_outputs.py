@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 from math import floor
 from pathlib import Path
@@ -239,6 +239,16 @@ class MemberLogFiles:
             file.close()
             self._polled_files.pop(member_id, None)
 
+    def forget_removed_members(self, members: Container[str]) -> None:
+        """Forget the logs of all members but these, and stop watching them."""
+        for member_id in list(self._log_sizes_at_process_start):
+            if (name := strip_successor_suffix(member_id)) not in members and member_id not in self._files:
+                del self._log_sizes_at_process_start[member_id]
+                self._statuses_before_start.pop(member_id, None)
+                self._rotation_retry_times.pop(member_id, None)
+                self._adopted_members.discard(member_id)
+                self._host_monitor.stop_watching_file(self._supervisor, build_log_path(self._directory, name))
+
     def take_last_output(self, member_id: str) -> EndedProcessOutput:
         """Stop tracking the log of a member that has ended, and return the output of its process.
 
@@ -283,9 +293,8 @@ class MemberLogFiles:
         """
         if (state := file.inode_and_size_if_idle) is None:
             return False
-        path = build_log_path(self._directory, member_id)
         return self._host_monitor.notify_on_file_change(
-            self._supervisor, path, state, partial(self._resume_polling, member_id, file)
+            self._supervisor, file.path, state, partial(self._resume_polling, member_id, file)
         )
 
     def _resume_polling(self, member_id: str, file: MemberLogFile) -> None:

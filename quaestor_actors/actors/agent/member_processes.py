@@ -452,6 +452,11 @@ class MemberProcesses:
             self._control_groups.untrack_cgroup(watched.process.pid)
             self._env.processes.forget(watched)
 
+    def forget_removed_members(self, members: Mapping[str, SupervisedMember]) -> None:
+        """Forget what the ended processes of all members but these have left."""
+        self._killed_groups = {name: group for name, group in self._killed_groups.items() if name in members}
+        self._log_files.forget_removed_members(members)
+
     def release_all(self) -> None:
         """Stop watching the processes of all members without ending them."""
         for member_id in list(self._processes):

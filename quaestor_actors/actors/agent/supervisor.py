@@ -81,6 +81,7 @@ class AgentSupervisor(CarriedActor):
     """
 
     _is_removed_for_good = False
+    _last_member_count = 0
 
     def _start_agent(self, message: StartAgent) -> None:
         """Set up the supervisor, adopt the members that already run, and start the others.
@@ -282,6 +283,9 @@ class AgentSupervisor(CarriedActor):
         )
         if have_stopped or not is_stopping:
             self._orphan_cleaner.signal_orphans(self._agent_specs.stop_signal)
+        if len(self._agent_state.members) < self._last_member_count:
+            self._processes.forget_removed_members(self._agent_state.members)
+        self._last_member_count = len(self._agent_state.members)
         self._notifications.sync_listeners(self._agent_state)
         self._probes.refresh_outdated_watches(self._agent_state)
         self._registrations.refresh_outdated_registrations(self._agent_state)

@@ -35,8 +35,11 @@ from quaestor_actors.core.store import (
     WatchBatch,
 )
 
-MAX_HISTORY_EVENTS = 10_000
-"""The number of past changes that can be watched; older ones are compacted."""
+MAX_HISTORY_EVENTS = 500
+"""The number of past changes that can be watched; older ones are compacted.
+
+They keep removed keys in memory, and a watcher in the same process is at most a few writes behind.
+"""
 
 
 @dataclass(slots=True, kw_only=True)

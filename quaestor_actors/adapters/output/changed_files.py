@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterable
 from pathlib import Path
 
+from quaestor_actors.adapters.machine import inotify
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 from quaestor_actors.util import bounded
 from quaestor_actors.util.bounded import UnresponsiveError
@@ -93,12 +94,6 @@ class FileChangeSubscription:
         self._change_event.set()
         changes.add_reader(self)
 
-    def add(self, path: Path) -> None:
-        """Add a file, which counts as changed until the reader has read it."""
-        if path not in self._paths:
-            self._paths.add(path)
-            self.notify_changes({path})
-
     def notify_changes(self, paths: set[Path]) -> None:
         """Record which of the reader's files are among these changed paths, and wake it if any are."""
         if found := self._paths & paths:
@@ -128,3 +123,48 @@ class FileChangeSubscription:
     def close(self) -> None:
         """Stop reporting changes to the reader."""
         self._dispatcher.remove_reader(self)
+
+
+class DirectorySubscription(FileChangeSubscription):
+    """Also tracks all files with a suffix in a directory, by one watch. Their writers must close them after each write.
+
+    The directory itself counts as changed whenever it is not known which of its files have.
+    """
+
+    def __init__(self, changes: FileChangeDispatcher, paths: Iterable[Path], *, directory: Path, suffix: str) -> None:
+        """Start with the directory counted as changed. One of `paths` should be in it, to notice its replacement."""
+        super().__init__(changes, paths)
+        self._directory, self._suffix = directory, suffix
+        self._written_paths: set[Path] = set()
+        self._watch_number: int | None = None
+        self._inotify = inotify.Inotify()
+        if self._inotify.fd is not None:
+            asyncio.get_running_loop().add_reader(self._inotify.fd, self._collect_written_paths)
+
+    def _collect_written_paths(self) -> None:
+        for _, what, name in self._inotify.read_events():
+            if not name or name.endswith(self._suffix):
+                self._written_paths.add(self._directory / name if what & inotify.CLOSE_WRITE else self._directory)
+                self.wake_reader()
+
+    async def wait_for_changes(self, timeout_s: float | None = None) -> set[Path]:
+        """Wait until files have changed and return them, or return an empty set after the timeout."""
+        is_polled = self._watch_number is None
+        found = await super().wait_for_changes(
+            min(timeout_s or POLL_INTERVAL_S, POLL_INTERVAL_S) if is_polled else timeout_s
+        )
+        found, self._written_paths = found | self._written_paths, set()
+        number = self._inotify.add_watch(self._directory, inotify.CLOSE_WRITE | inotify.MOVED_TO | inotify.MOVE_SELF)
+        if number is None or number != self._watch_number:
+            found.add(self._directory)
+            if self._watch_number is not None:
+                self._inotify.remove_watch(self._watch_number)
+        self._watch_number = number
+        return found
+
+    def close(self) -> None:
+        """Stop reporting changes to the reader."""
+        if self._inotify.fd is not None:
+            asyncio.get_running_loop().remove_reader(self._inotify.fd)
+        self._inotify.close()
+        super().close()

@@ -7,7 +7,6 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from functools import lru_cache
 from itertools import islice
 from pathlib import Path
 
@@ -63,7 +62,6 @@ _TERMINAL_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x
 _REPLACEMENT_CHARACTER_RUN = re.compile("\ufffd{2,}")
 
 
-@lru_cache(maxsize=4096)
 def build_log_path(directory: Path, member_id: str) -> Path:
     """Return the path of a member's log file."""
     return directory / f"{member_id.replace('/', '-')}.log"

@@ -109,7 +109,6 @@ class EventLogReader:
         """Create a reader that starts at the oldest event of the log."""
         # Texts and descriptors, because there may be thousands of logs, and paths and file objects are slow.
         self._path = os.fspath(path)
-        self._older_path = f"{self._path}.1"
         self._inode: int | None = None
         self._offset = 0
         self.has_missed_lines = False
@@ -133,7 +132,7 @@ class EventLogReader:
             return
         descriptor, status = newer
         try:
-            if status.st_ino != self._inode and (older := _open_log_file(self._older_path)) is not None:
+            if status.st_ino != self._inode and (older := _open_log_file(f"{self._path}.1")) is not None:
                 try:
                     yield from self._iter_rest_of_file(*older)
                 finally:
@@ -160,7 +159,7 @@ class EventLogReader:
         """Return a part of a block, or nothing if the writer has dropped its file meanwhile."""
         inode, start, end = place
         # In this order, because a rotation moves the file from the first path to the second.
-        for path in (self._path, self._older_path):
+        for path in (self._path, f"{self._path}.1"):
             if (opened := _open_log_file(path)) is not None:
                 try:
                     # A new file may have got the inode of a dropped one.

@@ -147,10 +147,10 @@ class AllHostsEventReader:
                     f"{meant}the agents are {format_name_list(self._names_of_agents_with_events)}"
                 )
 
-    def list_watched_paths(self) -> list[Path]:
-        """Return the local event files to watch for new events, and the directory where new files may appear."""
-        rings = () if self._log_directory is None else (self._log_directory, *self._log_directory.glob("*.events"))
-        return [*rings, self._group_event_reader.path]
+    @property
+    def group_event_path(self) -> Path:
+        """The file with the events of this host's groups."""
+        return self._group_event_reader.path
 
     def is_selected(self, host_event: HostEvent) -> bool:
         """Return whether an event is about one of the selected members, agents, actors or groups."""
@@ -173,8 +173,8 @@ class AllHostsEventReader:
         """Return the new events of this host.
 
         Args:
-            changed: of `list_watched_paths`, those that have changed since the last call. It is empty if this is not
-                known.
+            changed: the event files that have changed since the last call. If that is not known, it is empty, or has
+                the log directory.
         """
         self._last_answered_at_by_host[self._remote_log_fetcher.own_host] = time.monotonic()
         return list(self._select_local_events(among=() if self._log_directory in changed else changed))

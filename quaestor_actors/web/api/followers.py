@@ -8,14 +8,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from starlette.concurrency import run_in_threadpool
 
 from quaestor_actors.actors.messages.records import OutputReply
-from quaestor_actors.adapters.output.changed_files import FileChangeDispatcher, FileChangeSubscription
+from quaestor_actors.adapters.output.changed_files import DirectorySubscription, FileChangeDispatcher
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
@@ -32,7 +32,7 @@ from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.web.api.received_events import ReceivedEventTracker
 
 MAX_BUFFERED_EVENT_BATCHES = 200
-"""The number of event batches kept in memory for slow clients.
+"""The greatest number of event batches that are kept in memory for slow clients.
 
 A client that needs older batches reads them from the files.
 """
@@ -51,6 +51,13 @@ class EventBatch:
     """A timestamp for each host name. This batch and the earlier ones hold all of that host's events before it."""
 
 
+@dataclass(eq=False, slots=True)
+class FeedPosition:
+    """How far one client has read the feed."""
+
+    next_batch_number: int
+
+
 def open_cluster_events(directory: Path, selectors: Sequence[str]) -> AllHostsEventReader:
     """Open a reader for the events of the running cluster with the given runtime directory."""
     return AllHostsEventReader(require_log_directory(directory), create_remote_log_fetcher(directory), selectors)
@@ -66,7 +73,7 @@ class EventFeed:
         """
         self._runtime_directory = directory
         self._file_change_dispatcher = changes
-        self._client_count = 0
+        self._client_positions: set[FeedPosition] = set()
         self._reader_start_lock = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
         self._batches: deque[EventBatch] = deque(maxlen=MAX_BUFFERED_EVENT_BATCHES)
@@ -77,28 +84,29 @@ class EventFeed:
         """The record of all events that the feed has read, in the same form as a streaming client's record."""
 
     @asynccontextmanager
-    async def subscribe(self) -> AsyncIterator[None]:
+    async def subscribe(self) -> AsyncIterator[FeedPosition]:
         """Register a client for the duration of the context, and start reading events if it is the first."""
-        self._client_count += 1
+        position = FeedPosition(self.next_batch_number)
+        self._client_positions.add(position)
         try:
             async with self._reader_start_lock:
                 if not self._tasks:
                     await self._start_reading_events()
-            yield
+            yield position
         finally:
-            self._client_count -= 1
-            if not self._client_count:
+            self._client_positions.remove(position)
+            if not self._client_positions:
                 self._stop_reading_events()
 
-    async def wait_for_batches(self, number: int, timeout_s: float) -> list[EventBatch] | None:
-        """Wait for and return the event batches starting at the given sequence number.
+    async def wait_for_batches(self, position: FeedPosition, timeout_s: float) -> list[EventBatch] | None:
+        """Wait for and return the event batches from a client's position on, and advance it.
 
         Return an empty list on timeout, or None if the batches were already discarded.
 
         Raises:
             QuaestorError: the events cannot be followed.
         """
-        if number == self.next_batch_number:
+        if (number := position.next_batch_number) == self.next_batch_number:
             try:
                 async with asyncio.timeout(timeout_s):
                     await self._batch_added.wait()
@@ -107,7 +115,7 @@ class EventFeed:
         for task in self._tasks:
             if task.done():
                 task.result()
-        first = self.next_batch_number - len(self._batches)
+        first, position.next_batch_number = self.next_batch_number - len(self._batches), self.next_batch_number
         return None if number < first else list(self._batches)[number - first :]
 
     async def _start_reading_events(self) -> None:
@@ -129,23 +137,12 @@ class EventFeed:
 
     async def _watch_local_events(self, source: AllHostsEventReader) -> None:
         logs = await run_in_threadpool(require_log_directory, self._runtime_directory)
-
-        def read_changed_event_files(changed: set[Path]) -> tuple[Sequence[HostEvent], Iterable[Path]]:
-            return source.read_new_local_events(changed), source.list_watched_paths() if any(
-                path.is_dir() for path in changed
-            ) else ()
-
-        files = FileChangeSubscription(
-            self._file_change_dispatcher, bounded.read_with_timeout(logs, source.list_watched_paths)
-        )
+        others = (logs / "cluster.events", source.group_event_path)
+        files = DirectorySubscription(self._file_change_dispatcher, others, directory=logs, suffix=".events")
         try:
             while True:
-                events, rings = bounded.write_with_timeout(
-                    logs, read_changed_event_files, await files.wait_for_changes()
-                )
-                self._add_batch(events, source)
-                for path in rings:
-                    files.add(path)
+                changed = await files.wait_for_changes()
+                self._add_batch(bounded.write_with_timeout(logs, source.read_new_local_events, changed), source)
                 await asyncio.sleep(MIN_FILE_READ_INTERVAL_S)
         finally:
             files.close()
@@ -160,6 +157,9 @@ class EventFeed:
             batch = EventBatch(events=events, all_received_before_by_host=source.compute_read_up_to_times_by_host())
             self.received_events.record_and_return_new_events(events)
             self.received_events.forget_events_before(batch.all_received_before_by_host)
+            oldest_needed = min((each.next_batch_number for each in self._client_positions), default=0)
+            while len(self._batches) > self.next_batch_number - oldest_needed:
+                self._batches.popleft()
             self._batches.append(batch)
             self.next_batch_number += 1
             self._wake_clients()

@@ -135,10 +135,10 @@ async def _stream_events(
 ) -> AsyncGenerator[StreamChunk, None]:
     cluster = api_request.directory.name
     feed = _get_event_feed(api_request.directory, api_request.hosts)
-    async with feed.subscribe():
+    async with feed.subscribe() as position:
         source = await run_in_threadpool(_open_event_reader, api_request)
         while True:
-            number = feed.next_batch_number
+            position.next_batch_number = feed.next_batch_number
             if received is None:
                 received = feed.received_events.copy()
                 yield await run_in_threadpool(
@@ -156,8 +156,7 @@ async def _stream_events(
                     received.record_and_return_missed_events,
                 )
             yield StreamResumePoint(received.to_resume_token())
-            while (batches := await feed.wait_for_batches(number, STREAM_KEEP_ALIVE_INTERVAL_S)) is not None:
-                number += len(batches)
+            while (batches := await feed.wait_for_batches(position, STREAM_KEEP_ALIVE_INTERVAL_S)) is not None:
                 new = received.record_and_return_new_events(one for batch in batches for one in batch.events)
                 for batch in batches:
                     received.forget_events_before(batch.all_received_before_by_host)

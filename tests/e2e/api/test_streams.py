@@ -113,7 +113,8 @@ def test__without_streams__nothing_is_watched(cluster: Cluster, api: ApiClient) 
     ):
         assert events.readline()
         assert logs.readline()
-        wait_until(lambda: file_watches(pid) == 1)
+        # One instance for the directory of the events, and one for all other files.
+        wait_until(lambda: file_watches(pid) == 2)
     wait_until(lambda: file_watches(pid) == 0)
 
 

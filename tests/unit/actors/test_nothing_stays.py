@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+from support import simple_environment
 from support.census import find_mentions
 from support.simple_tree import SimpleTree, agent
 
+from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
+from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.messages.agent import MemberCommand
+from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
 
 Start = Callable[..., SimpleTree]
 
@@ -45,3 +50,31 @@ def test__removed_agents__no_actor_keeps_anything_of_them(start: Start) -> None:
     assert [each for each in list_open_files() if "Gone" in each] == []
     assert [name for name in logging.root.manager.loggerDict if "Gone" in name] == []
     assert [each.name for each in (tree.directory / "agents").glob("Gone*")] == []
+
+
+def test__removed_agent__its_idle_log_is_no_longer_watched(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    with closing(OneShotFileWatch()) as watch:
+        monkeypatch.setattr(simple_environment, "NoFileWatch", lambda: watch)
+        tree = start(agent("Stays", count=1), agent("Gone", first_port=6001))
+        for name in ("Stays-1", "Gone-1", "Gone-2"):
+            supervisor, path = tree.actors[f"agent/{name[:-2]}"], tree.directory / "logs" / f"{name}.log"
+            assert isinstance(supervisor, CarriedActor)
+            path.touch()
+            monitor = supervisor.get_shared_part(SharedHostMonitor)
+            assert monitor.notify_on_file_change(supervisor, path, (path.stat().st_ino, 0), lambda: None)
+        stays, gone = tree.spec.agents
+        for agents, left in (((stays, replace(gone, process_count=1, ports=(6001,))), 2), ((stays,), 1)):
+            tree.reload(replace(tree.spec, agents=agents))
+            tree.pass_time(1.0)
+            assert Path(f"/proc/self/fdinfo/{watch.fd}").read_text().count("inotify wd:") == left
+
+
+def test__removed_member__no_actor_keeps_it_beyond_the_next_change(start: Start) -> None:
+    tree = start(agent(count=3))
+    for count in (2, 1):
+        tree.reload(replace(tree.spec, agents=(agent(count=count),)))
+        tree.pass_time(90.0)
+    kept = [found for actor in tree.actors.values() for found in find_mentions(actor, "Worker/3")]
+    # If the member comes back, it continues with the next incarnation.
+    kept = [each for each in kept if ".retired_incarnations" not in each]
+    assert not kept, "\n".join(kept)

@@ -10,10 +10,18 @@ import pytest
 from testbed.processes import file_watches
 
 from quaestor_actors.adapters.output import changed_files
-from quaestor_actors.adapters.output.changed_files import FileChangeDispatcher, FileChangeSubscription
+from quaestor_actors.adapters.output.changed_files import (
+    DirectorySubscription,
+    FileChangeDispatcher,
+    FileChangeSubscription,
+)
 
 LONG_S = 30.0
 SHORT_S = 0.01
+
+
+def count_watches(descriptor: int | None) -> int:
+    return Path(f"/proc/self/fdinfo/{descriptor}").read_text().count("inotify wd:")
 
 
 def test__each_reader__wakes_for_its_own_files(tmp_path: Path) -> None:
@@ -38,6 +46,30 @@ def test__each_reader__wakes_for_its_own_files(tmp_path: Path) -> None:
     before = file_watches(os.getpid())
     asyncio.run(read())
     assert file_watches(os.getpid()) == before
+
+
+def test__files_of_a_directory__need_one_watch_also_after_it_is_replaced(tmp_path: Path) -> None:
+    logs = tmp_path / "logs"
+    logs.mkdir()
+    (logs / "own").touch()
+
+    async def read() -> None:
+        files = DirectorySubscription(FileChangeDispatcher(), [logs / "own"], directory=logs, suffix=".events")
+        assert logs in await files.wait_for_changes(LONG_S)
+        for name in "abca":
+            (logs / f"{name}.log").write_text("x")
+            (logs / f"{name}.events").write_text("x")
+            assert await files.wait_for_changes(LONG_S) == {logs / f"{name}.events"}
+        assert count_watches(files._inotify.fd) == 1
+        logs.rename(tmp_path / "old")
+        logs.mkdir()
+        while await files.wait_for_changes(SHORT_S):
+            pass
+        (logs / "d.events").write_text("x")
+        assert logs / "d.events" in await files.wait_for_changes(LONG_S)
+        files.close()
+
+    asyncio.run(read())
 
 
 def test__file_that_appears__wakes_its_reader(tmp_path: Path) -> None:
