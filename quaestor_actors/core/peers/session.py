@@ -70,7 +70,7 @@ from quaestor_actors.core.peers.session_state import (
     WatchProcessEffect,
 )
 from quaestor_actors.core.revision_offset import parse_revision_offset
-from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Listing, Put, WatchBatch
+from quaestor_actors.core.store import Delete, Deleted, HasRevision, KeyValue, Listing, Put, WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeStore,
     LeaseRequestFailed,
@@ -516,8 +516,9 @@ def _apply_store_events(
         )
         if after.members or after.candidates:
             state = replace(state, groups=state.groups.with_entry(name, after))
-        elif name in state.groups:
-            state = replace(state, groups=state.groups.with_key_removed(name))
+        else:
+            state, deletions = _forget_group(state, name, found)
+            effects += deletions
         if change.changed_peers or change.departed_peers or change.has_new_leader:
             effects.append(GroupChanged(group=name, change=change, is_initial_snapshot=is_initial_snapshot))
         state, adopted = _adopt_members_found_under_own_lease(state, name, change, now, rules)
@@ -525,6 +526,22 @@ def _apply_store_events(
         for identifier in change.affected_identifiers:
             touched |= dict.fromkeys(state.connections_by_name_or_location.get((name, identifier), ()))
     return state, effects, touched
+
+
+def _forget_group(state: PeersSession, name: str, events: Iterable[KeyValue | Deleted]) -> SessionStateAndEffects:
+    """Drop a group without members, and delete the reason that this daemon wrote for the end of the last one.
+
+    Every watch delivers the reason before its deletion. It would otherwise stay as long as the daemon's lease.
+    """
+    if name in state.groups:
+        state = replace(state, groups=state.groups.with_key_removed(name))
+    key = keys.build_end_reason_key(name)
+    reason = {each.key: each for each in events}.get(key)
+    if not isinstance(reason, KeyValue) or state.lease is None or reason.lease != state.lease.number:
+        return state, []
+    number, unchanged = state.last_transaction_number + 1, HasRevision(key=key, mod_revision=reason.mod_revision)
+    deletion = ChangeStore(number=number, operations=(Delete(key=key),), conditions=(unchanged,))
+    return replace(state, last_transaction_number=number), [deletion]
 
 
 def _adopt_members_found_under_own_lease(

@@ -44,8 +44,6 @@ def test__removed_agents__no_actor_keeps_anything_of_them(start: Start) -> None:
     tree.reload(before)
     tree.pass_time(90.0)
     kept = [found for actor in tree.actors.values() for found in find_mentions(actor, "Gone")]
-    # A `ChunkedMap` drops the names of removed entries when they outnumber the others.
-    kept = [each for each in kept if "._chunk_numbers<key>" not in each]
     assert not kept, "\n".join(kept)
     assert [each for each in list_open_files() if "Gone" in each] == []
     assert [name for name in logging.root.manager.loggerDict if "Gone" in name] == []

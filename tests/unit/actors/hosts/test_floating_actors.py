@@ -6,13 +6,14 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
+from support.census import find_mentions
 from support.simple_tree import SimpleTree, agent
 from testbed.event_rings import events_in
 
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, RunningMembersChanged
-from quaestor_actors.core.spec import AgentSpec, Floating, HostSpec, Slot, StoreSpec
+from quaestor_actors.core.spec import AgentSpec, Floating, HostSpec, JobSpec, Slot, StoreSpec
 from quaestor_actors.core.store import KeyValue, Put, StoreUnavailableError
 from quaestor_actors.daemon.root.events import EVENT_LOG_FILE_NAME
 
@@ -148,6 +149,25 @@ def test__store_that_does_not_answer__floating_members_end_before_the_lease_and_
         ("coordinator", None, "a1"),
         ("a1", "out of touch", "in touch"),
     ]
+
+
+@pytest.mark.parametrize("job", [None, JobSpec(schedule="* * * * * *")], ids=["service", "job"])
+def test__removed_floating_agent__no_actor_keeps_anything_of_it(begin: Start, job: JobSpec | None) -> None:
+    tree = begin()
+    before = tree.spec
+    gone = agent("Gone", count=1, first_port=7001, floating=Floating(agent="Gone", count=1), numbers=(), job=job)
+    tree.reload(replace(before, agents=(*before.agents, gone)))
+    tree.pass_time(3.0)
+    assert find_mentions(tree.actors["coordinator"], "Gone")
+    tree.reload(before)
+    if job is not None:
+        # A removed job finishes its run.
+        tree.processes.exit(tree.member("Gone/1"))
+    tree.pass_time(62.0)
+    kept = [found for actor in tree.actors.values() for found in find_mentions(actor, "Gone")]
+    # The agreement in etcd names it, so that a host with an old configuration does not bring it back.
+    kept = [each for each in kept if '"dropped":[["Gone",1]]' not in each]
+    assert not kept, "\n".join(kept)
 
 
 def test__ended_member__restarts_under_the_same_claim(begin: Start) -> None:

@@ -8,6 +8,7 @@ from types import FrameType
 import pytest
 from unit.core.peers.many_peers import ManyPeers
 
+from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.session_state import HeartbeatReceived
 
 
@@ -29,7 +30,9 @@ def calls_for_each(members: int, groups: int) -> float:
             daemon.end(number)
     finally:
         sys.setprofile(None)
-    assert daemon.told["ChangeStore"] == 2 * members
+    assert daemon.told["ChangeStore"] == 2 * members + groups
+    assert not daemon.store.listing(keys.GROUP_KEYS_PREFIX).entries
+    assert not daemon.state.follower.hashes_by_key
     assert not daemon.state.local_members
     return calls / members
 
