@@ -31,6 +31,7 @@ from quaestor_actors.adapters.records.runtime_directory import (
 )
 from quaestor_actors.cli.commands import apply, host_by_host, plan, wait
 from quaestor_actors.cli.terminal import following
+from quaestor_actors.core.changes.scaling import scale_agent_if_possible
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.actions import trial
@@ -141,7 +142,7 @@ class CommandedTree:
             if isinstance(each, ReloadRequested):
                 self.tree.reload(self._read())
             elif isinstance(each, AgentScaled):
-                self.tree.spec = each.after
+                self.tree.spec = scale_agent_if_possible(self.tree.spec, each.agent, each.count)
         self._launched = len(self.tree.heard)
 
     def parse_address(self, _text: str) -> None:

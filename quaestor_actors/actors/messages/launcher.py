@@ -61,6 +61,8 @@ class TreeChanged:
     removed_agents: tuple[str, ...] = ()
     """The names of the agents that are no longer configured."""
     actors: tuple[ActorView, ...] = ()
+    removed_actors: tuple[str, ...] = ()
+    """The names of the actors that are no longer configured, and have ended."""
     locations: tuple[LocationUpdateView, ...] = ()
     registry: RegistryView | None = None
     """The new view of the registry, or None if it is unchanged."""
@@ -164,8 +166,6 @@ class Pong:
 class AgentScaled:
     """The root's notice to the launcher that an operator has changed an agent's number of members."""
 
-    previous_spec: ClusterSpec
-    after: ClusterSpec
     plan: ChangePlan
     agent: str
     count: int

@@ -23,7 +23,7 @@ from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.cli.options import config_directory_option, host_option
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.console import (
     LOG_FORMAT_VARIABLE,
     LOGGER_NAME,
@@ -142,6 +142,11 @@ def _read_config_and_launch(
     save_current_directory_identity(here)
 
     own_names: list[str] = []
+    current_agents = reading.spec.agents
+
+    def set_current_agents(agents: tuple[AgentSpec, ...]) -> None:
+        nonlocal current_agents
+        current_agents = agents
 
     def reread_configuration(directory: Path | None, previous: Configuration | None) -> ConfigurationReadResult:
         # A process group of its own: cancelling the reader also ends the processes that it has started.
@@ -161,7 +166,8 @@ def _read_config_and_launch(
 
     def start_configuration_reader(previous: Configuration | None) -> _ConfigurationReloadReader:
         return _ConfigurationReloadReader(
-            ConfigurationReader(partial(reread_configuration, previous=previous), place), console
+            ConfigurationReader(partial(reread_configuration, previous=previous), place, known_agents=current_agents),
+            console,
         )
 
     source = ConfigurationSource(
@@ -172,6 +178,7 @@ def _read_config_and_launch(
         writers=launch.writers,
         refusal=start.refusal,
         name_this_host=own_names.append,
+        set_current_agents=set_current_agents,
     )
     spec = replace(reading.spec, origin=reading.configuration)
     runner = click.get_current_context().obj

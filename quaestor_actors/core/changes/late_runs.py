@@ -31,7 +31,7 @@ def find_unfinished_one_off_steps(
     ):
         return {}
     agents = index_agents_by_type_name(each for each in abandoned_spec.agents if not each.is_builtin_balancer)
-    graph = build_dependency_graph(agents)
+    graph = build_dependency_graph(agents, running)
     return {
         step: tuple(agents[name] for name in sorted(collect_agents_and_dependencies(graph, [step]))) for step in running
     }

@@ -6,7 +6,7 @@ they are replaced.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from enum import IntEnum
 from graphlib import TopologicalSorter
@@ -45,7 +45,7 @@ def build_ordered_change_steps(
         conflicts: the members that stop early.
         first: the agents that come as early as the one-off steps.
     """
-    graph = build_dependency_graph(agents)
+    graph = build_dependency_graph(agents, risks)
     urgent = collect_agents_and_dependencies(
         graph, [name for name, risk in risks.items() if risk is AgentDowntimeRisk.ONE_OFF or name in first]
     )
@@ -63,9 +63,14 @@ def build_ordered_change_steps(
     return (*proofs, *(ChangeStep(kind=ChangeStepKind.REPLACE, agents=names) for names in replacements))
 
 
-def build_dependency_graph(agents: Mapping[str, AgentSpec]) -> dict[str, list[str]]:
-    """Return the dependencies of each agent among these agents."""
-    return {name: [other for other, _ in agent.depends_on if other in agents] for name, agent in agents.items()}
+def build_dependency_graph(agents: Mapping[str, AgentSpec], names: Iterable[str]) -> dict[str, list[str]]:
+    """Return the dependencies among `agents` of the named ones and of all that these need, in the order of `agents`."""
+    graph, left = {}, list(names)
+    while left:
+        if (name := left.pop()) not in graph:
+            graph[name] = [other for other, _ in agents[name].depends_on if other in agents]
+            left += graph[name]
+    return {name: graph[name] for name in filter(graph.__contains__, agents)}
 
 
 def collect_agents_and_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:

@@ -10,6 +10,7 @@ from quaestor_actors.core.agent.launch import LAUNCH_SPEC_FIELD_NAMES, compute_l
 from quaestor_actors.core.changes.conflicts import find_moved_values
 from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs, format_ranges
 from quaestor_actors.core.changes.host_list import describe_tree_move, find_own_endpoint
+from quaestor_actors.core.changes.shared_agents import list_unshared_agents, share_equal_agents
 from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, is_multi_host_etcd, read_etcd_flags
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.keys.cluster import ClusterKeys
@@ -92,8 +93,10 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     settings = diff_specs(old, new, without={"agents", "actors", "balancer", "static_agents", "stores"})
     if settings := (*settings, *_diff_agent_order(old, new)):
         actions.append(_build_action(new.name, "change", settings, why=describe_tree_move(old, new)))
-    before = {agent.agent_type: agent for agent in old.agents if not agent.is_builtin_balancer}
-    after = {agent.agent_type: agent for agent in new.agents if not agent.is_builtin_balancer}
+    before, after = (
+        {agent.agent_type: agent for agent in agents if not agent.is_builtin_balancer}
+        for agents in list_unshared_agents(old.agents, new.agents)
+    )
     for name, agent in before.items():
         actions.extend(_plan_removed_agent(agent) if name not in after else _plan_existing_agent(agent, after[name]))
     for name, agent in after.items():
@@ -116,22 +119,27 @@ def build_plan(old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
 def restore_env_variable_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
     """Return the new specification with unchanged environment variables and rlimits in their old order.
 
-    The order is part of a member's fingerprint, but no reason to replace the member.
+    The order is part of a member's fingerprint, but no reason to replace the member. The result shares its unchanged
+    agents with the old specification.
     """
-    previous = {agent.agent_type: agent for agent in old.agents}
-    return replace(
-        new,
-        agents=tuple(
-            _restore_agent_env_variable_order(previous.get(agent.agent_type, agent), agent) for agent in new.agents
-        ),
-    )
+    gone, come = list_unshared_agents(old.agents, new.agents)
+    previous = {agent.agent_type: agent for agent in gone}
+    restored = {
+        id(agent): each
+        for agent in come
+        if (each := _restore_agent_env_variable_order(previous.get(agent.agent_type, agent), agent)) is not agent
+    }
+    if restored:
+        new = replace(new, agents=tuple(restored.get(id(agent), agent) for agent in new.agents))
+    return share_equal_agents(old.agents, new)
 
 
 def _restore_agent_env_variable_order(old: AgentSpec, new: AgentSpec) -> AgentSpec:
     environment = old.environment if dict(old.environment) == dict(new.environment) else new.environment
-    return replace(
-        new, environment=environment, rlimits=old.rlimits if dict(old.rlimits) == dict(new.rlimits) else new.rlimits
-    )
+    rlimits = old.rlimits if dict(old.rlimits) == dict(new.rlimits) else new.rlimits
+    if (environment, rlimits) == (new.environment, new.rlimits):
+        return new
+    return replace(new, environment=environment, rlimits=rlimits)
 
 
 def summarize_actions(actions: Iterable[PlanAction]) -> tuple[PlanAction, ...]:
@@ -162,8 +170,9 @@ def list_removed_agents(
         new: the current specification.
         previous: the result of this function for the change before.
     """
-    known = {each.agent_type: each for each in (*previous, *old.agents) if not each.is_builtin_balancer}
-    for each in new.agents:
+    gone, come = list_unshared_agents(old.agents, new.agents)
+    known = {each.agent_type: each for each in (*previous, *gone) if not each.is_builtin_balancer}
+    for each in come:
         known.pop(each.agent_type, None)
     return tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in known.values())
 
@@ -178,7 +187,7 @@ def _explain_why_change_is_refused(old: ClusterSpec, new: ClusterSpec) -> str | 
     """Return why a running cluster cannot change to a new specification, or None if it can."""
     if old.name != new.name:
         return f"the cluster is called {old.name!r}, and its name cannot change to {new.name!r} while it runs"
-    if not are_added_prerequisites_available(old, new):
+    if new.lacks and not are_added_prerequisites_available(old, new):
         return "; ".join(new.lacks)
     if fixed := _list_changed_immutable_settings(old, new):
         return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_WHY_SETTING_CANNOT_CHANGE_TEXT}"
@@ -199,8 +208,9 @@ def _explain_why_change_is_refused(old: ClusterSpec, new: ClusterSpec) -> str | 
 
 def _check_floating_values(old: ClusterSpec, new: ClusterSpec) -> str | None:
     """Refuse to move a value between floating members, because hosts change in turn, and both would run it."""
-    before = {agent.agent_type: agent for agent in old.agents if agent.floating is not None and agent.member_values}
-    for agent in (each for each in new.agents if each.agent_type in before):
+    gone, come = list_unshared_agents(old.agents, new.agents)
+    before = {agent.agent_type: agent for agent in gone if agent.floating is not None and agent.member_values}
+    for agent in (each for each in come if each.agent_type in before):
         for holder, taker in find_moved_values(before[agent.agent_type], agent).items():
             return (
                 f"the value of {holder} cannot go to {taker} in one change, as both might run it on different hosts; "
@@ -321,9 +331,11 @@ def _get_fixed_port_of_member(agent: AgentSpec, number: int) -> int | None:
 
 def _diff_agent_order(old: ClusterSpec, new: ClusterSpec) -> tuple[ValueChange, ...]:
     """Return the change in the order of the agents, if the restart strategy depends on that order."""
-    before, after = ([agent.agent_type for agent in spec.agents] for spec in (old, new))
+    if new.strategy is not Strategy.REST_FOR_ONE:
+        return ()
+    before, after = (dict.fromkeys(agent.agent_type for agent in spec.agents) for spec in (old, new))
     orders = tuple(name for name in before if name in after), tuple(name for name in after if name in before)
-    return () if new.strategy is not Strategy.REST_FOR_ONE or orders[0] == orders[1] else (("agents", *orders),)
+    return () if orders[0] == orders[1] else (("agents", *orders),)
 
 
 def _build_action(subject: str, operation: str, changes: tuple[ValueChange, ...], *, why: str = "") -> PlanAction:

@@ -17,10 +17,11 @@ from quaestor_actors.core.changes import interim, plan, scaling
 from quaestor_actors.core.changes.conflicts import MemberConflict, find_conflicts, has_same_program
 from quaestor_actors.core.changes.order import AgentDowntimeRisk, build_ordered_change_steps
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
+from quaestor_actors.core.changes.shared_agents import AgentResultCache, list_unshared_agents
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ConfigurationChange, describe_steps
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
-from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
+from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, AgentSpec, ClusterSpec
 from quaestor_actors.core.states import (
     PlanActionKind,
 )
@@ -33,6 +34,7 @@ _SHARED_PORT_IMPACT_TEXT: Final = (
     f"{OVERLAP_IMPACT_TEXT} on one port, so clients reach the new one before its health check"
 )
 _DIGEST_LENGTH: Final = 10
+_FINGERPRINTS: Final = AgentResultCache(lambda agent: build_launch_spec(replace(agent, tokens=()), 1).fingerprint)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -182,23 +184,37 @@ def _add_actions_to_undo_unfinished_change(
 ) -> tuple[PlanAction, ...]:
     """Add the actions that undo what an unfinished change has done already."""
     named = {action.subject for action in actions}
+    from_trial = tuple(from_trial)
+    if not from_trial:
+        return actions
     changed = {
         each for name, member in members.items() if member.is_changed for each in (name, _parse_agent_name(name))
-    }
+    } - named
     return (
         *actions,
-        *(each for each in from_trial if each.subject in changed - named and each.verb != PlanActionKind.CHANGE),
+        *(each for each in from_trial if each.subject in changed and each.verb != PlanActionKind.CHANGE),
     )
 
 
 def _add_digest(found: ChangePlan, old: ClusterSpec, new: ClusterSpec) -> ChangePlan:
     # The fingerprints stand for secrets and releases, which neither the files nor the actions show.
-    programs = [build_launch_spec(replace(agent, tokens=()), 1).fingerprint for agent in new.agents]
+    programs = "".join(_FINGERPRINTS.compute_all(new.agents))
     # `core.changes.confirmation` explains the two parts.
     parts = (new.digest, programs), (old.digest, [str(action) for action in found.actions])
     return replace(
         found, digest="-".join(hashlib.sha256(ascii(each).encode()).hexdigest()[:_DIGEST_LENGTH] for each in parts)
     )
+
+
+def _index_agents_with_members(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
+    by_name = interim.index_agents_by_type_name(agents)
+    if LOAD_BALANCER in by_name and by_name[LOAD_BALANCER].is_builtin_balancer:
+        del by_name[LOAD_BALANCER]
+    return by_name
+
+
+def _get_health_check_defaults(spec: ClusterSpec) -> tuple[float, float]:
+    return spec.heartbeat_interval_s, spec.response_timeout_s
 
 
 def _parse_agent_name(subject: str) -> str:
@@ -212,30 +228,28 @@ class _ChangePlanner:
         self, old: ClusterSpec, new: ClusterSpec, members: Mapping[str, RunningMember], *, is_rollback: bool
     ) -> None:
         self._old_spec, self._new_spec, self._members, self._is_rollback = old, new, members, is_rollback
-        self._old_agents = interim.index_agents_by_type_name(
-            each for each in old.agents if not each.is_builtin_balancer
+        self._old_agents, self._new_agents = (_index_agents_with_members(each.agents) for each in (old, new))
+        self._old_one_off_agent_names, self._one_off_agent_names = old.one_off_steps, new.one_off_steps
+        before, after = map(_index_agents_with_members, list_unshared_agents(old.agents, new.agents))
+        self._added_agents_on_trial = [
+            agent for name, agent in after.items() if name not in before and self._is_on_trial(name)
+        ]
+        names = (name for agent in before.values() for name in agent.members)
+        conflicts = find_conflicts(
+            before, after, {name for name in names if name in members and members[name].is_stopped}
         )
-        self._new_agents = interim.index_agents_by_type_name(
-            each for each in new.agents if not each.is_builtin_balancer
-        )
-        self._one_off_agent_names = new.one_off_steps
-        self._agents_on_trial = {
-            name: agent
-            for name, agent in self._new_agents.items()
-            if not interim.is_agent_changed_without_trial(self._old_agents.get(name), agent)
-        }
-        stopped = {name for name, member in members.items() if member.is_stopped}
-        conflicts = find_conflicts(self._old_agents, self._new_agents, stopped)
-        self.conflicts = [each for each in conflicts if each.agent in self._agents_on_trial]
+        self.conflicts = [each for each in conflicts if self._is_on_trial(each.agent)]
         self._conflicts_by_subject: dict[str, MemberConflict] = {}
         for each in self.conflicts:
             self._conflicts_by_subject.setdefault(each.member, each)
             self._conflicts_by_subject.setdefault(_parse_agent_name(each.member), each)
         self._agents_with_conflicts = {each.agent for each in self.conflicts}
+        affected = {*after, *self._one_off_agent_names, *self._agents_with_conflicts}
+        has_new_checks = _get_health_check_defaults(old) != _get_health_check_defaults(new)
         risks = {
             name: risk
-            for name, agent in self._agents_on_trial.items()
-            if (risk := self._assess_agent_downtime_risk(agent)) is not None
+            for name in filter(self._is_on_trial, self._new_agents if has_new_checks else affected)
+            if (risk := self._assess_agent_downtime_risk(self._new_agents[name])) is not None
         }
         replaced = {
             name
@@ -252,6 +266,10 @@ class _ChangePlanner:
         self._commit_step_number = len(self.steps) + 1 if self.steps else 0
 
     # The agents that have something to prove
+
+    def _is_on_trial(self, name: str) -> bool:
+        agent = self._new_agents.get(name)
+        return agent is not None and not interim.is_agent_changed_without_trial(self._old_agents.get(name), agent)
 
     def _replaces_processes(self, agent: AgentSpec) -> bool:
         old = self._old_agents.get(agent.agent_type)
@@ -291,8 +309,7 @@ class _ChangePlanner:
                 agent.service_names,
                 agent.use_tls,
                 agent.tls,
-                spec.heartbeat_interval_s,
-                spec.response_timeout_s,
+                _get_health_check_defaults(spec),
             )
             for agent, spec in ((old, self._old_spec), (new, self._new_spec))
         )
@@ -329,16 +346,14 @@ class _ChangePlanner:
             for each in actions
             if each.verb in {PlanActionKind.START, PlanActionKind.REPLACE}
         }
+        unfinished = self._one_offs_to_run - starting if actions else set()
         again = [
             PlanAction(subject=name, verb=PlanActionKind.START.value, detail="it has not completed")
-            for name in self._new_agents
-            if actions and name in self._one_offs_to_run - starting
+            for name in filter(unfinished.__contains__, self._new_agents)
         ]
-        merged = interim.build_spec_to_run_during_change(
-            self._new_spec, ConfigurationChange(number=0, previous_spec=self._old_spec)
-        )
-        without_agents = (replace(each, agents=()) for each in (self._old_spec, merged))
-        at_once = {each.subject for each in plan.build_plan(*without_agents).actions}
+        old, new = (replace(each, agents=()) for each in (self._old_spec, self._new_spec))
+        merged = interim.build_spec_to_run_during_change(new, ConfigurationChange(number=0, previous_spec=old))
+        at_once = {each.subject for each in plan.build_plan(old, merged).actions}
         explained = (
             self._add_step_and_impact_to_action(each, is_at_once=each.subject in at_once) for each in (*actions, *again)
         )
@@ -352,7 +367,7 @@ class _ChangePlanner:
             return action if is_at_once else replace(action, step=self._commit_step_number)
         if action.verb == PlanActionKind.STOP:
             return self._add_step_and_impact_to_stop(action, name)
-        if name not in self._agents_on_trial:
+        if not self._is_on_trial(name):
             return replace(action, step=self._commit_step_number)
         if name in self._one_off_agent_names and action.verb != PlanActionKind.CHANGE:
             return self._add_step_and_impact_to_one_off(action, name)
@@ -366,7 +381,7 @@ class _ChangePlanner:
         old, effect = self._old_agents.get(name), ""
         if old is not None and old.job is not None:
             effect = "a run that has begun may finish"
-        elif self._is_rollback and name in self._old_spec.one_off_steps:
+        elif self._is_rollback and name in self._old_one_off_agent_names:
             effect = NO_UNDO_IMPACT_TEXT
         elif old is not None and old.floating is not None:
             effect = "it stops on all hosts when the coordinator has the change"
@@ -374,13 +389,10 @@ class _ChangePlanner:
             old is not None
             and name not in self._new_agents
             and old.process_count
-            and name not in self._old_spec.one_off_steps
+            and name not in self._old_one_off_agent_names
         ):
-            added = (agent for other, agent in self._agents_on_trial.items() if other not in self._old_agents)
-            effect = next(
-                (f"{OVERLAP_IMPACT_TEXT}, as {a.agent_type} starts first" for a in added if has_same_program(old, a)),
-                "",
-            )
+            added = (agent.agent_type for agent in self._added_agents_on_trial if has_same_program(old, agent))
+            effect = next((f"{OVERLAP_IMPACT_TEXT}, as {other} starts first" for other in added), "")
         return replace(action, step=self._commit_step_number, effect=effect)
 
     def _add_step_and_impact_to_one_off(self, action: PlanAction, name: str) -> PlanAction:

@@ -37,9 +37,13 @@ def scale_agent(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec |
 
 def undo_scaling(spec: ClusterSpec) -> ClusterSpec:
     """Return the specification with the member counts that the configuration files give."""
-    counts = dict(spec.scaled)
-    agents = (replace(each, process_count=counts.get(each.agent_type, each.process_count)) for each in spec.agents)
-    return replace(spec, agents=tuple(agents), scaled=()) if counts else spec
+    if not (counts := dict(spec.scaled)):
+        return spec
+    agents = (
+        replace(each, process_count=counts[each.agent_type]) if each.agent_type in counts else each
+        for each in spec.agents
+    )
+    return replace(spec, agents=tuple(agents), scaled=())
 
 
 def scale_agent_if_possible(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec:

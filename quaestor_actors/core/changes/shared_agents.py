@@ -6,13 +6,16 @@ at once, and works only on those.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import fields, replace
-from itertools import chain
-from operator import attrgetter
+from itertools import chain, compress, count
+from operator import attrgetter, is_not
+from typing import Generic, TypeVar
 
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.util.data_classes import dataclass
+
+ResultT = TypeVar("ResultT")
 
 # Unlike `==`, this includes the fields that replace no member.
 _read_all_fields = attrgetter(*(each.name for each in fields(AgentSpec)))
@@ -22,16 +25,25 @@ def list_unshared_agents(old: Sequence[AgentSpec], new: Sequence[AgentSpec]) -> 
     """Return the objects that only `old` has, and those that only `new` has, each in their order."""
     if old is new:
         return [], []
-    start = next((at for at, (first, second) in enumerate(zip(old, new, strict=False)) if first is not second), None)
-    start = min(len(old), len(new)) if start is None else start
-    old, new = old[start:], new[start:]
+    start, end = _count_shared_at_ends(old, new)
+    old, new = old[start : len(old) - end], new[start : len(new) - end]
     unshared = set(map(id, old)).symmetric_difference(map(id, new))
     return [each for each in old if id(each) in unshared], [each for each in new if id(each) in unshared]
 
 
-def share_equal_agents(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
-    """Return the new specification with the old one's objects for all agents that are exactly the same."""
-    gone, come = list_unshared_agents(old.agents, new.agents)
+def _count_shared_at_ends(first: Sequence[AgentSpec], second: Sequence[AgentSpec]) -> tuple[int, int]:
+    """Return how many objects two sequences share at their start and at their end. Most changes are in one place."""
+    start = _count_shared(first, second)
+    return start, _count_shared(first[start:][::-1], second[start:][::-1])
+
+
+def _count_shared(first: Sequence[AgentSpec], second: Sequence[AgentSpec]) -> int:
+    return next(compress(count(), map(is_not, first, second)), min(len(first), len(second)))
+
+
+def share_equal_agents(base: Sequence[AgentSpec], new: ClusterSpec) -> ClusterSpec:
+    """Return a specification with the objects of `base` for all agents that are exactly the same."""
+    gone, come = list_unshared_agents(base, new.agents)
     previous = {agent.agent_type: agent for agent in gone}
     equal = {
         id(agent): other
@@ -58,23 +70,37 @@ class SpecDifference:
 
 def subtract_base(spec: ClusterSpec, base: Sequence[AgentSpec]) -> SpecDifference:
     """Return a specification without the agents that it shares with the receiver's."""
-    agents = (slice(None),) if spec.agents is base else tuple(_replace_shared_runs(spec.agents, base))
-    return SpecDifference(settings=replace(spec, agents=()), agents=agents)
+    return SpecDifference(settings=replace(spec, agents=()), agents=_split_into_shared_runs(spec.agents, base))
 
 
-def _replace_shared_runs(agents: Sequence[AgentSpec], base: Sequence[AgentSpec]) -> Iterator[AgentSpec | slice]:
-    positions = dict(zip(map(id, base), range(len(base)), strict=True))
-    start = stop = 0
-    for agent, position in zip(agents, map(positions.get, map(id, agents)), strict=True):
-        if position == stop:
-            stop += 1
-            continue
-        if stop > start:
-            yield slice(start, stop)
-        if position is None:
-            yield agent
-            start = stop
+def _split_into_shared_runs(agents: Sequence[AgentSpec], base: Sequence[AgentSpec]) -> tuple[AgentSpec | slice, ...]:
+    """Return the agents, with a slice of the base for each run of objects that the base has, too."""
+    start, end = _count_shared_at_ends(base, agents)
+    positions = {id(base[at]): at for at in range(start, len(base) - end)}
+    parts: list[AgentSpec | slice] = [slice(0, start)]
+    for agent in agents[start : len(agents) - end]:
+        if (at := positions.get(id(agent))) is None:
+            parts.append(agent)
+        elif isinstance(last := parts[-1], slice) and last.stop == at:
+            parts[-1] = slice(last.start, at + 1)
         else:
-            start, stop = position, position + 1
-    if stop > start:
-        yield slice(start, stop)
+            parts.append(slice(at, at + 1))
+    return (*parts, slice(len(base) - end, None))
+
+
+class AgentResultCache(Generic[ResultT]):
+    """The results of a pure function for the agents of the last specification."""
+
+    def __init__(self, compute: Callable[[AgentSpec], ResultT]) -> None:
+        """Begin without results."""
+        self._compute = compute
+        self._last: tuple[Sequence[AgentSpec], list[ResultT]] = (), []
+
+    def compute_all(self, agents: Sequence[AgentSpec]) -> Sequence[ResultT]:
+        """Return the result for each agent, and call the function only for those that the last call did not have."""
+        known, results = self._last
+        new: list[ResultT] = []
+        for part in _split_into_shared_runs(agents, known):
+            new += results[part] if isinstance(part, slice) else (self._compute(part),)
+        self._last = agents, new
+        return new

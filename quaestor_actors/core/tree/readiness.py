@@ -16,11 +16,15 @@ The watchdog is fed only when the root actor answers, because a launcher is usel
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from dataclasses import field, replace
-from types import MappingProxyType
+from graphlib import CycleError, TopologicalSorter
 from typing import assert_never
 
+from quaestor_actors.core.changes.shared_agents import list_unshared_agents
+from quaestor_actors.core.chunked_map import ChunkedMap
 from quaestor_actors.core.member.state import HEALTHY_STATES, TERMINAL_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
 from quaestor_actors.core.states import MemberState
@@ -50,7 +54,7 @@ class ReadinessState:
     Times are of the caller's monotonic clock.
     """
 
-    member_states: Mapping[str, MemberState] = field(default_factory=lambda: MappingProxyType({}))
+    member_states: ChunkedMap[MemberState] = field(default_factory=ChunkedMap)
     """The state of every configured member."""
     completed_members: frozenset[str] = frozenset()
     """The names of the members that have finished their work."""
@@ -88,6 +92,8 @@ class MemberStatesChanged:
     states: Mapping[str, MemberState]
     completed_members: frozenset[str] = frozenset()
     """The members among `states` that have finished their work."""
+    gone: tuple[str, ...] = ()
+    """The members that no longer exist."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -172,7 +178,7 @@ ReadinessTransition = tuple[ReadinessState, tuple[Effect, ...]]
 def create_readiness(spec: ClusterSpec, *, now: float, watchdog_interval_s: float | None) -> ReadinessState:
     """Return the initial readiness state, for the start of the launcher."""
     return ReadinessState(
-        member_states=_build_member_states(spec, {}),
+        member_states=ChunkedMap(dict.fromkeys(_list_service_members(spec.agents), MemberState.PENDING)),
         agents=spec.agents,
         has_jobs=_has_jobs(spec),
         is_waiting_for_balancer=spec.balancer is not None,
@@ -190,19 +196,18 @@ def decide_readiness(state: ReadinessState, event: Event, now: float) -> Readine
     match event:
         case MemberStatesChanged():
             known = {name: found for name, found in event.states.items() if name in state.member_states}
-            completed_members = state.completed_members.difference(event.states) | event.completed_members
+            completed_members = _update_names(
+                state.completed_members, (*event.states, *event.gone), event.completed_members.difference(event.gone)
+            )
             state = replace(
                 state,
-                member_states=MappingProxyType({**state.member_states, **known}),
+                member_states=state.member_states.with_entries(known),
                 completed_members=completed_members,
             )
         case AgentDependencyWaitsChanged():
             begun = {name for name, is_waiting in event.is_waiting_by_agent.items() if is_waiting}
-            state = replace(
-                state,
-                agents_awaiting_dependencies=state.agents_awaiting_dependencies.difference(event.is_waiting_by_agent)
-                | begun,
-            )
+            waiting = _update_names(state.agents_awaiting_dependencies, event.is_waiting_by_agent, begun)
+            state = replace(state, agents_awaiting_dependencies=waiting)
         case BalancerStarted():
             state = replace(state, is_waiting_for_balancer=False)
         case TreeLost():
@@ -216,8 +221,7 @@ def decide_readiness(state: ReadinessState, event: Event, now: float) -> Readine
             effects = (FeedWatchdog(),) if state.is_root_ping_pending else ()
             state = replace(state, is_root_ping_pending=False, status_while_tree_is_down="")
         case ReloadCompleted():
-            members = _build_member_states(event.spec, state.member_states)
-            state = replace(state, member_states=members, agents=event.spec.agents, has_jobs=_has_jobs(event.spec))
+            state = _apply_spec(state, event.spec)
             if state.has_announced_ready:
                 return _announce_ready(state, now)
         case TimePassed():
@@ -245,11 +249,9 @@ def format_status(state: ReadinessState) -> str:
     if not state.member_states:
         running = "running, with jobs alone" if state.has_jobs else "running, without members"
         return "balancer starting" if state.is_waiting_for_balancer else running
-    states = list(state.member_states.values())
-    stopped = states.count(MemberState.STOPPED)
-    failed = states.count(MemberState.FAILED)
-    drained = states.count(MemberState.DRAINED)
-    parts = [f"{states.count(MemberState.SERVING)}/{len(states) - stopped} members serving"]
+    states = state.member_states
+    serving, drained, failed, stopped = map(states.count, (_is_serving, _is_drained, _is_failed, _is_stopped))
+    parts = [f"{serving}/{len(states) - stopped} members serving"]
     parts += [f"{drained} drained"] if drained else []
     parts += [f"{failed} failed"] if failed else []
     parts += [f"{stopped} stopped"] if stopped else []
@@ -258,13 +260,45 @@ def format_status(state: ReadinessState) -> str:
     return ", ".join(parts)
 
 
+def _is_serving(state: MemberState) -> bool:
+    return state is MemberState.SERVING
+
+
+def _is_drained(state: MemberState) -> bool:
+    return state is MemberState.DRAINED
+
+
+def _is_failed(state: MemberState) -> bool:
+    return state is MemberState.FAILED
+
+
+def _is_stopped(state: MemberState) -> bool:
+    return state is MemberState.STOPPED
+
+
+def _has_ended(state: MemberState) -> bool:
+    return state in TERMINAL_STATES
+
+
+def _is_unsettled(state: MemberState) -> bool:
+    return state not in HEALTHY_STATES and state not in TERMINAL_STATES
+
+
+def _update_names(before: frozenset[str], reported: Iterable[str], included: AbstractSet[str]) -> frozenset[str]:
+    """Return a set that has, of the reported names, only the included ones. It is copied only if it changes."""
+    toggled = {name for name in reported if (name in before) != (name in included)}
+    return before ^ toggled if toggled else before
+
+
 def _find_blocked_members(state: ReadinessState) -> dict[str, str]:
     """Return the members that cannot start without an operator, each with the dependency that blocks it.
 
     Such a dependency is an agent that has ended for good.
     """
+    if not state.agents_awaiting_dependencies or not state.member_states.count(_has_ended):
+        return {}
     waiting = [agent for agent in state.agents if agent.agent_type in state.agents_awaiting_dependencies]
-    by_type = {agent.agent_type: agent for agent in state.agents} if waiting else {}
+    by_type = {agent.agent_type: agent for agent in state.agents}
     causes: dict[str, str] = {}
     count = -1
     while count < len(causes):
@@ -326,16 +360,18 @@ def compute_tree_stop_s(spec: ClusterSpec) -> float:
 
 
 def _compute_critical_path_s(spec: ClusterSpec, compute_duration_s: Callable[[AgentSpec], float]) -> float:
-    agents = _list_agents_with_members(spec)
-    ends = {agent.agent_type: 0.0 for agent in agents}
-    # No chain has more links than there are agents, so this ends even if dependencies form a circle.
-    for _ in agents:
-        ends = {
-            agent.agent_type: compute_duration_s(agent)
-            + max((ends.get(name, 0.0) for name, _ in agent.depends_on), default=0.0)
-            for agent in agents
-        }
-    return max(ends.values(), default=0.0)
+    agents = {agent.agent_type: agent for agent in _list_agents_with_members(spec)}
+    graph = {name: [other for other, _ in agent.depends_on if other in agents] for name, agent in agents.items()}
+    ends: dict[str, float] = {}
+    sorter = TopologicalSorter(graph)
+    with suppress(CycleError):
+        sorter.prepare()
+    while ready := sorter.get_ready():
+        for name in ready:
+            ends[name] = compute_duration_s(agents[name]) + max((ends[other] for other in graph[name]), default=0.0)
+        sorter.done(*ready)
+    # Agents in or behind a circle of dependencies count one after another.
+    return max(ends.values(), default=0.0) + sum(compute_duration_s(agents[name]) for name in agents.keys() - ends)
 
 
 def _list_agents_with_members(spec: ClusterSpec) -> list[AgentSpec]:
@@ -346,11 +382,21 @@ def _has_jobs(spec: ClusterSpec) -> bool:
     return any(agent.job is not None for agent in spec.agents)
 
 
-def _build_member_states(spec: ClusterSpec, known: Mapping[str, MemberState]) -> Mapping[str, MemberState]:
-    services = (agent for agent in _list_agents_with_members(spec) if agent.job is None)
-    return MappingProxyType(
-        {name: known.get(name, MemberState.PENDING) for agent in services for name in agent.members}
+def _list_service_members(agents: Iterable[AgentSpec]) -> list[str]:
+    return [name for agent in agents if not agent.is_builtin_balancer and agent.job is None for name in agent.members]
+
+
+def _apply_spec(state: ReadinessState, spec: ClusterSpec) -> ReadinessState:
+    """Return the state with the members of a new specification, of which the new ones are pending."""
+    gone, come = list_unshared_agents(state.agents, spec.agents)
+    names = _list_service_members(come)
+    members = state.member_states.with_entries(
+        {name: MemberState.PENDING for name in names if name not in state.member_states}
     )
+    removed = set(_list_service_members(gone)).difference(names)
+    for name in removed:
+        members = members.without(name)
+    return replace(state, member_states=members, agents=spec.agents, has_jobs=_has_jobs(spec))
 
 
 def _ping_root_if_due(state: ReadinessState, now: float) -> ReadinessTransition:
@@ -362,9 +408,7 @@ def _ping_root_if_due(state: ReadinessState, now: float) -> ReadinessTransition:
 def _notify_service_manager(state: ReadinessState, now: float) -> ReadinessTransition:
     """Tell the service manager once that the cluster has started, and later of each change of status."""
     blocked = _find_blocked_members(state)
-    settled = all(
-        found in HEALTHY_STATES | TERMINAL_STATES or name in blocked for name, found in state.member_states.items()
-    )
+    settled = state.member_states.count(_is_unsettled) == len(blocked)
     complete = settled and not state.is_waiting_for_balancer
     if (
         not state.has_announced_ready

@@ -14,7 +14,7 @@ from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.changes.plan import are_added_prerequisites_available
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.listening_ports import check_new_admin_port, check_new_balancer_ports
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
@@ -76,6 +76,8 @@ class ConfigurationSource:
     """The reason why the launcher starts without the configuration files, or empty if it uses them."""
     name_this_host: Callable[[str], None] = lambda _: None
     """The function that tells later reads which host this is, in case several have addresses of this machine."""
+    set_current_agents: Callable[[tuple[AgentSpec, ...]], None] = lambda _: None
+    """The function that tells later reads which agents the launcher has, so that they return only the others."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -160,6 +162,11 @@ class ConfigurationWatcher(EventSource):
         Symbolic links in it are not resolved.
         """
         return None if self._source is None else str(self._source.files[0].absolute())
+
+    def set_current_agents(self, agents: tuple[AgentSpec, ...]) -> None:
+        """Have later reads share their unchanged agents with these."""
+        if self._source is not None:
+            self._source.set_current_agents(agents)
 
     def watch_patterns(self, patterns: tuple[str, ...]) -> None:
         """Also watch the files that match these patterns, which come from the configuration just read."""

@@ -7,7 +7,7 @@ ended.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, assert_never
 
@@ -30,7 +30,7 @@ from quaestor_actors.adapters.machine.user_name import find_owner_name, find_use
 from quaestor_actors.core.changes import host_list, interim, plan, scaling
 from quaestor_actors.core.changes.confirmation import explain_digest_mismatch
 from quaestor_actors.core.changes.history import APPLIED_BY_FILE_WATCHER_TEXT, HistoryEntry
-from quaestor_actors.core.changes.planning import PlannedChange, plan_change, plan_rollback
+from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_change, plan_rollback
 from quaestor_actors.core.changes.verdict import apply_edit_to_last_good_spec, try_parse_canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.member.state import HEALTHY_STATES
@@ -106,7 +106,7 @@ class DeployManager(EventSource):
         committed.
         """
         self.removed_agents: tuple[AgentSpec, ...] = ()
-        """The agents that are no longer configured."""
+        """The agents that are no longer configured, but may still have members."""
         self.changes = changes
         self.config_watcher = ConfigurationWatcher(source, callbacks.print_line)
         self._config_request_reader = ConfigurationRequestReader(source, callbacks.print_line)
@@ -120,6 +120,8 @@ class DeployManager(EventSource):
         self._completed_agent_names: set[str] = set()
         self._reloads_sent = 0
         """The number of `ApplyClusterSpec` messages sent to the current root."""
+        self._reloads_sent_until_last_new_spec = 0
+        """The number of the last of these messages that had another specification than the one before."""
         self._is_stopping = False
 
     @property
@@ -168,9 +170,15 @@ class DeployManager(EventSource):
         self.changes.change = apply_edit_to_last_good_spec(self.changes.change, transform)
         self._set_spec(transform(self.spec))
 
+    def forget_removed_agents(self, names: Collection[str]) -> None:
+        """Forget removed agents whose members have all ended."""
+        if names:
+            self.removed_agents = tuple(agent for agent in self.removed_agents if agent.agent_type not in names)
+
     def reset_for_new_root(self) -> None:
         """Forget the member and agent states that the previous root actor reported."""
         self._member_views_by_name, self._completed_agent_names, self._reloads_sent = {}, set(), 0
+        self._reloads_sent_until_last_new_spec = 0
 
     def stop(self) -> None:
         """Cancel all reads of configurations, and refuse to start new ones."""
@@ -202,10 +210,11 @@ class DeployManager(EventSource):
                 if agent.phase == AgentPhase.DONE
                 else self._completed_agent_names.discard
             )(agent.agent)
+        self._completed_agent_names.difference_update(changed.removed_agents)
 
     def _handle_agent_scaled(self, message: AgentScaled) -> None:
-        # With another `before`, a new configuration is on its way to the root. It comes after this, and counts.
-        if message.previous_spec == self.spec:
+        # Otherwise another configuration is on its way to the root. It comes after this, and counts.
+        if message.received_config_count >= self._reloads_sent_until_last_new_spec:
             self.edit_current_and_rollback_specs(
                 lambda spec: scaling.scale_agent_if_possible(spec, message.agent, message.count)
             )
@@ -355,10 +364,12 @@ class DeployManager(EventSource):
     def _is_any_member_serving(self) -> bool:
         return any(member.state in HEALTHY_STATES for member in self._member_views_by_name.values())
 
+    def _describe_members(self, spec: ClusterSpec) -> Mapping[str, RunningMember]:
+        is_completed = self._completed_agent_names.__contains__
+        return describe_members(self._member_views_by_name, is_completed, spec, self._port_operations)
+
     def _plan_change(self, spec: ClusterSpec, change_request: ChangeRequest) -> PlannedChange:
-        members = describe_members(
-            self._member_views_by_name.values(), self._completed_agent_names, spec, self._port_operations
-        )
+        members = self._describe_members(spec)
         change = self.changes.choose_rollback_target(is_any_serving=self._is_any_member_serving)
         return plan_change(
             self.spec,
@@ -374,9 +385,7 @@ class DeployManager(EventSource):
         if self._is_stopping:
             raise OperationError("the cluster is stopping")
         spec = plan.restore_env_variable_order(self.spec, host_list.keep_scaling(self.spec, spec))
-        members = describe_members(
-            self._member_views_by_name.values(), self._completed_agent_names, spec, self._port_operations
-        )
+        members = self._describe_members(spec)
         change = self.changes.choose_rollback_target(is_any_serving=self._is_any_member_serving)
         return spec, plan_change(host_list.with_new_etcd_hosts(self.spec, spec), change, spec, members)
 
@@ -423,8 +432,7 @@ class DeployManager(EventSource):
                 and not is_saved_again
             ):
                 self.changes.change = apply_edit_to_last_good_spec(self.changes.change, scaling.undo_scaling)
-            self._set_spec(spec)
-            self._send_spec_to_root(planned.plan)
+            self._send_new_spec_to_root(spec, planned.plan)
 
     def _apply_trial_decision(self, decide: Callable[[], ClusterSpec | None]) -> None:
         """Carry out a trial's verdict or an operator's promote or abort, and inform the root.
@@ -437,8 +445,7 @@ class DeployManager(EventSource):
             self._launcher_callbacks.print_line(self.changes.why_config_files_are_not_applied)
         if back is not None:
             found = plan_rollback(self.running_spec, self.spec, back)
-            self._set_spec(back)
-            self._send_spec_to_root(found)
+            self._send_new_spec_to_root(back, found)
         elif self.changes.change != before:
             self._set_spec(self.spec)
             self._send_spec_to_root(is_same=True)
@@ -453,7 +460,14 @@ class DeployManager(EventSource):
             running_spec,
             plan.list_removed_agents(self.running_spec, running_spec, self.removed_agents),
         )
+        self.config_watcher.set_current_agents(spec.agents)
         self._launcher_callbacks.prepare_host_for_new_config()
+
+    def _send_new_spec_to_root(self, spec: ClusterSpec, found: plan.ChangePlan) -> None:
+        if spec != self.spec:
+            self._reloads_sent_until_last_new_spec = self._reloads_sent + 1
+        self._set_spec(spec)
+        self._send_spec_to_root(found)
 
     def _send_spec_to_root(self, found: plan.ChangePlan | None = None, *, is_same: bool = False) -> None:
         self._reloads_sent += 1

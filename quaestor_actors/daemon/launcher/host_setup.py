@@ -61,6 +61,7 @@ class HostSetup:
         self.etcd_access = EtcdAccessServer(directories.runtime, self.member_environ, print_line)
         self.cookies = LauncherCookies(directories.runtime, self.runtime_files, self.etcd_access, print_line)
         self.admin_record = ActorSystemAdminPidRecord(directories.runtime)
+        self._stop_file_serializer = stop_file.StopFileSerializer()
         self._cgroup_setup = LauncherCgroupPreparer(directories.agents, print_line)
         self._print_line = print_line
 
@@ -193,8 +194,12 @@ class HostSetup:
         self.etcd_access.configure(spec, agents)
         self.runtime_files.write_and_maintain(
             stop_file.STOP_FILE_NAME,
-            stop_file.serialize_stop_records(agents, shutdown_deadline_s=spec.shutdown_deadline_s),
+            self._stop_file_serializer.serialize(agents, shutdown_deadline_s=spec.shutdown_deadline_s),
         )
+
+    def has_state_file(self, agent: str) -> bool:
+        """Return whether an agent has a state file, and so may have members."""
+        return (self.directories.agents / f"{agent}.json").exists()
 
     def record_config_refusal(self, reason: str) -> None:
         """Write the reason why the configuration files cannot be used to a file that commands read.

@@ -44,6 +44,7 @@ from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifi
 from quaestor_actors.daemon.launcher.signals import SignalPipe
 from quaestor_actors.daemon.launcher.stop_state import ClusterShutdownState, SignalDispatcher
 from quaestor_actors.daemon.launcher.tree_run import TreeRun, TreeRunner
+from quaestor_actors.daemon.root.child_plans import parse_supervisor_name
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport.actor_system import ReadableDescriptors
 
@@ -220,6 +221,10 @@ class LauncherLoop:
             source.handle_message(message)
         match message:
             case TreeChanged():
+                ended = map(parse_supervisor_name, message.removed_actors)
+                self._deploys.forget_removed_agents(
+                    {name for name in ended if not self._host_setup.has_state_file(name)}
+                )
                 self._callbacks.on_tree_changed(message)
                 self._service_manager.handle_tree_change(message)
             case ClusterEnding():
@@ -229,8 +234,8 @@ class LauncherLoop:
                 self._service_manager.notify_reloaded(self._deploys.spec)
             case AgentScaled():
                 self._callbacks.print_line(f"scaled by {message.scaled_by or 'hand'}")
-                self._callbacks.on_reload(message.after, message.plan)
-                self._service_manager.notify_reloaded(message.after)
+                self._callbacks.on_reload(self._deploys.spec, message.plan)
+                self._service_manager.notify_reloaded(self._deploys.spec)
             case ForwardedRequest():
                 self._dispatch_request(message)
             case Pong():

@@ -6,6 +6,8 @@ import contextlib
 import os
 import shutil
 import time
+from collections import Counter
+from collections.abc import Iterable
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import (
@@ -18,9 +20,10 @@ from quaestor_actors.actors.messages.view import (
 )
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.changes.plan import ChangePlan
+from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
@@ -44,7 +47,10 @@ class Narrator:
         self._printed_states: dict[str, tuple[str, int]] = {}
         """The last printed state and incarnation of each member."""
         self._registry_state = ""
-        self._expected_members = _list_member_names(spec)
+        self._configured_agents = spec.agents
+        self._expected_members = set(_list_member_names(spec.agents))
+        self._expected_counts_by_state: Counter[str] = Counter()
+        """The number of expected members in each printed state."""
         self._are_all_serving = False
         self._has_printed_all_serving = False
         self._agents: dict[str, AgentView] = {}
@@ -65,8 +71,11 @@ class Narrator:
             self._members[member.member] = member
             self._print_member(member)
         for name in change.gone:
+            self._count_member(name, -1)
             self._printed_states.pop(name, None)
             self._members.pop(name, None)
+        for name in change.removed_agents:
+            self._agents.pop(name, None)
         for location in change.locations:
             self._print_location(location)
         for actor in change.actors:
@@ -81,7 +90,14 @@ class Narrator:
 
     def reloaded(self, spec: ClusterSpec, plan: ChangePlan) -> None:
         """Print what a newly loaded configuration changes, or why it was refused."""
-        self._expected_members = _list_member_names(spec)
+        gone, come = list_unshared_agents(self._configured_agents, spec.agents)
+        self._configured_agents = spec.agents
+        for name in _list_member_names(gone):
+            self._count_member(name, -1)
+            self._expected_members.remove(name)
+        for name in _list_member_names(come):
+            self._expected_members.add(name)
+            self._count_member(name, 1)
         if plan.refusal is not None:
             refused = f"{plan.refusal}; everything continues as before"
             self._print(EventKind.CONFIGURATION, spec.name, "refused", refused)
@@ -132,7 +148,9 @@ class Narrator:
     def _print_member(self, member: MemberView) -> None:
         before, incarnation = last = self._printed_states.get(member.member, (MemberState.PENDING, 0))
         state = AgentPhase.DONE if member.completed and member.job is None else member.display_state
+        self._count_member(member.member, -1)
         self._printed_states[member.member] = now = (state, member.incarnation)
+        self._count_member(member.member, 1)
         # The incarnation counts, too: a replaced member may serve again before any other state was seen.
         if now == last or member.state == MemberState.PENDING:
             return
@@ -209,10 +227,14 @@ class Narrator:
             reason=host.reason,
         )
 
+    def _count_member(self, name: str, change: int) -> None:
+        if name in self._expected_members and name in self._printed_states:
+            self._expected_counts_by_state[self._printed_states[name][0]] += change
+
     def _print_once_all_members_serve(self) -> None:
-        states = [self._printed_states.get(name, ("", 0))[0] for name in self._expected_members]
-        serving, done = states.count(MemberState.SERVING), states.count(AgentPhase.DONE)
-        complete = bool(states) and serving + done == len(states)
+        counts, expected = self._expected_counts_by_state, len(self._expected_members)
+        serving, done = counts[MemberState.SERVING], counts[AgentPhase.DONE]
+        complete = bool(expected) and serving + done == expected
         if complete and not self._are_all_serving:
             base = runtime_directory.find_runtime_base_directory(os.environ)
             end = (
@@ -223,7 +245,7 @@ class Narrator:
             hint = f"; `{format_command('status', base, self._cluster_name)}` shows them, {end} them"
             hint = "" if self._has_printed_all_serving else hint
             self._has_printed_all_serving = True
-            all_of_them = f"{serving} of {len(states)} members serve, the work of the others is done"
+            all_of_them = f"{serving} of {expected} members serve, the work of the others is done"
             self.say(f"{all_of_them if done else f'all {serving} members serve'}{hint}")
         self._are_all_serving = complete
 
@@ -233,6 +255,5 @@ class Narrator:
         self._console(ConsoleLine(subject=who, state=state, text=text, json_fields=facts))
 
 
-def _list_member_names(spec: ClusterSpec) -> list[str]:
-    agents = [agent for agent in spec.agents if not agent.is_builtin_balancer and agent.job is None]
-    return [name for agent in agents for name in agent.members]
+def _list_member_names(agents: Iterable[AgentSpec]) -> list[str]:
+    return [name for agent in agents if not agent.is_builtin_balancer and agent.job is None for name in agent.members]

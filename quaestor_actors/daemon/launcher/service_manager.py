@@ -84,20 +84,23 @@ class ServiceManagerNotifier(EventSource):
         self.handle_event(readiness.RootMessageReceived())
         if any(actor.name == BALANCER_ACTOR_NAME and actor.state == ActorState.RUNNING for actor in change.actors):
             self.handle_event(readiness.BalancerStarted())
-        if change.agents:
+        if change.agents or change.removed_agents:
             self.handle_event(
                 readiness.AgentDependencyWaitsChanged(
                     is_waiting_by_agent={each.agent: bool(each.waits_for) for each in change.agents}
+                    | dict.fromkeys(change.removed_agents, False)
                 )
             )
-        if change.members:
+        if change.members or change.gone:
             # For the manager, a member whose state is unknown does not serve yet.
             states = {
                 each.member: MemberState.PENDING if each.state == UNKNOWN_MEMBER_STATE else MemberState(each.state)
                 for each in change.members
             }
             completed = frozenset(each.member for each in change.members if each.completed)
-            self.handle_event(readiness.MemberStatesChanged(states=states, completed_members=completed))
+            self.handle_event(
+                readiness.MemberStatesChanged(states=states, completed_members=completed, gone=change.gone)
+            )
 
     def notify_reloading(self) -> None:
         """Notify systemd that the launcher is reloading the configuration."""

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping, Sequence
 
     from quaestor_actors.core.spec import AgentSpec
 
 STOP_FILE_NAME = "stops.json"
 
-_KEYS_AFTER_0_2_0 = ("signal_target", "command", "command_settings")
-"""The keys that a record has only if they differ from their defaults, because 0.2.0 reads no file with them."""
 _COMMAND_SETTINGS = (
     *("environment", "secrets", "working_directory", "user", "umask", "rlimits", "host_name", "member_values"),
     "links",
@@ -50,44 +47,66 @@ class StopRecord:
         return AgentSpec(agent_type=agent, **settings)
 
 
+_DEFAULT_RECORD = StopRecord()
+
+
 def _convert_lists_to_tuples(value: object) -> Any:
     return tuple(map(_convert_lists_to_tuples, value)) if isinstance(value, list) else value
 
 
-def serialize_stop_records(agents: Iterable[AgentSpec], *, shutdown_deadline_s: float) -> bytes:
-    """Serialize the stop signal or command, the deadline and stop order of each agent for the state file.
+class StopFileSerializer:
+    """Serializes the stop signal or command, the deadline and the stop order of each agent for the state file."""
 
-    Args:
-        agents: the agents of a cluster.
-        shutdown_deadline_s: the cluster's time from the signal to SIGKILL, for agents that have none of their own.
-    """
-    # A command that only reads the state file starts faster without these imports.
-    from quaestor_actors.core.spec import ShutdownAction  # noqa: PLC0415 - see above
-    from quaestor_actors.core.tree.cluster_agents import compute_stop_ranks  # noqa: PLC0415 - see above
+    def __init__(self) -> None:
+        """Begin without a previous content."""
+        self._agents: Sequence[AgentSpec] = ()
+        self._shutdown_deadline_s: float | None = None
+        self._content = b""
 
-    agents = [agent for agent in agents if not agent.is_builtin_balancer]
-    ranks = compute_stop_ranks(agents)
-    records = {
-        agent.agent_type: asdict(
-            StopRecord(
-                signal=agent.stop.signal,
-                within_s=shutdown_deadline_s if agent.stop.deadline_s is None else agent.stop.deadline_s,
-                rank=ranks[agent.agent_type],
-                ends_with_cluster=agent.shutdown_action is ShutdownAction.KILL,
-                signal_target=agent.stop.signal_target,
-                command=agent.stop.command,
-                command_settings={name: getattr(agent, name) for name in _COMMAND_SETTINGS}
-                if agent.stop.command
-                else None,
-            )
+    def serialize(self, agents: Sequence[AgentSpec], *, shutdown_deadline_s: float) -> bytes:
+        """Return the content of the file. It is built anew only if an agent stops in another way than last time.
+
+        Args:
+            agents: the agents of a cluster.
+            shutdown_deadline_s: the cluster's time from the signal to SIGKILL, for agents that have none of their own.
+        """
+        # A command that only reads the state file starts faster without these imports.
+        from quaestor_actors.core.changes.shared_agents import list_unshared_agents  # noqa: PLC0415 - see above
+        from quaestor_actors.core.tree.cluster_agents import compute_stop_ranks  # noqa: PLC0415 - see above
+
+        before, after = (
+            [(each.agent_type, each.depends_on, _build_record(each, shutdown_deadline_s, 0)) for each in changed]
+            for changed in list_unshared_agents(self._agents, agents)
         )
-        for agent in agents
+        if before != after or shutdown_deadline_s != self._shutdown_deadline_s:
+            supervised = [agent for agent in agents if not agent.is_builtin_balancer]
+            ranks = compute_stop_ranks(supervised)
+            records = {
+                each.agent_type: _build_record(each, shutdown_deadline_s, ranks[each.agent_type]) for each in supervised
+            }
+            self._content = json.dumps(records).encode()
+        self._agents, self._shutdown_deadline_s = agents, shutdown_deadline_s
+        return self._content
+
+
+def _build_record(agent: AgentSpec, shutdown_deadline_s: float, rank: int) -> dict[str, object]:
+    """Return the fields of an agent's `StopRecord`."""
+    stop = agent.stop
+    record: dict[str, object] = {
+        "signal": stop.signal,
+        "within_s": shutdown_deadline_s if stop.deadline_s is None else stop.deadline_s,
+        "rank": rank,
+        "ends_with_cluster": agent.shutdown_action.value == "kill",
     }
-    for record in records.values():
-        for key in _KEYS_AFTER_0_2_0:
-            if record[key] == getattr(StopRecord(), key):
-                del record[key]
-    return json.dumps(records).encode()
+    # Version 0.2.0 reads no file with the other keys, so they appear only where they differ from their defaults.
+    if stop.signal_target != _DEFAULT_RECORD.signal_target:
+        record["signal_target"] = stop.signal_target
+    if stop.command:
+        record |= {
+            "command": stop.command,
+            "command_settings": {name: getattr(agent, name) for name in _COMMAND_SETTINGS},
+        }
+    return record
 
 
 def read_stop_records(directory: Path) -> dict[str, StopRecord]:

@@ -6,7 +6,8 @@ import gc
 import time
 from collections.abc import Callable
 
-from quaestor_actors.actors.messages.launcher import StartRoot
+from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, StartRoot
+from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference, drop_files
 from quaestor_actors.actors.messages.supervision import ActorIdentity, StopActor
 from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.adapters.records.runtime_directory import (
@@ -14,8 +15,9 @@ from quaestor_actors.adapters.records.runtime_directory import (
     ACTOR_SYSTEM_PID_FILE_NAME,
     format_actor_system_pid_file,
 )
+from quaestor_actors.core.changes.verdict import apply_edit_to_last_good_spec
 from quaestor_actors.core.restart import Backoff
-from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.actor_tree import start_tree
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
@@ -95,6 +97,8 @@ class TreeRunner(EventSource):
         self._print_line = print_line
         self._current_run: TreeRun | None = None
         self._root_incarnation = 0
+        self._agents_known_to_root: tuple[AgentSpec, ...] = ()
+        self._specs_sent_to_root = 0
         self._tree_failure_times: list[float] = []
         """The monotonic times at which the actor tree failed within the last `TREE_FAILURE_WINDOW_S`."""
 
@@ -117,21 +121,27 @@ class TreeRunner(EventSource):
 
     def build_start_message(self, deploys: DeployManager) -> StartRoot:
         """Return the first message for the root of the current run."""
+        self._agents_known_to_root, self._specs_sent_to_root = deploys.spec.agents, 0
         return StartRoot(
             identity=ActorIdentity(cluster=deploys.running_spec.name, name="root", incarnation=self._root_incarnation),
-            spec=deploys.spec,
+            spec=drop_files(deploys.spec),
             environment=tuple(sorted(self._host_setup.member_environ.items())),
             state_directory=self._host_setup.directories.agents,
             log_directory=self._host_setup.directories.logs,
             removed_agents_to_stop=deploys.removed_agents,
-            change=deploys.changes.change,
+            change=apply_edit_to_last_good_spec(deploys.changes.change, drop_files),
             configuration=deploys.changes.view,
         )
 
     def send_to_root(self, message: object) -> None:
         """Send a message to the current root actor, or drop it if no tree is running."""
-        if self._current_run is not None:
-            self._current_run.tree.send(message)
+        if self._current_run is None:
+            return
+        if isinstance(message, ApplyClusterSpec):
+            base, self._agents_known_to_root = self._agents_known_to_root, message.spec.agents
+            self._specs_sent_to_root += 1
+            message = ApplySpecDifference.build(message, base, self._specs_sent_to_root)
+        self._current_run.tree.send(message)
 
     @property
     def watched_patterns(self) -> tuple[str, ...]:

@@ -85,10 +85,11 @@ class ActorAndAgentViews:
     def take_changes(self) -> TreeChanged | None:
         """Return the changes since the last call, and record the events of actors."""
         removed_agents = tuple(name for name, agent in self._unpublished_agents.items() if agent is None)
+        removed_actors = tuple(name for name, actor in self._unpublished_actors.items() if actor is None)
         actors, agents = self._take_changed_actors(), self._take_changed_agents()
-        if not (actors or agents or removed_agents):
+        if not (actors or agents or removed_agents or removed_actors):
             return None
-        return TreeChanged(actors=actors, agents=agents, removed_agents=removed_agents)
+        return TreeChanged(actors=actors, agents=agents, removed_agents=removed_agents, removed_actors=removed_actors)
 
     def _take_changed_actors(self) -> tuple[ActorView, ...]:
         changes, self._unpublished_actors = self._unpublished_actors, {}

@@ -92,7 +92,7 @@ class ConfigurationChangeRunner:
             {} if change is None else progress.select_agents_in_change(change, self._spec_until_commit)
         )
         """The agents that take part in the change on trial, by name. The supervisors of the others never hear of it."""
-        for agents in (*previous, last_good_agents):
+        for agents in filter(None, (*previous, last_good_agents)):
             self._agents_being_removed = leaving.update_removed_agents(
                 self._agents_being_removed, agents, self._spec_until_commit, desired_spec
             )

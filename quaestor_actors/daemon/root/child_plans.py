@@ -136,7 +136,7 @@ class ChildActorPlanner:
         self._agents_in_last_change: Iterable[str] = ()
         self._one_off_steps: frozenset[str] = frozenset()
         self._xds_control_plane_for_members: ControlPlaneTarget | None = None
-        self.spec = self.changes.running_spec
+        self._set_spec(self.changes.running_spec)
         self._affected_agents.clear()
         self._are_agent_dependencies_met = may_agent_start
         self.one_off_step_permissions: Mapping[str, OneOffRunPermission] = {}
@@ -166,6 +166,9 @@ class ChildActorPlanner:
 
     @spec.setter
     def spec(self, spec: ClusterSpec) -> None:
+        self._set_spec(spec)
+
+    def _set_spec(self, spec: ClusterSpec) -> None:
         before, self._spec = self._spec, spec
         plane_before, self._xds_control_plane_for_members = (
             self._xds_control_plane_for_members,

@@ -13,6 +13,7 @@ from quaestor_actors.actors.messages.launcher import (
     SpecReloaded,
 )
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ScaleReply, ScaleRequest
+from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.core.changes.plan import ChangePlan, build_plan
 from quaestor_actors.core.changes.planning import plan_change
@@ -57,18 +58,19 @@ class Reconfigurer:
         self._agent_start_order = order
         self._floating_agent_manager = floating_agents
         self._cluster_spec_applier = applier
+        self._last_received_agents = plans.changes.desired_spec.agents
         self._reload_message_count = 0
         """The number of `ApplyClusterSpec` messages, each with a configuration, that the launcher has sent the root."""
 
     def plan(self, request: PlanRequest, ports: PortOperations) -> PlanReply:
         """Return the plan of what the configuration in the request would start, stop, replace or change."""
         fill_missing_fields(request.spec)
-        done = {
-            name
-            for name, agent in self._agent_start_order.cluster_agents_state.agents.items()
-            if agent.report.phase is AgentPhase.DONE
-        }
-        members = describe_members(self._tree_view_builder.members.values(), done, request.spec, ports)
+        agents = self._agent_start_order.cluster_agents_state.agents
+
+        def is_completed(name: str) -> bool:
+            return name in agents and agents[name].report.phase is AgentPhase.DONE
+
+        members = describe_members(self._tree_view_builder.members, is_completed, request.spec, ports)
         planned = plan_change(
             self._config_change_tracker.desired_spec, self._config_change_tracker.change, request.spec, members
         )
@@ -77,6 +79,7 @@ class Reconfigurer:
     def reload(self, message: ApplyClusterSpec) -> None:
         """Apply a configuration that the launcher has sent, unless the plan for it contains a refusal."""
         self._reload_message_count += 1
+        self._last_received_agents = message.spec.agents
         if not message.is_spec_already_running:
             self._tree_view_builder.configuration_reload_count += 1
             found = message.plan or build_plan(self._child_actor_planner.spec, message.spec)
@@ -86,6 +89,13 @@ class Reconfigurer:
                 return
         self._cluster_spec_applier.apply(message.spec, message.change)
 
+    def reload_from_difference(self, message: ApplySpecDifference) -> None:
+        """Apply a configuration of which the launcher has sent only what differs from its last one."""
+        if message.number != self._reload_message_count + 1:
+            # The next root gets the whole configuration.
+            raise RuntimeError(f"got configuration message {message.number} after {self._reload_message_count}")
+        self.reload(message.restore(self._last_received_agents))
+
     def scale(self, request: ScaleRequest) -> ScaleReply:
         """Change the number of an agent's members, if that is possible."""
         scaled = self._config_change_tracker.plan_scaling(request.agent, request.count)
@@ -94,8 +104,6 @@ class Reconfigurer:
         if scaled.plan.actions:
             self._event_recorder.record_scaling(request.agent, scaled.plan, by=request.by)
             message = AgentScaled(
-                previous_spec=self._config_change_tracker.desired_spec,
-                after=scaled.desired_spec,
                 plan=scaled.plan,
                 agent=request.agent,
                 count=request.count,

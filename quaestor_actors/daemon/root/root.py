@@ -39,6 +39,7 @@ from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
 from quaestor_actors.actors.messages.registry import RegistryStatusReported
 from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
 from quaestor_actors.actors.messages.silences import SilenceRequest
+from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
 from quaestor_actors.actors.messages.status import StatusRequest, SubscribeToTree
 from quaestor_actors.actors.messages.supervision import ActorReady, ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
@@ -86,6 +87,8 @@ class RootSupervisor(ProcessActor):
                 self.send(sender, Pong())
             case ApplyClusterSpec():
                 self._reconfigurer.reload(message)
+            case ApplySpecDifference():
+                self._reconfigurer.reload_from_difference(message)
             case UpdateConfigurationView():
                 self._reconfigurer.publish_configuration(message.view)
             case ForwardedReply():

@@ -5,7 +5,8 @@ The root actor and the launcher both compute the plan, and must agree.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import cache
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import MemberView
@@ -23,33 +24,52 @@ if TYPE_CHECKING:
 
 
 def describe_members(
-    members: Iterable[MemberView], completed_agents: Container[str], new_spec: ClusterSpec, ports: PortOperations
-) -> dict[str, RunningMember]:
+    members: Mapping[str, MemberView], is_completed: Callable[[str], bool], new_spec: ClusterSpec, ports: PortOperations
+) -> Mapping[str, RunningMember]:
     """Return, by member name, what planning a change needs to know of each member, such as its state and port.
 
+    A member is examined only when it is first looked up.
+
     Args:
-        members: the members as their supervisors have reported them.
-        completed_agents: the agents that have done their work.
+        members: the members as their supervisors have reported them, by name.
+        is_completed: returns whether an agent has done its work.
         new_spec: the configuration to plan for.
         ports: answers whether a port can be shared.
     """
-    agents, found = index_agents_by_type_name(new_spec.agents), {}
-    for each in members:
-        name = each.agent
-        has_ended_itself = each.completed or each.failed_at == each.since
+    agents = index_agents_by_type_name(agent for agent in new_spec.agents if agent.ports)
+
+    @cache
+    def describe(name: str) -> RunningMember:
+        member = members[name]
+        has_ended_itself = member.completed or member.failed_at == member.since
         is_stopped = (
-            each.state == MemberState.STOPPED
-            and each.job is None
-            and (name in completed_agents or not has_ended_itself)
+            member.state == MemberState.STOPPED
+            and member.job is None
+            and (is_completed(member.agent) or not has_ended_itself)
         )
-        found[each.member] = RunningMember(
+        return RunningMember(
             is_stopped=is_stopped,
-            has_completed=each.completed,
-            is_changed=each.is_changed,
-            port=None if each.pid is None else each.port,
-            can_share_port=name in agents and _can_share_port(each, agents[name], ports),
+            has_completed=member.completed,
+            is_changed=member.is_changed,
+            port=None if member.pid is None else member.port,
+            can_share_port=member.agent in agents and _can_share_port(member, agents[member.agent], ports),
         )
-    return found
+
+    return _DescribedMembers(members, describe)
+
+
+class _DescribedMembers(Mapping[str, RunningMember]):
+    def __init__(self, names: Collection[str], describe: Callable[[str], RunningMember]) -> None:
+        self._names, self._describe = names, describe
+
+    def __getitem__(self, name: str) -> RunningMember:
+        return self._describe(name)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._names)
+
+    def __len__(self) -> int:
+        return len(self._names)
 
 
 def _can_share_port(member: MemberView, agent: AgentSpec, ports: PortOperations) -> bool:

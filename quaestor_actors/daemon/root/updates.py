@@ -110,13 +110,18 @@ class TreeSubscribers:
 
 
 def _count_entries(change: TreeChanged) -> int:
-    return sum(map(len, (change.members, change.gone, change.agents, change.removed_agents, change.actors)))
+    return sum(
+        map(
+            len,
+            (change.members, change.gone, change.agents, change.removed_agents, change.removed_actors, change.actors),
+        )
+    )
 
 
 def _merge_changes(before: TreeChanged, after: TreeChanged) -> TreeChanged | None:
     """Merge two consecutive tree changes into one, or return None if they must be sent separately.
 
-    That is the case if the first is large, or removes a member or agent that the second adds again: within one
+    That is the case if the first is large, or removes something that the second adds again: within one
     change, a receiver applies the removals last.
     """
     if _count_entries(before) >= MAX_ENTRIES_PER_MERGED_CHANGE:
@@ -125,6 +130,8 @@ def _merge_changes(before: TreeChanged, after: TreeChanged) -> TreeChanged | Non
         return None
     if any(agent.agent in before.removed_agents for agent in after.agents):
         return None
+    if any(actor.name in before.removed_actors for actor in after.actors):
+        return None
     return replace(
         before,
         members=before.members + after.members,
@@ -132,6 +139,7 @@ def _merge_changes(before: TreeChanged, after: TreeChanged) -> TreeChanged | Non
         agents=before.agents + after.agents,
         removed_agents=before.removed_agents + after.removed_agents,
         actors=before.actors + after.actors,
+        removed_actors=before.removed_actors + after.removed_actors,
         locations=before.locations + after.locations,
         registry=after.registry or before.registry,
         configuration=after.configuration or before.configuration,

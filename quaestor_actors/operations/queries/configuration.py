@@ -13,15 +13,16 @@ import select
 import signal
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
+from quaestor_actors.core.changes.shared_agents import SpecDifference, share_equal_agents, subtract_base
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 from quaestor_actors.util import bounded, running_code, system_calls
 from quaestor_actors.util.bounded import NO_ANSWER_MESSAGE, UnresponsiveError
@@ -69,19 +70,28 @@ class ConfigurationReadResult:
 class ConfigurationReader:
     """A child process that reads a configuration while its parent does other work."""
 
-    def __init__(self, read: Callable[[Path | None], ConfigurationReadResult], directory: Path | None) -> None:
+    def __init__(
+        self,
+        read: Callable[[Path | None], ConfigurationReadResult],
+        directory: Path | None,
+        *,
+        known_agents: Sequence[AgentSpec] = (),
+    ) -> None:
         """Fork a child process that reads the configuration in a directory, or in the default locations if None.
+
+        The child does not send those of `known_agents` that are unchanged, and the result has the same objects.
 
         Raises:
             OperationError: the child process does not start.
         """
         self.reading_started_at_ns = time.time_ns()
+        self._known_agents = known_agents
         try:
             self._result_pipe, child_end = Pipe(duplex=False)
             sys.stdout.flush()
             self._pid = os.fork()
             if not self._pid:
-                _read_config_and_exit(child_end, read, directory)
+                _read_config_and_exit(child_end, partial(_read_difference, read, known_agents), directory)
             self._pidfd = system_calls.pidfd_open(self._pid)
         except OSError as error:
             raise OperationError(f"the configuration's reader does not start: {error.strerror or error}") from error
@@ -122,8 +132,8 @@ class ConfigurationReader:
                 configuration=answer.configuration,
                 prerequisite_error=answer,
             )
-        reading: ConfigurationReadResult = answer
-        return reading
+        reading: ConfigurationReadResult = answer[0]
+        return replace(reading, spec=answer[1].restore(self._known_agents))
 
     def cancel(self) -> None:
         """Kill the child process, and its process group if it leads one."""
@@ -151,8 +161,16 @@ class ConfigurationReader:
         return os.waitstatus_to_exitcode(status) if pid else None
 
 
+def _read_difference(
+    read: Callable[[Path | None], ConfigurationReadResult], known_agents: Sequence[AgentSpec], directory: Path | None
+) -> tuple[ConfigurationReadResult, SpecDifference]:
+    reading = read(directory)
+    difference = subtract_base(share_equal_agents(known_agents, reading.spec), known_agents)
+    return replace(reading, spec=difference.settings), difference
+
+
 def _read_config_and_exit(
-    answer: Connection, read: Callable[[Path | None], ConfigurationReadResult], directory: Path | None
+    answer: Connection, read: Callable[[Path | None], object], directory: Path | None
 ) -> NoReturn:
     code = CRASH_EXIT_CODE
     try:
@@ -171,10 +189,10 @@ def _read_config_and_exit(
 
 
 def _read_config_and_send_to_parent(
-    answer: Connection, read: Callable[[Path | None], ConfigurationReadResult], directory: Path | None
+    answer: Connection, read: Callable[[Path | None], object], directory: Path | None
 ) -> None:
     try:
-        outcome: ConfigurationReadResult | ConfigError = read(directory)
+        outcome = read(directory)
     except ConfigError as error:
         outcome = error
     except UnresponsiveError as error:
