@@ -102,7 +102,7 @@ class ChunkedMap(Mapping[str, ValueT]):
         pairs = zip(entries.items(), current.values(), strict=True)
         return self.with_entries({name: value for (name, value), old in pairs if value is not old})
 
-    def without(self, name: str) -> ChunkedMap[ValueT]:
+    def remove_entry(self, name: str) -> ChunkedMap[ValueT]:
         """Return a copy without the entry of a name, which must exist."""
         chunks, number = list(self._chunks), self._chunk_numbers[name]
         chunks[number] = _Chunk(dict(chunks[number].entries))

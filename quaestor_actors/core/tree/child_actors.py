@@ -893,7 +893,7 @@ def _format_orphan_cleanup_reason(child: ChildActor) -> str:
 
 
 def _remove_child(state: SupervisorState, child: ChildActor) -> SupervisorState:
-    return replace(state, children=state.children.without(child.spec.name))
+    return replace(state, children=state.children.remove_entry(child.spec.name))
 
 
 def _on_children_reconfigured(

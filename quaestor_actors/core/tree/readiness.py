@@ -395,7 +395,7 @@ def _apply_spec(state: ReadinessState, spec: ClusterSpec) -> ReadinessState:
     )
     removed = set(_list_service_members(gone)).difference(names)
     for name in removed:
-        members = members.without(name)
+        members = members.remove_entry(name)
     return replace(state, member_states=members, agents=spec.agents, has_jobs=_has_jobs(spec))
 
 

@@ -35,7 +35,7 @@ def test__any_edits__give_what_a_dict_gives_and_leave_earlier_versions_alone(siz
             chunked = chunked.with_content(plain)
         else:
             for name in list(plain)[:count]:
-                chunked = chunked.without(name)
+                chunked = chunked.remove_entry(name)
             plain = dict(list(plain.items())[count:])
         versions.append((chunked, plain))
 
@@ -66,6 +66,6 @@ def test__query_after_one_change__visits_one_chunk():
 def test__names_that_come_and_go__leave_nothing_behind():
     chunked = ChunkedMap({"stays": 0})
     for number in range(20 * CHUNK_SIZE):
-        chunked = chunked.with_entries({str(number): number}).without(str(number))
+        chunked = chunked.with_entries({str(number): number}).remove_entry(str(number))
 
     assert len(chunked._chunk_numbers) <= 3 * CHUNK_SIZE
