@@ -240,7 +240,7 @@ class EventClock:
             first = last = data.rfind(b"\n", 0, end) + 1
             first_at = at = self.read_time(data[last:end])
             if (stamp_at := data.rfind(_STAMP_PREFIX, last, end)) >= 0 and math.isfinite(at):
-                start, start_at = self._read_line_at(data, data.find(data[stamp_at : end + 1]))
+                start, start_at = self._read_line_at(data, _find_first_line_end(data, data[stamp_at:end], end))
                 if start_at <= at:
                     first, first_at, at = start, start_at, at + MAX_EVENT_WRITE_DELAY_S
             if at >= since:
@@ -263,6 +263,18 @@ class EventClock:
         """Return the start and the time of the line that contains an offset."""
         start = data.rfind(b"\n", 0, offset) + 1
         return start, self.read_time(data[start : data.index(b"\n", offset)])
+
+
+def _find_first_line_end(data: bytes, stamp: bytes, last_end: int) -> int:
+    """Return the end of the first one of the lines with a stamp, given the end of the last one."""
+    low, high, end = 0, last_end, data.index(b"\n")
+    while low < high:
+        if data.endswith(stamp, 0, end):
+            high = data.rfind(b"\n", 0, end) + 1
+        else:
+            low = end + 1
+        end = data.index(b"\n", (low + high) // 2)
+    return end
 
 
 def _compute_correction_s(document: _EventLineJson, booted_at: float) -> int:
