@@ -95,6 +95,7 @@ from quaestor_actors.core.spec import (
 )
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.directory_names import find_current_directory
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -135,6 +136,7 @@ class _ClusterLoadContext:
     """The absolute path of the default CA certificate file, for agents that name none."""
     directory: Path
     """The directory against which relative paths in the configuration are resolved."""
+    current_directory: Path
     symlink_targets: Mapping[str, str]
     """The target of each symbolic link in the path of the configuration directory."""
     environ: Mapping[str, str]
@@ -206,6 +208,7 @@ def load_cluster(
         hosts=read_hosts(section, chosen_host=host, report=report, running_host=running_host),
         ca_file=check_ca_file(section, section.keys.ca_certificate_file, directory=config_directory, report=report),
         directory=config_directory,
+        current_directory=find_current_directory(),
         symlink_targets=files.symlink_targets,
         environ=environ,
         env_files=EnvFileReader(files, report),
@@ -539,7 +542,11 @@ def _check_and_build_agent_spec(
         process_count=count,
         environ=environ,
         executable=check_executable(
-            agent, directory=directory, links=context.symlink_targets, environ=environ, report=report
+            agent,
+            directories=[directory, context.current_directory],
+            links=context.symlink_targets,
+            environ=environ,
+            report=report,
         ),
         working_directory=check_working_directory(
             agent, directory=directory, links=context.symlink_targets, report=report

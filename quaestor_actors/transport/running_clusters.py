@@ -7,6 +7,7 @@ import shlex
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import cache
 from itertools import chain
 from pathlib import Path
 
@@ -230,13 +231,16 @@ def find_orphans_under(base: Path) -> dict[str, dict[int, str]]:
     from quaestor_actors.core.member.process_tags import parse_agent_and_member  # noqa: PLC0415 - see above
 
     found: dict[str, dict[int, str]] = {}
-    for process, tag in find_members_below(base, "*/agents/*.json").items():
+    is_alive = cache(is_cluster_alive)
+    for process, tag in find_members_below(
+        base, "*/agents/*.json", skip=lambda file: is_alive(file.parents[1])
+    ).items():
         cluster, _, of_member = tag.partition("/agents/")
         found.setdefault(cluster, {})[process.pid] = parse_agent_and_member(of_member)[1]
     return {
         cluster: dict(sorted(found[cluster].items(), key=lambda one: build_member_sort_key(one[1])))
         for cluster in sorted(found)
-        if not is_cluster_alive(base / cluster)
+        if not is_alive(base / cluster)
     }
 
 

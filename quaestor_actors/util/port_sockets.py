@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
@@ -55,14 +55,15 @@ def list_port_sockets(port: int, protocol: str) -> Iterator[PortSocket]:
             )
 
 
-def find_socket_process(inode: int) -> tuple[int, str] | None:
+def find_socket_process(inode: int, among: Iterable[int] | None = None) -> tuple[int, str] | None:
     """Return the pid and the name of a process that has a socket open, or None if this user sees none.
 
     Of a server and the workers that share its socket, that is the server. Pid 1 counts last: it only passes sockets on.
+    Without `among`, all processes are searched.
     """
     names: dict[int, str] = {}
     parents: dict[int, int] = {}
-    for pid in (int(each.name) for each in Path("/proc").iterdir() if each.name.isdigit()):
+    for pid in (int(each.name) for each in Path("/proc").iterdir() if each.name.isdigit()) if among is None else among:
         # It has ended meanwhile, or is hidden from this user.
         with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             if _has_socket(pid, inode):

@@ -132,13 +132,16 @@ VANISHED_PORT_HOLDER = ListeningProcess(pid=None, text="a process that has just 
 """The holder of a port for which the kernel lists no socket. It does not list those that are only bound."""
 
 
-def holder_of(port: int, *, host_name: str | None = None, protocol: str = "tcp") -> ListeningProcess:
+def holder_of(
+    port: int, *, host_name: str | None = None, protocol: str = "tcp", likely_pids: tuple[int, ...] = ()
+) -> ListeningProcess:
     """Return what has a local port, as far as this user can see it.
 
     Args:
         port: The port.
         host_name: The name or address at which the port is needed; None: any.
         protocol: `tcp` or `udp`.
+        likely_pids: The processes to try before all others are searched.
     """
     # Imported here because only error messages need it.
     from quaestor_actors.util import port_sockets  # noqa: PLC0415
@@ -159,7 +162,11 @@ def holder_of(port: int, *, host_name: str | None = None, protocol: str = "tcp")
         return VANISHED_PORT_HOLDER
     if not found.inode:
         return ListeningProcess(pid=None, text="a closed connection that the kernel still keeps")
-    pid, name = port_sockets.find_socket_process(found.inode) or (None, "")
+    pid, name = (
+        port_sockets.find_socket_process(found.inode, likely_pids)
+        or port_sockets.find_socket_process(found.inode)
+        or (None, "")
+    )
     if pid is not None:
         text = f"pid {pid} ({name})"
     elif found.uid != os.geteuid():

@@ -7,6 +7,8 @@ files lack processes that have just been started, and may be lost. So both count
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
+from itertools import filterfalse
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
@@ -16,15 +18,18 @@ from quaestor_actors.core.member.state import strip_successor_suffix
 from quaestor_actors.core.process_id import ProcessId
 
 
-def find_members_below(directory: Path, state_files: str = "*.json") -> dict[ProcessId, str]:
+def find_members_below(
+    directory: Path, state_files: str = "*.json", *, skip: Callable[[Path], bool] = lambda _: False
+) -> dict[ProcessId, str]:
     """Return the live members whose state files are below a directory, each with the rest of its environment tag.
 
     Args:
         directory: the directory with which their tags begin.
         state_files: the pattern of the state files in it.
+        skip: tells which state files need not be read.
     """
     found = find_tagged_members(f"{directory}/")
-    for file in _list_own_files(directory, state_files):
+    for file in filterfalse(skip, _list_own_files(directory, state_files)):
         for member in AgentStateFile(file).load().all_processes:
             process = None if member.has_foreign_process else member.process
             if process is not None and read_start_ticks(process.pid) == process.start_ticks:

@@ -310,8 +310,11 @@ def _check_descriptor_use(tree: TreeView) -> Iterator[Finding]:
     """Yield a finding for each actor or member that is close to its limit of open descriptors."""
     actors = [(each.name, each.pid, "") for each in tree.actors]
     members = [(each.member, each.pid, each.agent) for each in tree.members]
-    for name, pid, agent in (*actors, *members):
-        used, most = (0, 1) if pid is None else _count_descriptors(pid)
+    # The supervisors share the process of their carrier, which has one finding.
+    counted: set[int | None] = set()
+    for name, pid, agent in (*sorted(actors, key=lambda each: each[0].startswith("agent/")), *members):
+        used, most = (0, 1) if pid is None or pid in counted else _count_descriptors(pid)
+        counted.add(pid)
         if used < _OPEN_FILES_ALARM_FRACTION * most:
             continue
         yield Finding(
@@ -329,7 +332,7 @@ def _count_descriptors(pid: int) -> tuple[int, int]:
     """Return how many descriptors a process has open, and its limit."""
     try:
         used, (most, _) = (
-            sum(1 for _ in Path(f"/proc/{pid}/fd").iterdir()),
+            len(os.listdir(f"/proc/{pid}/fd")),  # noqa: PTH208 - a carrier has thousands
             resource.prlimit(pid, resource.RLIMIT_NOFILE),
         )
     except OSError:

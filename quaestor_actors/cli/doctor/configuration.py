@@ -129,12 +129,14 @@ def _check_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     own = {*ports_by_pid, *(process.pid for process in processes.find_tagged_processes(f"{directory}/"))}
     if (admin := runtime_directory.find_running_actor_system(directory)) is not None:
         own.add(admin.pid)
+    pids_by_port = {port: (pid,) for pid, port in ports_by_pid.items()}
+    actors = () if admin is None else tuple(pid for pid in _list_family(admin.pid) if pid not in ports_by_pid)
     for who, host, port in wanted:
         if not ports.is_taken(host, port):
             continue
-        holder = ports.holder_of(port, host_name=host)
+        holder = ports.holder_of(port, host_name=host, likely_pids=pids_by_port.get(port, actors))
         # Even root may be unable to see the sockets of a member that runs as another user.
-        if port in ports_by_pid.values() if holder.pid is None else _belongs_to_cluster(holder.pid, own):
+        if port in pids_by_port if holder.pid is None else _belongs_to_cluster(holder.pid, own):
             continue
         remedy = "end that process, or choose another port in the configuration"
         alone = directory.with_name(f"loadbalancer-{port}")
@@ -206,6 +208,14 @@ def _find_ports_of_running_members(directory: Path) -> dict[int, int | None]:
         and not member.has_foreign_process
         and read_start_ticks(member.process.pid) == member.process.start_ticks
     }
+
+
+def _list_family(pid: int) -> list[int]:
+    """Return a process and its descendants, or nothing if it has ended."""
+    try:
+        return [pid, *(each.pid for each in psutil.Process(pid).children(recursive=True))]
+    except psutil.Error:
+        return []
 
 
 def _belongs_to_cluster(pid: int, own: set[int]) -> bool:

@@ -65,7 +65,12 @@ class MemberExecutable:
 
 
 def check_executable(
-    agent: AgentSection, *, directory: Path, links: Mapping[str, str], environ: Mapping[str, str], report: ConfigReport
+    agent: AgentSection,
+    *,
+    directories: list[Path],
+    links: Mapping[str, str],
+    environ: Mapping[str, str],
+    report: ConfigReport,
 ) -> MemberExecutable | None:
     """Find the executable of an agent's members, or return None if there is nothing to start.
 
@@ -73,8 +78,8 @@ def check_executable(
 
     Args:
         agent: the agent as the file gives it.
-        directory: relative paths start here, else in the current directory.
-        links: the symbolic links in the path of the directory.
+        directories: where relative paths start: that of the configuration, and then the current one.
+        links: the symbolic links in the path of the first directory.
         environ: the environment of this process.
         report: collects the errors.
     """
@@ -95,7 +100,7 @@ def check_executable(
             return MemberExecutable(path=etcd)
         report.add_missing_prerequisite(place, _describe_missing_program(agent.agent_type))
         return _build_missing_executable([], "etcd", search_path)
-    directories, place = [directory, find_current_directory()], section.locate_key("executablePath")
+    place = section.locate_key("executablePath")
     try:
         return MemberExecutable(
             path=find_executable(name, directories=directories, links=links, search_path=search_path)

@@ -138,11 +138,12 @@ def read_section(
     broken = _report_duplicate_names(entries, report) | _report_invalid_values(
         kind, values, entries=entries, report=report
     )
-    broken |= {
-        key
-        for key in kind.list_key_names()
-        if key not in entries and join_key_path(place.key_path, key) in report.misspelt_key_paths
-    }
+    if report.misspelt_key_paths:
+        broken |= {
+            key
+            for key in kind.list_key_names()
+            if key not in entries and join_key_path(place.key_path, key) in report.misspelt_key_paths
+        }
     usable = {key: value for key, value in values.items() if key not in broken}
     return ConfigSection(keys=validate_keys(kind, usable), entries=entries, invalid_keys=broken, place=place)
 

@@ -237,7 +237,7 @@ def find_unconfigured_members(agents: Container[str], agents_directory: Path) ->
     The agent was removed from the configuration while no launcher ran.
     """
     found = {}
-    for process, tag in find_members_below(agents_directory).items():
+    for process, tag in find_members_below(agents_directory, skip=lambda file: file.stem in agents).items():
         agent, name = parse_agent_and_member(tag)
         if name and agent not in agents:
             found[name] = process.pid
