@@ -26,5 +26,7 @@ def fetch_top_listing(directory: Path, selectors: Sequence[str]) -> OutputListin
     """
     status, measurements = restrict_status_to_selectors(fetch_cluster_status(directory), selectors), UsageSampler()
     measurements.record_baseline(status)
-    time.sleep(CPU_SAMPLE_PERIOD_S)
-    return build_top_listing(add_member_loads(directory, status), measurements.measure(status))
+    ends_at = time.monotonic() + CPU_SAMPLE_PERIOD_S
+    with_loads = add_member_loads(directory, status)
+    time.sleep(max(0.0, ends_at - time.monotonic()))
+    return build_top_listing(with_loads, measurements.measure(status))
