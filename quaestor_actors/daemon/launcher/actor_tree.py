@@ -8,6 +8,9 @@ from pathlib import Path
 
 from thespian.actors import ActorAddress, ActorSystem
 
+from quaestor_actors.actors.messages.launcher import StartRoot
+from quaestor_actors.actors.messages.parts import split_message
+from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
 from quaestor_actors.adapters.machine.heartbeat import Heartbeat, pass_to_forked_actor
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
@@ -74,7 +77,11 @@ class ActorTree:
         self._root_address = self.actor_system_connection.create_actor(RootSupervisor)
         self._root_process = _watch_new_root_process(self._admin_process)
         for message in messages:
-            self.actor_system_connection.send(self._root_address, message)
+            self._send_to_root(message)
+
+    def _send_to_root(self, message: object) -> None:
+        for part in split_message(message) if isinstance(message, StartRoot | ApplySpecDifference) else (message,):
+            self.actor_system_connection.send(self._root_address, part)
 
     def watch_reported_root_pid(self, pid: int) -> bool:
         """Watch the pid that the root actor has reported as its own, and return whether that process is alive."""
@@ -86,7 +93,7 @@ class ActorTree:
     def send(self, message: object) -> None:
         """Send a message to the root actor. If the actor has ended, its descriptor in `process_pidfds` is readable."""
         with contextlib.suppress(NotRunningError):
-            self.actor_system_connection.send(self._root_address, message)
+            self._send_to_root(message)
 
     def send_without_waiting(self, message: object) -> None:
         """Send a message to the root actor without blocking, because the actor may hang."""

@@ -35,6 +35,7 @@ from quaestor_actors.actors.messages.operator import (
     ScaleRequest,
     XdsClientsRequest,
 )
+from quaestor_actors.actors.messages.parts import MessageAssembler, MessagePart
 from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
 from quaestor_actors.actors.messages.registry import RegistryStatusReported
 from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
@@ -74,6 +75,7 @@ class RootSupervisor(ProcessActor):
         """Create the root actor without its components, which are built when `StartRoot` arrives."""
         super().__init__()
         self._is_initialized = False
+        self._launcher_message_assembler = MessageAssembler()
         self._has_unpublished_changes = False
         """Whether the tree has changed since it was last published to the launcher, coordinator and registry."""
 
@@ -81,6 +83,9 @@ class RootSupervisor(ProcessActor):
         """Dispatch a message to the component of the root that handles it."""
         match message:
             # From the launcher
+            case MessagePart():
+                if (whole := self._launcher_message_assembler.add_part(message)) is not None:
+                    self.receive(whole, sender)
             case StartRoot():
                 self._start(message, sender)
             case Ping():

@@ -15,6 +15,8 @@ from support.discovery import discovery
 from testbed.cluster import WORKER, Cluster
 from testbed.waiting import wait_until
 
+from quaestor_actors.transport.frames import MAX_FRAME_BYTES
+
 FEW, MANY, SERVICES = 20, 300, 10
 SLEEPER = """
   - agentType: Sleeper{number}
@@ -75,6 +77,22 @@ def test__killed_process_of_all_supervisors__members_stay_and_are_kept(cluster: 
     wait_until(lambda: pids(cluster).get("Sleeper7/1", 0) not in {0, before["Sleeper7/1"]}, what="the next process")
     after = pids(cluster)
     assert {name for name, pid in before.items() if after.get(name) != pid} == {"Sleeper7/1"}
+
+
+@pytest.mark.long
+def test__configuration_larger_than_a_frame__starts(cluster: Cluster) -> None:
+    agents = []
+    for number, sleeper in enumerate(sleepers(140)):
+        secrets = cluster.directory / f"{number}.env"
+        secrets.write_text(f"KEY={f'{number:03};' * 8_000}\n")
+        secrets.chmod(0o600)
+        agents.append(f"{sleeper}    envFile: {secrets}\n    processCount: {int(not number)}\n")
+    assert sum(each.stat().st_size for each in cluster.directory.glob("*.env")) > MAX_FRAME_BYTES
+    cluster.write("".join(agents))
+
+    cluster.launch()
+
+    assert len(cluster.status()["agents"]) == len(agents)
 
 
 WAITS_FOR_A_SIGNAL = """#!/bin/sh
