@@ -22,15 +22,21 @@ class LoadReportRequest(google.protobuf.message.Message):
 
     SCOPE_FIELD_NUMBER: builtins.int
     SERVICE_NAME_FIELD_NUMBER: builtins.int
+    MIN_INTERVAL_MS_FIELD_NUMBER: builtins.int
     scope: builtins.str
     service_name: builtins.str
+    min_interval_ms: builtins.int
+    """For WatchLoad: after each report, collect changes for this long, unless the capacity changes. A server may send
+    sooner. 0: as soon as it can.
+    """
     def __init__(
         self,
         *,
         scope: builtins.str = ...,
         service_name: builtins.str = ...,
+        min_interval_ms: builtins.int = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["scope", b"scope", "service_name", b"service_name"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["min_interval_ms", b"min_interval_ms", "scope", b"scope", "service_name", b"service_name"]) -> None: ...
 
 Global___LoadReportRequest: typing_extensions.TypeAlias = LoadReportRequest
 
@@ -45,6 +51,7 @@ class LoadReportResponse(google.protobuf.message.Message):
     REPORTS_ORCA_FIELD_NUMBER: builtins.int
     FAILED_REQUESTS_FIELD_NUMBER: builtins.int
     ANSWERED_REQUESTS_FIELD_NUMBER: builtins.int
+    BUSY_SECONDS_FIELD_NUMBER: builtins.int
     timestamp_ticks: builtins.int
     """When the content last changed, in ticks of 100 ns since 0001-01-01 UTC; 0 means never."""
     known_load_rate: builtins.float
@@ -61,6 +68,10 @@ class LoadReportResponse(google.protobuf.message.Message):
     """
     answered_requests: builtins.int
     """Requests since the start that have got any other answer. A cancelled request counts in neither."""
+    busy_seconds: builtins.float
+    """The time that all requests have been worked on since the start, up to the last change. Time in the queue counts a
+    tenth. Unset: not measured.
+    """
     @property
     def server_stats(self) -> Global___ServerStats: ...
     def __init__(
@@ -73,9 +84,12 @@ class LoadReportResponse(google.protobuf.message.Message):
         reports_orca: builtins.bool | None = ...,
         failed_requests: builtins.int | None = ...,
         answered_requests: builtins.int = ...,
+        busy_seconds: builtins.float | None = ...,
     ) -> None: ...
-    def HasField(self, field_name: typing.Literal["_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "failed_requests", b"failed_requests", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]) -> None: ...
+    def HasField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests"]) -> builtins.bool: ...
+    def ClearField(self, field_name: typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]) -> None: ...
+    @typing.overload
+    def WhichOneof(self, oneof_group: typing.Literal["_busy_seconds", b"_busy_seconds"]) -> typing.Literal["busy_seconds"] | None: ...
     @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_failed_requests", b"_failed_requests"]) -> typing.Literal["failed_requests"] | None: ...
     @typing.overload

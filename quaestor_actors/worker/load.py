@@ -71,7 +71,7 @@ class ServiceLoad:
         self._read_wall_clock = clock
         self._machine = machine
         self._listeners: tuple[Callable[[], None], ...] = ()
-        self._last_change_dotnet_ticks = 0
+        self._changed_at: float | None = None
         self._self_reported_load = UNKNOWN_LOAD_RATE
         self._capacity = request_capacity
         self._current_requests = current_requests
@@ -124,8 +124,7 @@ class ServiceLoad:
 
         With 0, the balancer sends it no clients.
         """
-        with self._lock:
-            return self._capacity
+        return self._capacity
 
     @request_capacity.setter
     def request_capacity(self, capacity: int) -> None:
@@ -248,9 +247,7 @@ class ServiceLoad:
 
         Call this with the lock held, and notify the listeners after releasing it.
         """
-        self._last_change_dotnet_ticks = UNIX_EPOCH_DOTNET_TICKS + int(
-            self._read_wall_clock() * DOTNET_TICKS_PER_SECOND
-        )
+        self._changed_at = self._read_wall_clock()
         return self._listeners
 
     def _measure_machine(self) -> None:
@@ -273,7 +270,7 @@ class ServiceLoad:
         self._measure_machine()
         with self._lock:
             return load_reporting_pb2.LoadReportResponse(
-                timestamp_ticks=self._last_change_dotnet_ticks,
+                timestamp_ticks=_to_dotnet_ticks(self._changed_at),
                 known_load_rate=self._self_reported_load,
                 server_stats=load_reporting_pb2.ServerStats(
                     request_capacity=self._capacity,
@@ -286,7 +283,13 @@ class ServiceLoad:
                 # Without `CountRequests`, its clients count the results.
                 failed_requests=self._throughput_meter.failed_requests if self.reports_orca else None,
                 answered_requests=self._answered_requests,
+                busy_seconds=self._throughput_meter.busy_s,
             )
+
+
+def _to_dotnet_ticks(at: float | None) -> int:
+    """Convert seconds since the epoch to .NET ticks, and None to 0 for never."""
+    return 0 if at is None else UNIX_EPOCH_DOTNET_TICKS + int(at * DOTNET_TICKS_PER_SECOND)
 
 
 def _notify_listeners(listeners: tuple[Callable[[], None], ...]) -> None:

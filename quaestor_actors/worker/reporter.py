@@ -5,10 +5,11 @@
 
 from __future__ import annotations
 
+import math
 import random
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -34,7 +35,7 @@ WATCHER_REFUSAL_THREADS = 2
 """The number of extra threads that refuse further watchers when all slots are taken."""
 
 REPORT_COALESCE_S = 0.005
-"""The seconds after a load report during which further changes are collected into one report."""
+"""The minimum seconds after a load report during which further changes are collected into one report."""
 
 REPORT_KEEP_ALIVE_S = 30.0
 """The seconds after which an unchanged load report is sent again.
@@ -74,28 +75,62 @@ class LoadsByService:
 
 
 class LoadReportPacer:
-    """Decides when the next load report is sent to one watching balancer."""
+    """Decides when the next load report is sent to one watching balancer.
 
-    def __init__(self, load: ServiceLoad, *, keep_alive_s: float) -> None:
-        """Create the pacer for a watcher that has not received a report yet."""
+    After a report, it collects changes for the watcher's interval. The first report after a quiet time is followed only
+    by the shortest pause, so that a single short request does not seem to run for the whole interval.
+    """
+
+    def __init__(
+        self, load: ServiceLoad, *, min_interval_ms: int, keep_alive_s: float, wake: Callable[[], None]
+    ) -> None:
+        """Create the pacer for a watcher that has not received a report yet.
+
+        `wake` has the watcher's sender call `poll_due_report`. Any thread may call it.
+        """
         self._load = load
+        self._interval_s = max(min(min_interval_ms / 1000, keep_alive_s), REPORT_COALESCE_S)
         self._keep_alive_s = keep_alive_s
+        self._wake = wake
         self._last_report: load_reporting_pb2.LoadReportResponse | None = None
+        self._reported_at = -math.inf
+        self._reported_capacity = 0
+        self._pause_s: float | None = None
+        """The seconds after the last report during which changes are collected, or None once they are over."""
         self._next_keep_alive_at = 0.0
 
+    def on_change(self) -> None:
+        """Wake the sender, unless it will poll at the end of its pause and the change can wait until then."""
+        if self._pause_s is None or self._load.request_capacity != self._reported_capacity:
+            self._wake()
+
     def poll_due_report(self) -> load_reporting_pb2.LoadReportResponse | None:
-        """Return the current load report if it has changed or a keep-alive is due, and otherwise None."""
+        """Return the current load report if a change or a keep-alive is due, and otherwise None."""
+        now, was_quiet = time.monotonic(), self._pause_s is None
+        if self._pause_s is not None and self._load.request_capacity != self._reported_capacity:
+            self._pause_s = REPORT_COALESCE_S
+        if self._pause_s is not None and now < self._reported_at + self._pause_s:
+            return None
+        # Before the load is read, so that no change is missed.
+        self._pause_s = None
         report = self._load.report()
-        now = time.monotonic()
         if report == self._last_report and now < self._next_keep_alive_at:
             return None
-        self._last_report = report
+        is_first = was_quiet and now >= self._reported_at + self._interval_s
+        self._last_report, self._reported_at, self._reported_capacity = (
+            report,
+            now,
+            report.server_stats.request_capacity,
+        )
+        self._pause_s = REPORT_COALESCE_S if is_first else self._interval_s
         # Random, so that watches that began at the same time do not repeat their reports at the same time.
         self._next_keep_alive_at = now + self._keep_alive_s * random.uniform(1 - KEEP_ALIVE_JITTER_FRACTION, 1)  # noqa: S311 - no secret
         return report
 
     def compute_poll_delay_s(self) -> float:
-        """Return the seconds until the load must be polled again, even without a change event."""
+        """Return the seconds until the load must be polled again, even without a call of `wake`."""
+        if self._pause_s is not None:
+            return max(0.0, self._reported_at + self._pause_s - time.monotonic())
         until_repetition_s = max(0.0, self._next_keep_alive_at - time.monotonic())
         return min(MIN_MEASUREMENT_INTERVAL_S, until_repetition_s) if self._load.is_measured else until_repetition_s
 
@@ -139,16 +174,18 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
         if not self._watcher_slots.acquire(blocking=False):
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS_MESSAGE)
         try:
-            yield from self._iter_reports(load, context)
+            yield from self._iter_reports(load, request.min_interval_ms, context)
         finally:
             self._watcher_slots.release()
 
     def _iter_reports(
-        self, load: ServiceLoad, context: grpc.ServicerContext
+        self, load: ServiceLoad, min_interval_ms: int, context: grpc.ServicerContext
     ) -> Iterator[load_reporting_pb2.LoadReportResponse]:
-        watched = LoadReportPacer(load, keep_alive_s=self._keep_alive_s)
         changed = threading.Event()
         left = threading.Event()
+        watched = LoadReportPacer(
+            load, min_interval_ms=min_interval_ms, keep_alive_s=self._keep_alive_s, wake=changed.set
+        )
 
         def on_disconnect() -> None:
             left.set()
@@ -156,7 +193,7 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
 
         if not context.add_callback(on_disconnect):
             return
-        unsubscribe = load.on_change(changed.set)
+        unsubscribe = load.on_change(watched.on_change)
         try:
             while True:
                 # Cleared before the load is read, so that no change is missed.
@@ -166,7 +203,6 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
                 report = watched.poll_due_report()
                 if report is not None:
                     yield report
-                    left.wait(REPORT_COALESCE_S)
                 changed.wait(watched.compute_poll_delay_s())
         finally:
             unsubscribe()

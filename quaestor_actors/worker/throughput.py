@@ -68,7 +68,7 @@ class ThroughputMeter:
         """Create a meter whose counters are all zero."""
         self.ended_requests = 0
         self.failed_requests = 0
-        self._busy_s = 0.0
+        self.busy_s = 0.0
         self._active_time_s = 0.0
         self._last_update_at = 0.0
         self._next_sample_at = 0.0
@@ -82,12 +82,12 @@ class ThroughputMeter:
         if self._samples and running:
             self._active_time_s += now - self._last_update_at
             in_work = min(running, capacity)
-            self._busy_s += (in_work + WAITING_REQUEST_WEIGHT * (running - in_work)) * (now - self._last_update_at)
+            self.busy_s += (in_work + WAITING_REQUEST_WEIGHT * (running - in_work)) * (now - self._last_update_at)
         self._last_update_at = now
         if self._active_time_s >= self._next_sample_at:
             self._next_sample_at = self._active_time_s + SAMPLE_INTERVAL_S
             self._samples.append(
-                _RequestCountSample(self._active_time_s, self.ended_requests, self.failed_requests, self._busy_s)
+                _RequestCountSample(self._active_time_s, self.ended_requests, self.failed_requests, self.busy_s)
             )
             while self._samples[0].at < self._active_time_s - MAX_WINDOW_S:
                 self._samples.popleft()
@@ -103,5 +103,5 @@ class ThroughputMeter:
         return Throughput(
             ended_per_s=(self.ended_requests - sample.ended_requests) / period_s,
             failed_per_s=(self.failed_requests - sample.failed_requests) / period_s,
-            busy=(self._busy_s - sample.busy_s) / period_s,
+            busy=(self.busy_s - sample.busy_s) / period_s,
         )

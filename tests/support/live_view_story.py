@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from quaestor_actors.core.balancing.live_view import (
     Effect,
     Event,
     HealthChanged,
     LiveView,
     LoadReported,
-    LoadRequested,
     LocationListReplaced,
-    decide,
     discover_shuffled_locations,
-    discover_top,
 )
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.ranking import LeastLoaded
+from quaestor_actors.core.balancing.ranking import LeastLoaded, Ranking
+from quaestor_actors.core.balancing.top_locations import TopLocations
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 
 RANKING = LeastLoaded(recently_used_timeout_s=5.0)
 IDLE = LoadReport(request_capacity=1, current_requests=0)
+HAND_OUT_LIFETIME_S = 5.0
+
+
+class LoadRequested(NamedTuple):
+    """The step of a story in which a call of `ReportLoad` begins."""
+
+    registration: Registration
 
 
 def registration(port: int, *, incarnation: int = 1, service: str = "Worker", scope: str = "") -> Registration:
@@ -31,17 +38,23 @@ def registration(port: int, *, incarnation: int = 1, service: str = "Worker", sc
 class Story:
     """A view, its effects, and a clock."""
 
-    def __init__(self, *registrations: Registration) -> None:
-        self.view = LiveView(hand_out_lifetime_s=5.0, load_report_max_age_s=10.0)
+    def __init__(self, *registrations: Registration, ranking: Ranking = RANKING) -> None:
+        self.top_locations = TopLocations(ranking, hand_out_lifetime_s=HAND_OUT_LIFETIME_S, load_report_max_age_s=10.0)
         self.now = 0.0
         self.effects: list[Effect] = []
         self.on(LocationListReplaced(registrations=registrations))
 
-    def on(self, *events: Event) -> tuple[Effect, ...]:
+    @property
+    def view(self) -> LiveView:
+        return self.top_locations.view
+
+    def on(self, *events: Event | LoadRequested) -> tuple[Effect, ...]:
         self.effects = []
         for event in events:
-            self.view, effects = decide(self.view, event, now=self.now)
-            self.effects += effects
+            if isinstance(event, LoadRequested):
+                self.top_locations.record_load_poll(event.registration.location)
+            else:
+                self.effects += self.top_locations.apply_event(event, now=self.now)
         return tuple(self.effects)
 
     def serve(self, *registrations: Registration, report: LoadReport = IDLE) -> None:
@@ -50,10 +63,14 @@ class Story:
             self.on(LoadRequested(registration=each), LoadReported(registration=each, report=report))
 
     def top(self, count: int = 1, *, service: str = "Worker", scope: str = "") -> list[int]:
-        found, self.view = discover_top(
-            self.view, scope=scope, service_name=service, max_count=count, ranking=RANKING, now=self.now
-        )
-        return [location.port for location in found]
+        return [each.port for each in self.top_locations.discover_top((scope, service), count, now=self.now)]
+
+    def count_hand_outs(self, one: Registration) -> int:
+        entry = self.view.find_live_location(one)
+        assert entry is not None
+        candidate = self.top_locations.find_candidate(entry)
+        assert candidate is not None
+        return candidate.handed_out
 
     def all(self, *, service: str = "Worker", scope: str = "", count: int = 0) -> list[int]:
         found = discover_shuffled_locations(

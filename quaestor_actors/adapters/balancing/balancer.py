@@ -1,14 +1,11 @@
 """Runs the balancer, with one thread that monitors all locations and gRPC's thread that answers clients.
 
 `BalancerServer` is the interface that the balancer actor calls from its own thread. `_BalancerEngine` runs on the
+monitoring thread's event loop: it passes events to the pure logic in `core.balancing`, and performs the effects. Events
+and client requests are handled one at a time, so none of them sees a half-updated list of locations.
 
-monitoring thread's event loop: it passes events to the pure logic in `core.balancing`, and performs the effects.
-
-Events and client requests are handled one at a time, so none of them sees a half-updated list of locations.
-
-A request goes through `frontend.Frontend`, `_BalancerEngine.discover_top` and
-
-`core.balancing.live_view.discover_top` to the sorted locations that `core.balancing.ranking` maintains.
+A request goes through `frontend.Frontend`, `_BalancerEngine.discover_top` and `core.balancing.top_locations` to the
+sorted locations that `core.balancing.ranking` maintains.
 """
 
 from __future__ import annotations
@@ -24,6 +21,7 @@ from dataclasses import asdict, field
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, assert_never
+from weakref import WeakValueDictionary
 
 from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendLifecycleState
 from quaestor_actors.adapters.balancing.hand_outs import HandOutExchange
@@ -50,7 +48,6 @@ from quaestor_actors.core.balancing.live_view import (
     LiveLocation,
     LiveView,
     LoadReported,
-    LoadRequested,
     LoadRequestFailed,
     LocationListReplaced,
     LocationOffered,
@@ -59,11 +56,8 @@ from quaestor_actors.core.balancing.live_view import (
     OfferStatus,
     StartLoadMonitoring,
     StopLoadMonitoring,
-    decide,
     discover_shuffled_locations,
-    discover_top,
     is_last_usable_location,
-    record_remote_hand_outs,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.objections import (
@@ -72,7 +66,8 @@ from quaestor_actors.core.balancing.objections import (
     explain_unsafe_replacement,
 )
 from quaestor_actors.core.balancing.orca import OrcaLoad
-from quaestor_actors.core.balancing.ranking import LeastLoaded, Ranking
+from quaestor_actors.core.balancing.ranking import Candidate, LeastLoaded, Ranking
+from quaestor_actors.core.balancing.top_locations import TopLocations
 from quaestor_actors.core.balancing.traffic import (
     ClientReport,
     LocationEjected,
@@ -118,10 +113,10 @@ By then it has ceased to accept requests.
 TRAFFIC_SHARE_UPDATE_INTERVAL_S = 0.2
 """The seconds between two updates of the call shares of members on probation or in slow start."""
 
-HAND_OUT_FLUSH_INTERVAL_S = 0.02
+HAND_OUT_FLUSH_INTERVAL_S = 0.1
 """The seconds between two batches of hand-outs that gRPC's thread passes to the event loop.
 
-Waking the loop for each hand-out would take longer than the answer itself.
+Waking the loop for each hand-out would take longer than the answer itself. The first one after a pause passes at once.
 """
 
 HAND_OUT_SYNC_DELAY_PER_FRONTEND_S = 0.002
@@ -310,10 +305,7 @@ class BalancerServer:
             port=self._port,
             state=self._engine.frontend.state,
             requests_answered=self._engine.frontend.requests_answered,
-            locations=tuple(
-                _build_location_status(entry, self._engine.xds, self._engine.traffic_tracker, now=now)
-                for entry in entries
-            ),
+            locations=tuple(_build_location_status(entry, self._engine, now=now) for entry in entries),
         )
 
 
@@ -333,14 +325,13 @@ class _BalancerEngine:
         ranking: Ranking,
         counter: MetricCounterFile,
     ) -> None:
-        self.view = LiveView(load_report_max_age_s=spec.load_report_max_age_s)
+        self.top_locations = TopLocations(ranking, load_report_max_age_s=spec.load_report_max_age_s)
         self.frontend = Frontend(spec=spec, discovery=self, counter=counter)
         self.xds: XdsControlPlane | None = None
         self._spec = spec
         self._loop = loop
         self._hand_out_exchange = exchange
         self._event_callback = on_notice
-        self._ranking = ranking
         self.traffic_tracker = TrafficTracker(lambda service: spec.find_service(build_resource_name(*service)))
         self._share_update_timer: asyncio.TimerHandle | None = None
         self._polls = ServiceLongPollHandler(
@@ -351,7 +342,7 @@ class _BalancerEngine:
             has_own_ranking=not isinstance(ranking, LeastLoaded),
         )
         self._view_lock = threading.Lock()
-        """The lock that is held while the balancer's view of the locations is replaced."""
+        """The lock that is held while the view of the locations or their hand-outs change."""
         self._pending_hand_outs = deque[Location]()
         """The locations that were given to clients, and that the event loop has not recorded yet."""
         self._is_flush_scheduled = False
@@ -376,7 +367,8 @@ class _BalancerEngine:
             response_timeout_s=spec.response_timeout_s, heartbeat_interval_s=HEALTH_HEARTBEAT_INTERVAL_S
         )
         self._ca_certificate_file = spec.ca_certificate_file
-        self._credentials: dict[ClientTls, Credentials] = {}
+        self._credentials = WeakValueDictionary[ClientTls, Credentials]()
+        """The credentials for each set of TLS files, while a watched location uses them."""
         self._health_watch: HealthWatch[Registration] | LocationWatch
         self._dns_server: DnsServer | None = None
         self._non_grpc_registrations: Container[Registration] = ()
@@ -409,6 +401,11 @@ class _BalancerEngine:
         )
 
     @property
+    def view(self) -> LiveView:
+        """The current view of the locations. Any thread may read it."""
+        return self.top_locations.view
+
+    @property
     def has_registrations(self) -> bool:
         """Whether the balancer has received the list of locations from the registry since its start."""
         return self._has_registrations
@@ -425,17 +422,11 @@ class _BalancerEngine:
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
         """Answer the `DiscoverTopServices` RPC with a service's best locations, and record the hand-outs."""
-        shares, drawn = self.traffic_tracker.pick_member_by_share_not_load((scope, service_name), self._random.random)
+        service = scope, service_name
+        shares, drawn = self.traffic_tracker.pick_member_by_share_not_load(service, self._random.random)
         with self._view_lock:
-            locations, self.view = discover_top(
-                self.view,
-                scope=scope,
-                service_name=service_name,
-                max_count=max_count,
-                ranking=self._ranking,
-                now=time.monotonic(),
-                shares=shares,
-                drawn_location=drawn,
+            locations = self.top_locations.discover_top(
+                service, max_count, now=time.monotonic(), shares=shares, drawn_location=drawn
             )
         self._pending_hand_outs.extend(locations)
         if not self._is_flush_scheduled:
@@ -445,6 +436,7 @@ class _BalancerEngine:
 
     def handle_long_poll(self, request: PollServiceRequest, reply: PollReplyCallback) -> None:
         """Answer the long-polling `PollService` RPC."""
+        self._load_watch.record_long_poll((request.scope, request.service_name))
         self._polls.handle_poll(request, reply)
 
     def _on_client_report(self, report: ClientReport) -> None:
@@ -482,10 +474,11 @@ class _BalancerEngine:
             return
         self._load_watch.record_demand()
         locations = [self._pending_hand_outs.popleft() for _ in range(len(self._pending_hand_outs))]
-        self._record_hand_outs(locations)
+        now = self._loop.time()
+        # They were made while the flush was delayed, and the wait for a sign of life counts from then.
+        self._load_watch.record_hand_outs(locations, since=now - self._flush_interval_s)
         if self._hand_out_exchange is not None:
             self._hand_out_exchange.broadcast_hand_outs(locations)
-        now = self._loop.time()
         self._next_flush_at = max(self._next_flush_at, now - self._hand_out_burst_allowance_s) + self._flush_interval_s
         if self._next_flush_at > now:
             self._flush_timer = self._loop.call_later(self._next_flush_at - now, self._flush_pending_hand_outs)
@@ -519,7 +512,8 @@ class _BalancerEngine:
 
     def on_load_requested(self, registration: Registration) -> None:
         """Record that the balancer has sent a `ReportLoad` request to a location."""
-        self._apply_event(LoadRequested(registration=registration))
+        with self._view_lock:
+            self.top_locations.record_load_poll(registration.location)
 
     def on_load_reported(self, registration: Registration, report: LoadReport) -> None:
         """Apply a load report."""
@@ -617,14 +611,8 @@ class _BalancerEngine:
     def _on_remote_hand_outs(self, locations: Sequence[Location]) -> None:
         self._load_watch.record_demand()
         with self._view_lock:
-            self.view = record_remote_hand_outs(self.view, locations, now=self._loop.time())
-        self._record_hand_outs(locations)
-
-    def _record_hand_outs(self, locations: Iterable[Location]) -> None:
-        for location in set(locations):
-            registration = self.view.find_registration(location)
-            if registration is not None:
-                self._load_watch.record_hand_out(registration)
+            self.top_locations.record_remote_hand_outs(locations, now=self._loop.time())
+        self._load_watch.record_hand_outs(locations, since=self._loop.time())
 
     def _on_health_report(self, report: HealthReport[Registration]) -> None:
         registration, tries = report.key, self._reconnect_attempts_by_location.pop(report.key, 0)
@@ -653,7 +641,7 @@ class _BalancerEngine:
     def _apply_event(self, event: Event) -> None:
         with self._view_lock:
             before = self.view
-            self.view, effects = decide(before, event, now=self._loop.time())
+            effects = self.top_locations.apply_event(event, now=self._loop.time())
         for effect in effects:
             self._perform_effect(effect)
         if isinstance(event, LocationListReplaced | LocationsAddedOrRemoved):
@@ -732,15 +720,15 @@ class _BalancerEngine:
 
     def _get_credentials(self, tls: ClientTls) -> Credentials:
         """Return the cached credentials for some TLS files, so that a server's locations share a connection."""
-        if tls not in self._credentials:
+        if (credentials := self._credentials.get(tls)) is None:
             files = asdict(tls)
             files["ca_certificate_file"] = files["ca_certificate_file"] or self._ca_certificate_file
-            self._credentials[tls] = partial(load_channel_credentials, **files)
-        return self._credentials[tls]
+            credentials = self._credentials[tls] = partial(load_channel_credentials, **files)
+        return credentials
 
 
 def _affects_offered_locations(
-    event: HealthChanged | LoadRequested | LoadReported | LoadRequestFailed, before: LiveView, after: LiveView
+    event: HealthChanged | LoadReported | LoadRequestFailed, before: LiveView, after: LiveView
 ) -> bool:
     """Return whether an event may change which locations clients get.
 
@@ -763,20 +751,18 @@ def _list_affected_services(event: Event, before: LiveView, after: LiveView) -> 
     return {(location.scope, location.service_name) for location in locations}
 
 
-def _build_location_status(
-    entry: LiveLocation, xds: XdsControlPlane | None, traffic: TrafficTracker, *, now: float
-) -> LocationStatus:
-    location = entry.registration.location
-    candidate = entry.ranking_candidate or entry.fallback_candidate_while_busy
+def _build_location_status(entry: LiveLocation, engine: _BalancerEngine, *, now: float) -> LocationStatus:
+    location, traffic = entry.registration.location, engine.traffic_tracker
+    candidate = engine.top_locations.find_candidate(entry)
     return LocationStatus(
         registration=entry.registration,
         status=entry.status,
         reason=entry.offer_status_reason,
         report=None if candidate is None else candidate.report,
-        load=_compute_load(entry),
+        load=_compute_load(entry, candidate),
         handed_out=0 if candidate is None else candidate.handed_out,
         report_age_s=None if entry.load_reported_at is None else now - entry.load_reported_at,
-        weight=_compute_weight(entry, xds),
+        weight=_compute_weight(entry, engine.xds),
         errors=traffic.get_error_stats(location, now=now),
         counts_failures=traffic.counts_failures(location),
         share=traffic.find_shares((location.scope, location.service_name)).get(location, 1.0),
@@ -791,7 +777,7 @@ def _compute_weight(entry: LiveLocation, xds: XdsControlPlane | None) -> float |
     )
 
 
-def _compute_load(entry: LiveLocation) -> float | None:
+def _compute_load(entry: LiveLocation, candidate: Candidate | None) -> float | None:
     if entry.fallback_candidate_while_busy is not None:
         return 1.0
-    return entry.ranking_candidate.load if entry.ranking_candidate is not None and entry.is_offered else None
+    return candidate.load if candidate is not None and entry.is_offered else None

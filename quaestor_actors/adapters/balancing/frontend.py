@@ -13,7 +13,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import lru_cache, partial
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -56,6 +56,8 @@ MAX_REFLECTION_STREAMS = 100
 
 INITIAL_CHECKS_TIMEOUT_S = 1.0
 """The maximum seconds that a request waits for a new balancer to finish checking all locations."""
+
+_MAX_CACHED_REQUEST_BYTES = 256
 
 _FULL_SERVICE_NAME = service_discovery_pb2.DESCRIPTOR.services_by_name["ServiceDiscoveryGrpc"].full_name
 
@@ -173,13 +175,11 @@ class Frontend:
             await asyncio.to_thread(server.stop(grace_s).wait)
 
 
-class _DiscoveryRequest(NamedTuple):
-    """A client's parsed request for the locations of a service, with the time at which it arrived."""
+_DiscoveryQuery = tuple[str, str, int]
+"""The scope, the service name and the `max_count` of a request for locations."""
 
-    scope: str
-    service_name: str
-    max_count: int
-    arrived_at: float
+_DiscoveryRequest = tuple[_DiscoveryQuery | str, float]
+"""A parsed request for locations, or what is wrong with it, and the time at which it arrived."""
 
 
 @dataclass(slots=True)
@@ -207,6 +207,7 @@ class _DiscoveryService:
         Requests that waited for the initial checks of all locations are answered on the loop, not on gRPC's thread.
         """
         self._is_serving = False
+        self._discovery_threads = RunOnGrpcThreadExecutor()
         self._requests_awaiting_initial_checks: dict[Callable[[], None], asyncio.TimerHandle] = {}
         """The answers that wait until all locations have been checked once, each with its timeout timer."""
         self.requests_answered = 0
@@ -216,7 +217,7 @@ class _DiscoveryService:
 
         `loop` is the event loop on which `start_serving` is called.
         """
-        threads = RunOnGrpcThreadExecutor(partial(self._answer_when_serving, loop))
+        threads = self._discovery_threads = RunOnGrpcThreadExecutor(partial(self._answer_when_serving, loop))
         methods = {"DiscoverServices": self._discovery.discover, "DiscoverTopServices": self._discovery.discover_top}
         handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
             name: grpc.unary_unary_rpc_method_handler(
@@ -243,6 +244,7 @@ class _DiscoveryService:
     def start_serving(self) -> None:
         """Answer the requests that have been waiting, and answer new requests at once from now on."""
         self._is_serving = True
+        self._discovery_threads.remove_gate()
         for answer in list(self._requests_awaiting_initial_checks):
             self._answer_delayed_request(answer)
 
@@ -253,10 +255,7 @@ class _DiscoveryService:
 
         After the timeout, the answer comes from an incomplete view.
         """
-        if self._is_serving:
-            answer()
-        else:
-            loop.call_soon_threadsafe(self._wait_for_initial_checks, answer)
+        loop.call_soon_threadsafe(self._wait_for_initial_checks, answer)
 
     def _wait_for_initial_checks(self, answer: Callable[[], None]) -> None:
         if self._is_serving:
@@ -319,16 +318,17 @@ class _DiscoveryService:
         self,
         discover: Callable[..., Sequence[Location]],
         base: int,
-        request: _DiscoveryRequest | str,
+        request: _DiscoveryRequest,
         context: grpc.ServicerContext,
     ) -> bytes:
-        if isinstance(request, str):
-            context.abort(grpc.StatusCode.INVALID_ARGUMENT, request)
+        query, arrived_at = request
+        if isinstance(query, str):
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, query)
         if not self._is_serving and not self._discovery.has_registrations:
             context.abort(
                 grpc.StatusCode.UNAVAILABLE, "the balancer has just started and does not know any location yet"
             )
-        scope, service_name, max_count, arrived_at = request
+        scope, service_name, max_count = query
         locations = discover(scope=scope, service_name=service_name, max_count=max_count)
         response = _encode_location(locations[0]) if len(locations) == 1 else b"".join(map(_encode_location, locations))
         with self._lock:
@@ -341,9 +341,13 @@ class _DiscoveryService:
         return response
 
 
-def _parse_discovery_request(raw: bytes) -> _DiscoveryRequest | str:
-    """Parse the bytes of a discovery request, and return the request or an error message."""
+def _parse_discovery_request(raw: bytes) -> _DiscoveryRequest:
+    """Parse the bytes of a discovery request. Clients repeat the same few requests, so short ones are cached."""
     arrived_at = time.monotonic()
+    return (_parse_cached_query if len(raw) <= _MAX_CACHED_REQUEST_BYTES else _parse_query)(raw), arrived_at
+
+
+def _parse_query(raw: bytes) -> _DiscoveryQuery | str:
     try:
         request = service_discovery_pb2.DiscoverServicesRequest.FromString(raw)
     except DecodeError:
@@ -353,7 +357,10 @@ def _parse_discovery_request(raw: bytes) -> _DiscoveryRequest | str:
         return f"max_count must be 0 (all) or more, got {max_count}"
     if len(scope) > MAX_SERVICE_NAME_LENGTH or len(service_name) > MAX_SERVICE_NAME_LENGTH:
         return _check_name_lengths(scope=scope, service_name=service_name)
-    return _DiscoveryRequest(scope, service_name, max_count, arrived_at)
+    return scope, service_name, max_count
+
+
+_parse_cached_query = lru_cache(maxsize=256)(_parse_query)
 
 
 def _parse_poll_request(raw: bytes) -> _PendingPoll | str:

@@ -6,10 +6,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol, assert_never
+from weakref import WeakValueDictionary
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -20,6 +21,7 @@ from quaestor_actors.adapters.connections.server_connection import (
     explain_connection_failure,
     to_printable_line,
 )
+from quaestor_actors.core.balancing.live_view import get_service_key
 from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
 from quaestor_actors.core.balancing.load_schedule import (
     Effect,
@@ -32,7 +34,8 @@ from quaestor_actors.core.balancing.load_schedule import (
     WatchLoad,
 )
 from quaestor_actors.core.balancing.orca import OrcaLoad, parse_orca_load
-from quaestor_actors.core.location import Registration
+from quaestor_actors.core.balancing.report_interval import ServiceDemand
+from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, orca_pb2
 
 MIN_LOAD_STREAM_READ_INTERVAL_S = 0.002
@@ -98,16 +101,24 @@ class _LoadConnection:
     location_count: int = 0
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True, eq=False)
 class _LocationLoadRpcs:
     """The running RPCs with which the balancer gets the load of one location."""
 
+    registration: Registration
     connection: _LoadConnection
-    load_report_request: load_reporting_pb2.LoadReportRequest
+    demand: ServiceDemand
     watch_task: asyncio.Task[None] | None = None
     report_task: asyncio.Task[None] | None = None
     may_watch_orca: bool = True
     orca_task: asyncio.Task[None] | None = None
+
+    def build_request(self, min_interval_ms: int = 0) -> load_reporting_pb2.LoadReportRequest:
+        """Return the request for the location's load."""
+        location = self.registration.location
+        return load_reporting_pb2.LoadReportRequest(
+            scope=location.scope, service_name=location.service_name, min_interval_ms=min_interval_ms
+        )
 
     def cancel(self) -> None:
         """Cancel the open calls."""
@@ -143,8 +154,10 @@ class LoadWatch:
         self._response_timeout_s = response_timeout_s
         self._listener = listener
         self._is_server_responsive = is_server_responsive or _report_server_as_unresponsive
-        self._load_poll_schedule: LoadSchedule[Registration] = LoadSchedule()
-        self._calls_by_registration: dict[Registration, _LocationLoadRpcs] = {}
+        self._load_poll_schedule: LoadSchedule[_LocationLoadRpcs] = LoadSchedule()
+        self._calls_by_location: dict[Location, _LocationLoadRpcs] = {}
+        self._demand_by_service = WeakValueDictionary[tuple[str, str], ServiceDemand]()
+        """The demand of each service. An entry ends with the last of its locations."""
         self._connections_by_channel: dict[grpc.aio.Channel, _LoadConnection] = {}
         self._schedule_wake_up_timer: asyncio.TimerHandle | None = None
 
@@ -153,29 +166,28 @@ class LoadWatch:
 
         A location that is not watchable is only polled with `ReportLoad`.
         """
-        self.stop(registration)
         location = registration.location
+        if (previous := self._calls_by_location.get(location)) is not None:
+            self.stop(previous.registration)
         if (server := self._connections_by_channel.get(channel)) is None:
             stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)
             server = self._connections_by_channel[channel] = _LoadConnection(channel=channel, stub=stub)
         server.location_count += 1
-        self._calls_by_registration[registration] = _LocationLoadRpcs(
+        calls = self._calls_by_location[location] = _LocationLoadRpcs(
+            registration=registration,
             connection=server,
-            load_report_request=load_reporting_pb2.LoadReportRequest(
-                scope=location.scope, service_name=location.service_name
-            ),
+            demand=self._demand_by_service.setdefault(get_service_key(location), ServiceDemand()),
             may_watch_orca=is_watchable,
         )
-        self._perform_effects(
-            self._load_poll_schedule.start(registration, is_watchable=is_watchable, now=self._loop.time())
-        )
+        self._perform_effects(self._load_poll_schedule.start(calls, is_watchable=is_watchable, now=self._loop.time()))
 
     def stop(self, registration: Registration) -> None:
-        """Stop monitoring a location's load and cancel its open calls, if the location is known."""
-        calls = self._calls_by_registration.pop(registration, None)
-        if calls is None:
+        """Stop monitoring a location's load and cancel its open calls, if this incarnation is known."""
+        calls = self._calls_by_location.get(registration.location)
+        if calls is None or calls.registration != registration:
             return
-        self._load_poll_schedule.stop_monitoring(registration)
+        del self._calls_by_location[registration.location]
+        self._load_poll_schedule.stop_monitoring(calls)
         calls.cancel()
         calls.connection.location_count -= 1
         if not calls.connection.location_count:
@@ -185,38 +197,41 @@ class LoadWatch:
         """Record that a client has asked for the best locations, so their loads must be fresh from now on."""
         self._perform_effects(self._load_poll_schedule.record_demand(now=self._loop.time()))
 
-    def record_hand_out(self, registration: Registration) -> None:
-        """Record that a client was sent to this location; no effect if it is unknown."""
-        self._load_poll_schedule.on_hand_out(registration, now=self._loop.time())
+    def record_hand_outs(self, locations: Iterable[Location], *, since: float) -> None:
+        """Record that clients were sent to these locations at the time `since` or later. Unknown ones are ignored."""
+        for calls in set(map(self._calls_by_location.get, locations)):
+            if calls is not None:
+                calls.demand.handed_out_at = since
+                self._load_poll_schedule.on_hand_out(calls, now=since)
+
+    def record_long_poll(self, service: tuple[str, str]) -> None:
+        """Record that a channel follows the service with this scope and name, if it is known."""
+        if (demand := self._demand_by_service.get(service)) is not None:
+            demand.long_polled_at = self._loop.time()
 
     def close(self) -> None:
         """Stop monitoring the load of all locations."""
-        for registration in list(self._calls_by_registration):
-            self.stop(registration)
+        for calls in list(self._calls_by_location.values()):
+            self.stop(calls.registration)
         if self._schedule_wake_up_timer is not None:
             self._schedule_wake_up_timer.cancel()
             self._schedule_wake_up_timer = None
 
-    def _perform_effects(self, effects: list[Effect[Registration]]) -> None:
+    def _perform_effects(self, effects: list[Effect[_LocationLoadRpcs]]) -> None:
         for effect in effects:
             match effect:
-                case WatchLoad(key):
-                    self._calls_by_registration[key].watch_task = self._loop.spawn(
-                        self._watch_load(key, self._calls_by_registration[key])
-                    )
-                case PollLoad(key):
-                    self._calls_by_registration[key].report_task = self._loop.spawn(
-                        self._request_load(key, self._calls_by_registration[key])
-                    )
-                case MarkLoadUnknown(key, reason, is_busy=True):
-                    self._listener.on_too_busy_to_report_load(key, reason)
-                case MarkLoadUnknown(key, reason, reports_no_load=True):
-                    calls = self._calls_by_registration[key]
+                case WatchLoad(calls):
+                    calls.watch_task = self._loop.spawn(self._watch_load(calls))
+                case PollLoad(calls):
+                    calls.report_task = self._loop.spawn(self._request_load(calls))
+                case MarkLoadUnknown(calls, reason, is_busy=True):
+                    self._listener.on_too_busy_to_report_load(calls.registration, reason)
+                case MarkLoadUnknown(calls, reason, reports_no_load=True):
                     if calls.may_watch_orca and calls.orca_task is None:
-                        calls.orca_task = self._loop.spawn(self._watch_orca(key, calls))
-                    self._listener.on_load_refused(key, reason)
-                case MarkLoadUnknown(key, reason):
-                    self._listener.on_load_failed(key, reason)
+                        calls.orca_task = self._loop.spawn(self._watch_orca(calls))
+                    self._listener.on_load_refused(calls.registration, reason)
+                case MarkLoadUnknown(calls, reason):
+                    self._listener.on_load_failed(calls.registration, reason)
                 case SetWakeUpTimer(at):
                     if self._schedule_wake_up_timer is not None:
                         self._schedule_wake_up_timer.cancel()
@@ -230,29 +245,42 @@ class LoadWatch:
         self._schedule_wake_up_timer = None
         self._perform_effects(self._load_poll_schedule.on_wake_up(now=self._loop.time()))
 
-    async def _watch_load(self, registration: Registration, calls: _LocationLoadRpcs) -> None:
+    async def _watch_load(self, calls: _LocationLoadRpcs) -> None:
         end, reason = WatchEndReason.BROKEN, "the server ended the watch"
-        last, report, read_at = None, None, -MIN_LOAD_STREAM_READ_INTERVAL_S
         try:
-            async for response in calls.connection.stub.WatchLoad(calls.load_report_request):
-                now = self._loop.time()
-                self._load_poll_schedule.on_load_reported(registration, now=now)
-                if report is not None and response == last:
-                    self._listener.on_load_reported(registration, report)
-                else:
-                    last, report = response, _to_load_report(response)
-                    self._listener.on_load_pushed(registration, report)
-                if now - read_at < MIN_LOAD_STREAM_READ_INTERVAL_S:
-                    await asyncio.sleep(MIN_LOAD_STREAM_READ_INTERVAL_S)
-                read_at = now
+            while await self._read_load_stream(calls):
+                pass
         except grpc.aio.AioRpcError as error:
             end = _STREAM_END_REASON_BY_GRPC_CODE.get(error.code(), WatchEndReason.BROKEN)
-            reason = self._describe_rpc_error(registration, calls, error)
-        effects = self._load_poll_schedule.on_watch_ended(registration, end, reason=reason, now=self._loop.time())
-        self._perform_effects(effects)
+            reason = self._describe_rpc_error(calls, error)
+        self._perform_effects(self._load_poll_schedule.on_watch_ended(calls, end, reason=reason, now=self._loop.time()))
 
-    async def _watch_orca(self, registration: Registration, calls: _LocationLoadRpcs) -> None:
-        request = orca_pb2.OrcaLoadReportRequest()
+    async def _read_load_stream(self, calls: _LocationLoadRpcs) -> bool:
+        """Read one `WatchLoad` stream, and return whether it must be opened again with another interval.
+
+        That is noticed at a changed report, so quiet locations cost nothing when clients come or go.
+        """
+        interval_ms = calls.demand.choose_report_interval_ms(self._loop.time())
+        call = calls.connection.stub.WatchLoad(calls.build_request(interval_ms))
+        last, report, read_at = None, None, -MIN_LOAD_STREAM_READ_INTERVAL_S
+        async for response in call:
+            now = self._loop.time()
+            self._load_poll_schedule.on_load_reported(calls, now=now)
+            if report is not None and response == last:
+                self._listener.on_load_reported(calls.registration, report)
+            else:
+                last, report = response, _to_load_report(response)
+                self._listener.on_load_pushed(calls.registration, report)
+                if calls.demand.choose_report_interval_ms(now) != interval_ms:
+                    call.cancel()
+                    return True
+            if now - read_at < MIN_LOAD_STREAM_READ_INTERVAL_S:
+                await asyncio.sleep(MIN_LOAD_STREAM_READ_INTERVAL_S)
+            read_at = now
+        return False
+
+    async def _watch_orca(self, calls: _LocationLoadRpcs) -> None:
+        registration, request = calls.registration, orca_pb2.OrcaLoadReportRequest()
         request.report_interval.seconds = ORCA_INTERVAL_S
         method: Any = calls.connection.channel.unary_stream(ORCA_METHOD)
         while True:
@@ -272,7 +300,8 @@ class LoadWatch:
                 self._listener.on_orca_reported(registration, None)
             await asyncio.sleep(ORCA_RETRY_S)
 
-    async def _request_load(self, registration: Registration, calls: _LocationLoadRpcs) -> None:
+    async def _request_load(self, calls: _LocationLoadRpcs) -> None:
+        registration = calls.registration
         self._listener.on_load_requested(registration)
         answer, reason, is_busy = LoadPollResult.REPORT, "", False
         liveness_checks: list[asyncio.Task[bool]] = []
@@ -285,7 +314,7 @@ class LoadWatch:
         try:
             response = await call_with_retry(partial(self._call_report_load, calls))
         except grpc.aio.AioRpcError as error:
-            answer, reason = LoadPollResult.REFUSAL, self._describe_rpc_error(registration, calls, error)
+            answer, reason = LoadPollResult.REFUSAL, self._describe_rpc_error(calls, error)
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 answer = LoadPollResult.TIMEOUT
                 # There is none yet if this process was suspended.
@@ -303,16 +332,15 @@ class LoadWatch:
             for liveness_check in liveness_checks:
                 liveness_check.cancel()
         effects = self._load_poll_schedule.on_poll_ended(
-            registration, answer, reason=reason, is_busy=is_busy, now=self._loop.time()
+            calls, answer, reason=reason, is_busy=is_busy, now=self._loop.time()
         )
         self._perform_effects(effects)
 
     async def _call_report_load(self, calls: _LocationLoadRpcs) -> load_reporting_pb2.LoadReportResponse:
-        return await calls.connection.stub.ReportLoad(calls.load_report_request, timeout=self._response_timeout_s)
+        return await calls.connection.stub.ReportLoad(calls.build_request(), timeout=self._response_timeout_s)
 
-    def _describe_rpc_error(
-        self, registration: Registration, calls: _LocationLoadRpcs, error: grpc.aio.AioRpcError
-    ) -> str:
+    def _describe_rpc_error(self, calls: _LocationLoadRpcs, error: grpc.aio.AioRpcError) -> str:
+        registration = calls.registration
         if (cause := explain_connection_failure(calls.connection.channel, error)) is not None:
             return f"no connection to {registration.location.address}: {to_printable_line(cause)}"
         match error.code():
@@ -358,4 +386,5 @@ def _to_load_report(response: load_reporting_pb2.LoadReportResponse) -> LoadRepo
         reports_orca=response.reports_orca,
         failed_requests=response.failed_requests if response.HasField("failed_requests") else None,
         answered_requests=response.answered_requests,
+        busy_s=response.busy_seconds if response.HasField("busy_seconds") else None,
     )

@@ -91,6 +91,10 @@ class RunOnGrpcThreadExecutor(ThreadPoolExecutor):
         super().__init__(thread_name_prefix="answer")
         self._request_gate = gate
 
+    def remove_gate(self) -> None:
+        """Run the methods of all further requests at once."""
+        self._request_gate = None
+
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Start receiving a call's request, and run its handler on gRPC's thread when the request arrives.
 
@@ -124,10 +128,10 @@ class RunOnGrpcThreadExecutor(ThreadPoolExecutor):
         return _ALREADY_COMPLETED_FUTURE
 
     def _run_through_gate(self, function: Callable[[], Any], request: Any) -> None:
-        if self._request_gate is None:
+        if (gate := self._request_gate) is None:
             function()
         else:
-            self._request_gate(function, request)
+            gate(function, request)
 
 
 class ThreadPerCallExecutor(ThreadPoolExecutor):

@@ -65,8 +65,17 @@ class MetricCounterFile:
         self, buckets: LatencyHistogramLayout, duration_s: float, *, base: int = 0
     ) -> None:
         """Count a duration in a histogram. `base` is the index of the histogram's first counter in this file."""
-        self.add(base + buckets.find_bucket_index(duration_s))
-        self.add(base + buckets.sum_index, duration_s)
+        # Without calls of `add`: the balancer does this for each answer.
+        if time.monotonic() >= self._next_check_at:
+            self.restore_file_if_removed()
+        layout = _COUNTER_LAYOUT
+        bucket_at = (base + buckets.find_bucket_index(duration_s)) * layout.size
+        sum_at = (base + buckets.sum_index) * layout.size
+        if sum_at >= len(self._counter_memory):
+            self._grow_to_include_offset(sum_at)
+        memory = self._counter_memory
+        layout.pack_into(memory, bucket_at, layout.unpack_from(memory, bucket_at)[0] + 1)
+        layout.pack_into(memory, sum_at, layout.unpack_from(memory, sum_at)[0] + duration_s)
 
     def restore_file_if_removed(self) -> None:
         """Write the file again if it was removed. A process that seldom counts has to call this now and then."""

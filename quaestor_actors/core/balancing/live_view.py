@@ -3,7 +3,7 @@
 Clients are answered from this view alone.
 
 - `decide` takes an event and returns the next view and the effects to perform.
-- `discover_shuffled_locations` returns usable locations in random order, `discover_top` the best ones.
+- `discover_shuffled_locations` returns usable locations in random order. `top_locations` finds the best ones.
 
 The balancer offers a location while its health is serving and its last `ReportLoad` was answered in time with a
 capacity above 0. `discover_shuffled_locations` also returns locations that serve but do not report their load. A
@@ -15,19 +15,14 @@ dropped.
 
 from __future__ import annotations
 
-import math
-from bisect import bisect_right
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from enum import StrEnum
-from functools import partial
 from itertools import chain
-from types import MappingProxyType
-from typing import NamedTuple, assert_never
+from typing import assert_never
 
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.ranking import Candidate, KeyedRanking, Ranking, RankingCache, RankingUpdate
+from quaestor_actors.core.balancing.ranking import Candidate
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.util.data_classes import dataclass
@@ -37,11 +32,6 @@ _SHARD_COUNT = 32
 
 With a thousand locations, copying one shard and the tuple of shards costs a tenth of copying one large dict.
 """
-
-_HAND_OUT_BUCKET_COUNT = 32
-"""The number of time buckets in which the hand-outs of one lifetime are counted."""
-
-_NO_SHARES: Mapping[Location, float] = MappingProxyType({})
 
 _FULL_LOAD_REPORT = LoadReport(request_capacity=1, current_requests=1)
 """The load report that is assumed for a location that has always been too busy to send one."""
@@ -56,47 +46,9 @@ class OfferStatus(StrEnum):
     WITHHELD = "withheld"
 
 
-class HandOuts(NamedTuple):
-    """The recent hand-outs of a location, counted in time buckets.
-
-    Each bucket has the time of its first hand-out and their number. The oldest bucket comes first.
-    """
-
-    counts_per_time_bucket: tuple[tuple[float, int], ...] = ()
-    total: int = 0
-    """The number of hand-outs in all time buckets."""
-
-    def with_new_hand_outs(self, times: int, *, lifetime_s: float, now: float) -> HandOuts:
-        """Return the hand-outs with `times` new ones, and without those whose lifetime is over."""
-        groups, total = self.counts_per_time_bucket, self.total + times
-        if groups and now < groups[-1][0] + lifetime_s / _HAND_OUT_BUCKET_COUNT:
-            began_at, number = groups[-1]
-            return HandOuts((*groups[:-1], (began_at, number + times)), total)
-        lapsed = bisect_right(groups, (now - lifetime_s, math.inf))
-        total -= sum(number for _, number in groups[:lapsed])
-        return HandOuts((*groups[lapsed:], (now, times)), total)
-
-    def drop_oldest(self, number: int) -> HandOuts:
-        """Return the hand-outs without the oldest `number` of them; none if there are fewer."""
-        if number >= self.total:
-            return NO_HAND_OUTS
-        left, groups = number, list(self.counts_per_time_bucket)
-        while left >= groups[0][1]:
-            left -= groups.pop(0)[1]
-        groups[0] = groups[0][0], groups[0][1] - left
-        return HandOuts(tuple(groups), self.total - number)
-
-
-NO_HAND_OUTS = HandOuts()
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LiveLocation:
-    """One registered location with its health and load. Times are seconds of the caller's monotonic clock.
-
-    The methods that run for each request or report call the constructor with all fields, because `dataclasses.replace`
-    takes twice as long.
-    """
+    """One registered location with its health and load. Times are seconds of the caller's monotonic clock."""
 
     registration: Registration
     health: Health | None = None
@@ -105,7 +57,7 @@ class LiveLocation:
     load_failure: str | None = None
     """Why the last `ReportLoad` failed; None if it succeeded or has not been called yet."""
     ranking_candidate: Candidate | None = None
-    """The input for ranking the location: its last load report and the hand-outs since then.
+    """The input for ranking the location: its last load report, without hand-outs.
 
     It is None unless the location serves and answers `ReportLoad`.
     """
@@ -120,13 +72,6 @@ class LiveLocation:
     `discover_shuffled_locations` can return such a location, but it cannot be ranked.
     """
     load_reported_at: float | None = None
-    hand_outs_not_in_load_report: HandOuts = NO_HAND_OUTS
-    """The hand-outs that the location's load report does not include yet."""
-    hand_out_count_at_last_load_poll: int = 0
-    """The number of hand-outs that were pending when `ReportLoad` was last called.
-
-    The answer to that call may include their requests.
-    """
 
     @property
     def is_offered(self) -> bool:
@@ -182,12 +127,6 @@ class LiveLocation:
             registration=self.registration, health=health, health_detail=detail, fallback_candidate_while_busy=busy
         )
 
-    def with_load_poll_started(self) -> LiveLocation:
-        """Return the entry updated for a `ReportLoad` call that has just begun."""
-        return replace(
-            self, hand_out_count_at_last_load_poll=self.ranking_candidate.handed_out if self.ranking_candidate else 0
-        )
-
     def with_load_report(self, report: LoadReport, *, now: float) -> LiveLocation:
         """Return the entry updated with a new load report.
 
@@ -195,62 +134,17 @@ class LiveLocation:
         """
         if self.health is not Health.SERVING:
             return self
-        candidate, on_their_way, asked = (
-            self.ranking_candidate,
-            self.hand_outs_not_in_load_report,
-            self.hand_out_count_at_last_load_poll,
-        )
-        if candidate is None:
+        candidate = self.ranking_candidate
+        if candidate is None or candidate.report != report:
             candidate = Candidate(location=self.registration.location, report=report)
-        elif candidate.report != report:
-            arrived = self._count_hand_outs_in_new_report(candidate.report, report)
-            on_their_way, asked = on_their_way.drop_oldest(arrived), max(asked - arrived, 0)
-            candidate = Candidate(
-                location=candidate.location,
-                report=report,
-                handed_out=on_their_way.total,
-                last_handed_out_at=candidate.last_handed_out_at,
-            )
-        # An unchanged report: the clients of the hand-outs have not reached the worker yet.
+        # Not replace(), which takes three times as long: this runs for each report.
         return LiveLocation(
             registration=self.registration,
             health=self.health,
             health_detail=self.health_detail,
             ranking_candidate=candidate,
             load_reported_at=now,
-            hand_outs_not_in_load_report=on_their_way,
-            hand_out_count_at_last_load_poll=asked,
         )
-
-    def _count_hand_outs_in_new_report(self, before: LoadReport, after: LoadReport) -> int:
-        """Return how many of the oldest pending hand-outs are included in the newer load report."""
-        if before.started_requests is not None and after.started_requests is not None:
-            return max(after.started_requests - before.started_requests, 0)
-        # Any change may mean that they arrived, but the answer cannot include hand-outs made after the call.
-        return self.hand_out_count_at_last_load_poll
-
-    def build_ranking_update(self, now: float, *, hand_out_lifetime_s: float, report_max_age_s: float) -> RankingUpdate:
-        """Return the location's current ranking candidate, and the time until which it stays valid.
-
-        Args:
-            now: Seconds of the monotonic clock.
-            hand_out_lifetime_s: Hand-outs stop counting as requests this long after the last one.
-            report_max_age_s: A report older than this does not count.
-        """
-        location, candidate = self.registration.location, self.ranking_candidate
-        if candidate is None or self.load_reported_at is None or candidate.report.request_capacity == 0:
-            return RankingUpdate(location, None)
-        valid_until = math.inf
-        if self.hand_outs_not_in_load_report.counts_per_time_bucket:
-            # Earlier hand-outs expire at the next hand-out: each expiry moves the candidate in the order, which is
-            # slow.
-            valid_until = self.hand_outs_not_in_load_report.counts_per_time_bucket[-1][0] + hand_out_lifetime_s
-            if now >= valid_until:
-                candidate, valid_until = replace(candidate, handed_out=0), math.inf
-        stale_at = self.load_reported_at + report_max_age_s
-        if now < stale_at:
-            return RankingUpdate(location, candidate, min(valid_until, stale_at))
-        return RankingUpdate(location, replace(candidate, is_stale=True), valid_until)
 
     def with_load_failure(self, reason: str, *, is_busy: bool = False, is_refusal: bool = False) -> LiveLocation:
         """Return the entry updated with a failed `ReportLoad` call.
@@ -266,37 +160,6 @@ class LiveLocation:
             fallback_candidate_while_busy=busy_candidate if is_busy else None,
             load_failure=reason,
             reports_no_load=is_refusal,
-            hand_outs_not_in_load_report=NO_HAND_OUTS,
-            hand_out_count_at_last_load_poll=0,
-        )
-
-    def with_hand_outs(self, times: int, *, lifetime_s: float, now: float) -> LiveLocation:
-        """Return the entry after clients were sent to the location, which must be offered or busy.
-
-        Args:
-            times: The number of clients.
-            lifetime_s: Hand-outs older than this are dropped: their clients never came.
-            now: Seconds of the monotonic clock.
-        """
-        hand_outs = self.hand_outs_not_in_load_report.with_new_hand_outs(times, lifetime_s=lifetime_s, now=now)
-        lapsed = self.hand_outs_not_in_load_report.total + times - hand_outs.total
-        candidate, busy_candidate = self.ranking_candidate, self.fallback_candidate_while_busy
-        if candidate is not None:
-            candidate = candidate.handed_out_to(hand_outs.total, now=now)
-        elif busy_candidate is not None:
-            busy_candidate = busy_candidate.handed_out_to(hand_outs.total, now=now)
-        # Not replace(), which takes three times as long: this runs for each request.
-        return LiveLocation(
-            registration=self.registration,
-            health=self.health,
-            health_detail=self.health_detail,
-            load_failure=self.load_failure,
-            ranking_candidate=candidate,
-            fallback_candidate_while_busy=busy_candidate,
-            load_reported_at=self.load_reported_at,
-            hand_outs_not_in_load_report=hand_outs,
-            # Expired hand-outs must not be subtracted twice.
-            hand_out_count_at_last_load_poll=max(self.hand_out_count_at_last_load_poll - lapsed, 0),
         )
 
 
@@ -309,7 +172,6 @@ class ServiceLocations:
 
     location_shards: tuple[Mapping[Location, LiveLocation], ...] = ({},) * _SHARD_COUNT
     """The entries, split into shards. The hash of a location selects its shard."""
-    ranking_cache: RankingCache = field(default=RankingCache(), compare=False)
 
     def __iter__(self) -> Iterator[Location]:
         return chain.from_iterable(self.location_shards)
@@ -325,50 +187,29 @@ class ServiceLocations:
         """Yield every entry."""
         return chain.from_iterable(shard.values() for shard in self.location_shards)
 
-    def with_entries(
-        self,
-        entries: Iterable[LiveLocation],
-        *,
-        reranked: Collection[Location],
-        order_cache: RankingCache | None = None,
-    ) -> ServiceLocations:
-        """Return a copy in which the entries of some locations are added or replaced.
-
-        Args:
-            entries: The new entries.
-            reranked: Locations whose place in a ranking may have changed.
-            order_cache: Replaces the current order cache; None keeps it.
-        """
+    def with_entries(self, entries: Iterable[LiveLocation]) -> ServiceLocations:
+        """Return a copy in which the entries of some locations are added or replaced."""
         changed: dict[int, dict[Location, LiveLocation]] = {}
         for entry in entries:
             location = entry.registration.location
             _get_writable_shard_copy(changed, self.location_shards, location)[location] = entry
-        return ServiceLocations(
-            location_shards=_merge_changed_location_shards(self.location_shards, changed),
-            ranking_cache=(order_cache or self.ranking_cache).with_outdated_locations(reranked),
-        )
+        return ServiceLocations(location_shards=_merge_changed_location_shards(self.location_shards, changed))
 
     def remove_locations(self, locations: Collection[Location]) -> ServiceLocations:
         """Return a copy without these locations, all of which must be in it."""
         changed: dict[int, dict[Location, LiveLocation]] = {}
         for location in locations:
             del _get_writable_shard_copy(changed, self.location_shards, location)[location]
-        return ServiceLocations(
-            location_shards=_merge_changed_location_shards(self.location_shards, changed),
-            ranking_cache=self.ranking_cache.with_outdated_locations(locations),
-        )
+        return ServiceLocations(location_shards=_merge_changed_location_shards(self.location_shards, changed))
 
     def with_all_entries_replaced(self, entries: Mapping[Location, LiveLocation]) -> ServiceLocations:
         """Return a copy with exactly these entries, or this object if nothing has changed."""
-        changed = [each for each in {*self, *entries} if self.get(each) is not entries.get(each)]
-        if not changed:
+        if all(self.get(each) is entries.get(each) for each in {*self, *entries}):
             return self
         shards: list[dict[Location, LiveLocation]] = [{} for _ in range(_SHARD_COUNT)]
         for location, entry in entries.items():
             shards[hash(location) % _SHARD_COUNT][location] = entry
-        return ServiceLocations(
-            location_shards=tuple(shards), ranking_cache=self.ranking_cache.with_outdated_locations(changed)
-        )
+        return ServiceLocations(location_shards=tuple(shards))
 
 
 _Shards = tuple[Mapping[Location, LiveLocation], ...]
@@ -397,13 +238,6 @@ _NO_LOCATIONS = ServiceLocations()
 class LiveView:
     """All registered locations by (scope, service name). Treat the mapping as read-only."""
 
-    hand_out_lifetime_s: float = 1.0
-    """The seconds after a location's last hand-out at which its hand-outs stop counting as load.
-
-    Their clients would have arrived by then.
-    """
-    load_report_max_age_s: float = 60.0
-    """The age in seconds at which a load report is stale, and the location's load counts as unknown."""
     services: Mapping[tuple[str, str], ServiceLocations] = field(default_factory=dict)
 
     def iter_entries(self) -> Iterator[LiveLocation]:
@@ -455,16 +289,6 @@ class HealthChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadRequested:
-    """The event that a `ReportLoad` call to a location has begun.
-
-    Its answer cannot include later hand-outs.
-    """
-
-    registration: Registration
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class LoadReported:
     """The location answered `ReportLoad`."""
 
@@ -484,9 +308,7 @@ class LoadRequestFailed:
     """Whether the server is alive, but does not report its load."""
 
 
-Event = (
-    LocationListReplaced | LocationsAddedOrRemoved | HealthChanged | LoadRequested | LoadReported | LoadRequestFailed
-)
+Event = LocationListReplaced | LocationsAddedOrRemoved | HealthChanged | LoadReported | LoadRequestFailed
 
 
 # Effects
@@ -555,8 +377,6 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
             # supervisor does that only while it serves. A static registration proves nothing.
             serves = event.is_health_unknown and not event.registration.is_static
             after = before.with_health(Health.SERVING if serves else event.health, event.detail)
-        case LoadRequested():
-            after = before.with_load_poll_started()
         case LoadReported():
             after = before.with_load_report(event.report, now=now)
         case LoadRequestFailed():
@@ -565,14 +385,9 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
             )
         case _:
             assert_never(event)
-    # Most reports repeat the last one. They do not change the order, unless the last one was already too old.
-    is_renewal = before.ranking_candidate is after.ranking_candidate and not before.is_load_report_stale(
-        view.load_report_max_age_s, now=now
-    )
-    location = event.registration.location
-    key = get_service_key(location)
-    service = view.services[key].with_entries((after,), reranked=() if is_renewal else (location,))
-    return _with_service_locations(view, key, service), _list_transition_effects(before, after)
+    key = get_service_key(event.registration.location)
+    services = {**view.services, key: view.services[key].with_entries((after,))}
+    return LiveView(services=services), _list_transition_effects(before, after)
 
 
 def discover_shuffled_locations(
@@ -636,98 +451,6 @@ def select_locations_in_majority_tls_mode(entries: Sequence[LiveLocation]) -> Se
     return [each for each in entries if not each.registration.location.use_tls]
 
 
-def discover_top(
-    view: LiveView,
-    *,
-    scope: str,
-    service_name: str,
-    max_count: int,
-    ranking: Ranking,
-    now: float,
-    shares: Mapping[Location, float] = _NO_SHARES,
-    drawn_location: Location | None = None,
-) -> tuple[tuple[Location, ...], LiveView]:
-    """Return the best offered locations of a service, and the view with their hand-outs recorded.
-
-    The scope and the service name must match exactly.
-
-    If the service offers no location, busy ones are returned instead.
-
-    Each returned location counts as one more request until its load report includes the request. So two clients that
-    ask at the same moment are sent to different locations.
-
-    Args:
-        view: The current view.
-        scope: Partition of the registry.
-        service_name: Name of the service.
-        max_count: Maximum number of locations; 0 means all.
-        ranking: Defines "best".
-        now: Seconds of the monotonic clock.
-        shares: The locations that get a fixed share of the calls, whatever their load. They come last.
-        drawn_location: The one of them that gets this call.
-    """
-    service = view.services.get((scope, service_name))
-    if service is None:
-        return (), view
-    memory = service.ranking_cache
-    find_change = partial(_build_location_ranking_update, view, service, now=now)
-    count = max_count and max_count + len(shares)
-    # For all locations, sorting is faster: the kept order would have to move every one of them afterwards.
-    if max_count and isinstance(ranking, KeyedRanking):
-        memory, order = memory.refresh_ranking(ranking, service, find_change, now=now)
-        best: Sequence[Candidate] = order.list_best_candidates(count, now=now)
-    else:
-        candidates = [change.candidate for change in map(find_change, service) if change.candidate is not None]
-        best = ranking.rank(candidates, now=now)[: count or None]
-    if not best and (busy := _list_candidates_too_busy_to_report(service)):
-        best = ranking.rank(busy, now=now)[: count or None]
-    found = tuple(each.location for each in best)
-    if shares:
-        found = tuple(
-            sorted(found, key=lambda each: (each != drawn_location, -shares.get(each, math.inf)))[: max_count or None]
-        )
-    return found, _with_hand_outs(view, (scope, service_name), service, found, now=now, memory=memory)
-
-
-def record_remote_hand_outs(view: LiveView, locations: Sequence[Location], *, now: float) -> LiveView:
-    """Return the view updated with the hand-outs that another balancer process has made.
-
-    Args:
-        view: The current view.
-        locations: All of one scope and service, each as often as it was handed out. Locations that are not offered here
-            are ignored.
-        now: Seconds of the monotonic clock.
-    """
-    if not locations:
-        return view
-    key = get_service_key(locations[0])
-    service = view.services.get(key, _NO_LOCATIONS)
-    known = ((location, service.get(location)) for location in locations)
-    offered = tuple(location for location, entry in known if entry is not None and entry.is_offered)
-    return _with_hand_outs(view, key, service, offered, now=now) if offered else view
-
-
-def _list_candidates_too_busy_to_report(service: ServiceLocations) -> list[Candidate]:
-    """Return the locations that are too busy to report their load, with their last reports."""
-    return [
-        entry.fallback_candidate_while_busy
-        for entry in service.iter_entries()
-        if entry.fallback_candidate_while_busy is not None
-    ]
-
-
-def _build_location_ranking_update(
-    view: LiveView, service: ServiceLocations, location: Location, *, now: float
-) -> RankingUpdate:
-    """Return a location's current ranking candidate, and the time until which it stays valid."""
-    entry = service.get(location)
-    if entry is None:
-        return RankingUpdate(location, None)
-    return entry.build_ranking_update(
-        now, hand_out_lifetime_s=view.hand_out_lifetime_s, report_max_age_s=view.load_report_max_age_s
-    )
-
-
 def _replace_all_locations(view: LiveView, event: LocationListReplaced) -> tuple[LiveView, tuple[Effect, ...]]:
     wanted: dict[Location, Registration] = {}
     for registration in sorted(event.registrations, key=lambda each: each.incarnation):
@@ -769,7 +492,7 @@ def _update_locations(view: LiveView, event: LocationsAddedOrRemoved) -> tuple[L
         ]
         effects += [ConnectLocation(registration=new[location]) for location in locations]
         entries = [LiveLocation(registration=new[location]) for location in locations]
-        services[key] = service.with_entries(entries, reranked=locations)
+        services[key] = service.with_entries(entries)
     kept = {key: service for key, service in services.items() if any(service)}
     return replace(view, services=kept), tuple(effects)
 
@@ -802,32 +525,6 @@ def _list_transition_effects(before: LiveLocation, after: LiveLocation) -> tuple
     if after.status is OfferStatus.WITHHELD and before.status is not OfferStatus.WITHHELD:
         effects.append(LocationWithheld(registration=registration, reason=after.offer_status_reason))
     return tuple(effects)
-
-
-def _with_hand_outs(
-    view: LiveView,
-    key: tuple[str, str],
-    service: ServiceLocations,
-    locations: Sequence[Location],
-    *,
-    now: float,
-    memory: RankingCache | None = None,
-) -> LiveView:
-    lifetime_s = view.hand_out_lifetime_s
-    times = dict.fromkeys(locations, 1) if len(locations) == 1 else Counter(locations)
-    handed_out = [service[each].with_hand_outs(count, lifetime_s=lifetime_s, now=now) for each, count in times.items()]
-    return _with_service_locations(
-        view, key, service.with_entries(handed_out, reranked=times.keys(), order_cache=memory)
-    )
-
-
-def _with_service_locations(view: LiveView, key: tuple[str, str], service: ServiceLocations) -> LiveView:
-    # Not replace(), which takes three times as long: this runs for each request and each report.
-    return LiveView(
-        hand_out_lifetime_s=view.hand_out_lifetime_s,
-        load_report_max_age_s=view.load_report_max_age_s,
-        services={**view.services, key: service},
-    )
 
 
 def get_service_key(location: Location) -> tuple[str, str]:

@@ -40,6 +40,8 @@ class LoadReport:
     """The number of requests that have failed since the worker's start, or None if it does not count."""
     answered_requests: int = 0
     """The number of requests that the server has completed successfully."""
+    busy_s: float | None = None
+    """The seconds that the server has worked on all requests since its start, or None if it does not measure them."""
 
     def __post_init__(self) -> None:
         """Check the numbers."""
@@ -68,6 +70,7 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
     reports_orca: bool = False,
     failed_requests: int | None = None,
     answered_requests: int = 0,
+    busy_s: float | None = None,
 ) -> LoadReport:
     """Build a load report from a worker's `ReportLoad` answer, correcting numbers that are out of range.
 
@@ -88,4 +91,5 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
         reports_orca=reports_orca,
         failed_requests=None if failed_requests is None else max(failed_requests, 0),
         answered_requests=max(answered_requests, 0),
+        busy_s=busy_s if busy_s is not None and 0.0 <= busy_s < math.inf else None,
     )

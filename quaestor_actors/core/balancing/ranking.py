@@ -13,7 +13,7 @@ import math
 from abc import ABC, abstractmethod
 from bisect import bisect_left, insort
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from heapq import heappop, heappush, heapreplace
 from typing import Any, NamedTuple, Protocol
@@ -189,8 +189,9 @@ class LeastLoaded(KeyedRanking):
         """
         location, load = candidate.location, candidate.load
         capacity_tier = 1 if candidate.is_stale else 0 if load < 1.0 else 2
-        is_recent = candidate.was_used_within(self.recently_used_timeout_s, now=now)
-        used_at = candidate.last_handed_out_at if is_recent else -math.inf
+        used_at = candidate.last_handed_out_at
+        if used_at is None or now >= used_at + self.recently_used_timeout_s:
+            used_at = -math.inf
         host = location.host_name.casefold()
         tie_breaker = _compute_tie_breaker(self.seed, host, location.port) if self.seed else 0
         return (capacity_tier, load, host_load, used_at, tie_breaker, host, location.port)
@@ -198,7 +199,7 @@ class LeastLoaded(KeyedRanking):
     def key_changes_at(self, candidate: Candidate, *, now: float) -> float:
         """Return when the location stops being recently used; see `KeyedRanking.key_changes_at`."""
         at = candidate.last_handed_out_at
-        if at is None or not candidate.was_used_within(self.recently_used_timeout_s, now=now):
+        if at is None or now >= at + self.recently_used_timeout_s:
             return math.inf
         return at + self.recently_used_timeout_s
 
@@ -281,15 +282,17 @@ class RankingUpdate(NamedTuple):
     """The time at which the candidate expires and must be computed again."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _RankingEntry:
     candidate: Candidate
-    key: Key
+    key: Key = ()
     """The candidate's sort key for a host load of 0, which is enough to compare within one host."""
-    scheduled_rerank_at: float
+    rerank_at: float = math.inf
+    """The time at which the candidate expires or its key changes."""
+    scheduled_rerank_at: float = math.inf
     """The time at which this entry is scheduled to be ranked again, or infinity if it is not scheduled.
 
-    Most changes only postpone the time that is really needed. The old item then stays in the heap, so this time may be
+    Most changes only postpone `rerank_at`. The old item then stays in the heap, so this time may be
     too early.
     """
 
@@ -301,7 +304,7 @@ class _HostCandidates(HostLoad):
 
     def __init__(self) -> None:
         super().__init__()
-        self.sorted_candidates: list[tuple[Key, Location]] = []
+        self.sorted_candidates: list[tuple[Key, Location, _RankingEntry]] = []
         self.best_candidate: tuple[Key, Location, str] | None = None
         """The host's best candidate with its full sort key, or None if the host is not ranked yet.
 
@@ -323,15 +326,15 @@ class IncrementalRanking:
         "_heap_sequence_number",
         "_hosts",
         "_rerank_time_heap",
+        "next_rerank_at",
         "ranking",
-        "update_count",
     )
 
     def __init__(self, ranking: KeyedRanking) -> None:
         """Start without candidates."""
         self.ranking = ranking
-        self.update_count = 0
-        """The number of updates that `RankingCache` has begun on this ranking."""
+        self.next_rerank_at = math.inf
+        """The time before which no location is due to be ranked again."""
         self._entries: dict[Location, _RankingEntry] = {}
         self._hosts: dict[str, _HostCandidates] = {}
         self._best_candidate_per_host: list[tuple[Key, Location, str]] = []
@@ -342,6 +345,9 @@ class IncrementalRanking:
         never compares locations, which is slow.
         """
         self._heap_sequence_number = 0
+
+    def __len__(self) -> int:
+        return len(self._entries)
 
     def pop_locations_due_for_reranking(self, *, now: float) -> list[Location]:
         """Return the locations that are due to be ranked again, and remove them from the schedule.
@@ -354,16 +360,42 @@ class IncrementalRanking:
             place = self._entries.get(location)
             if place is not None and place.scheduled_rerank_at == at:
                 place.scheduled_rerank_at = math.inf
-                found.append(location)
+                if place.rerank_at <= now:
+                    found.append(location)
+                else:
+                    self._schedule_reranking(place)
+        self.next_rerank_at = self._rerank_time_heap[0][0] if self._rerank_time_heap else math.inf
         return found
+
+    def find_best_candidate(self) -> Candidate | None:
+        """Return the best candidate, or None if there is none. All due locations must have been updated."""
+        hosts = self._best_candidate_per_host
+        return self._hosts[hosts[0][2]].sorted_candidates[0][2].candidate if hosts else None
+
+    def replace_best_candidate(self, candidate: Candidate, *, valid_until: float, now: float) -> None:
+        """Replace the best candidate by one that differs only in its hand-outs.
+
+        This is a quicker `update` for the usual request.
+        """
+        name = self._best_candidate_per_host.pop(0)[2]
+        host = self._hosts[name]
+        entry = host.sorted_candidates.pop(0)[2]
+        if not candidate.is_stale:
+            host.requests += candidate.handed_out - entry.candidate.handed_out
+        self._insert_entry(host, entry, candidate, valid_until, now)
+        if self._best_candidate_per_host:
+            host.best_candidate = self._build_sort_item_for_host(name, host, rank=0, now=now)
+        else:
+            # The only host is compared with no other, so its load is not needed in the key.
+            key, location, _ = host.sorted_candidates[0]
+            host.best_candidate = key, location, name
+        insort(self._best_candidate_per_host, host.best_candidate)
 
     def list_best_candidates(self, count: int, *, now: float) -> list[Candidate]:
         """Return the best `count` candidates, best first, or all candidates if `count` is 0.
 
         All due locations must have been updated.
         """
-        if count == 1:
-            return [self._entries[location].candidate for _, location, _ in self._best_candidate_per_host[:1]]
         # A sorted list is a heap. The next candidate of a host replaces the one that was taken.
         heap, found = list(self._best_candidate_per_host), list[Candidate]()
         taken = dict.fromkeys(self._hosts, 0)
@@ -380,7 +412,8 @@ class IncrementalRanking:
 
     def update(self, changes: Iterable[RankingUpdate], *, now: float) -> None:
         """Update the ranking with the new candidates of some locations, at most one for each."""
-        touched: dict[str, _HostCandidates] = {}
+        # The key of an only host may lack its load, which counts as soon as there is a second one.
+        touched = dict(self._hosts) if len(self._hosts) == 1 else {}
         for change in changes:
             name = change.location.host_name.casefold()
             host = self._hosts.get(name)
@@ -399,79 +432,39 @@ class IncrementalRanking:
 
     def _apply_change(self, change: RankingUpdate, host: _HostCandidates, *, now: float) -> None:
         location, candidate, valid_until = change
-        item_due_at = math.inf
-        known = self._entries.pop(location, None)
-        if known is not None:
-            item_due_at = known.scheduled_rerank_at
-            host.count(known.candidate, -1)
-            _remove_from_sorted_list(host.sorted_candidates, (known.key, location))
+        if (entry := self._entries.get(location)) is not None:
+            host.count(entry.candidate, -1)
+            _remove_from_sorted_list(host.sorted_candidates, (entry.key, location, entry))
         if candidate is None:
+            self._entries.pop(location, None)
             return
-        due_at = min(valid_until, self.ranking.key_changes_at(candidate, now=now))
-        if due_at < item_due_at:
-            item_due_at = due_at
-            self._heap_sequence_number += 1
-            heappush(self._rerank_time_heap, (due_at, self._heap_sequence_number, location))
-        key = self.ranking.key(candidate, host_load=0.0, now=now)
-        self._entries[location] = _RankingEntry(candidate, key, item_due_at)
+        if entry is None:
+            entry = self._entries[location] = _RankingEntry(candidate)
         host.count(candidate)
-        insort(host.sorted_candidates, (key, location))
+        self._insert_entry(host, entry, candidate, valid_until, now)
+
+    def _insert_entry(
+        self, host: _HostCandidates, entry: _RankingEntry, candidate: Candidate, valid_until: float, now: float
+    ) -> None:
+        """Give an entry a new candidate, and sort it into its host's list."""
+        entry.candidate, entry.key = candidate, self.ranking.key(candidate, host_load=0.0, now=now)
+        entry.rerank_at = min(valid_until, self.ranking.key_changes_at(candidate, now=now))
+        if entry.rerank_at < entry.scheduled_rerank_at:
+            self._schedule_reranking(entry)
+        insort(host.sorted_candidates, (entry.key, candidate.location, entry))
+
+    def _schedule_reranking(self, entry: _RankingEntry) -> None:
+        entry.scheduled_rerank_at = entry.rerank_at
+        if entry.rerank_at < math.inf:
+            self._heap_sequence_number += 1
+            self.next_rerank_at = min(self.next_rerank_at, entry.rerank_at)
+            heappush(self._rerank_time_heap, (entry.rerank_at, self._heap_sequence_number, entry.candidate.location))
 
     def _build_sort_item_for_host(
         self, name: str, host: _HostCandidates, *, rank: int, now: float
     ) -> tuple[Key, Location, str]:
-        location = host.sorted_candidates[rank][1]
-        return self.ranking.key(self._entries[location].candidate, host_load=host.load, now=now), location, name
-
-
-@dataclass(frozen=True, slots=True)
-class RankingCache:
-    """An immutable reference to a mutable `IncrementalRanking`, which successive `LiveView`s share.
-
-    The cached ranking is reused only if nobody else has updated it since this reference was made. Otherwise, or if an
-    update has raised half-way, a new one is built. So a view's answers depend on that view alone.
-    """
-
-    order: IncrementalRanking | None = None
-    expected_update_count: int = 0
-    outdated_locations: frozenset[Location] = frozenset()
-    """The locations that have changed since the cached ranking was last updated.
-
-    `refresh_ranking` ranks them at the next request. So a change itself costs no sorting, and an exception in a ranking
-    fails only that request, not the update of the view.
-    """
-
-    def with_outdated_locations(self, locations: Collection[Location]) -> RankingCache:
-        """Return the cache with these locations marked as changed."""
-        if self.order is None or self.outdated_locations.issuperset(locations):
-            return self
-        return RankingCache(self.order, self.expected_update_count, self.outdated_locations.union(locations))
-
-    def refresh_ranking(
-        self,
-        ranking: KeyedRanking,
-        locations: Iterable[Location],
-        find_change: Callable[[Location], RankingUpdate],
-        *,
-        now: float,
-    ) -> tuple[RankingCache, IncrementalRanking]:
-        """Bring the cached `IncrementalRanking` up to date, and return the new cache and that ranking.
-
-        Args:
-            ranking: Sorts the candidates.
-            locations: All locations, for a new order.
-            find_change: Returns the current state of a location, also of one that is gone.
-            now: Seconds of the monotonic clock; must not decrease between calls.
-        """
-        order, outdated_locations = self.order, self.outdated_locations
-        if order is None or order.ranking is not ranking or order.update_count != self.expected_update_count:
-            order, outdated_locations = IncrementalRanking(ranking), frozenset(locations)
-        order.update_count += 1
-        order.update(
-            [find_change(each) for each in {*outdated_locations, *order.pop_locations_due_for_reranking(now=now)}],
-            now=now,
-        )
-        return RankingCache(order, order.update_count), order
+        _, location, entry = host.sorted_candidates[rank]
+        return self.ranking.key(entry.candidate, host_load=host.load, now=now), location, name
 
 
 def _remove_from_sorted_list(items: list[Any], item: object) -> None:

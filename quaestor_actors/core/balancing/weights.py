@@ -55,6 +55,11 @@ class _MemberSpeed:
     requests_in_progress: float
     successful_requests: int | None
     """The number of requests that the member has ended without failure, or None if it does not count."""
+    busy_s: float | None
+    """The member's own total of its busy time, or None if the balancer has to add up its running requests.
+
+    That sum is right only if the member reports each change.
+    """
     updated_at: float
     last_decay_at: float
     recent_requests: float = 0.0
@@ -63,7 +68,8 @@ class _MemberSpeed:
 
     def add_busy_time(self, now: float) -> None:
         """Add the busy time since the last report, and halve old counts when that is due."""
-        self.total_request_time_s += self.requests_in_progress * (now - self.updated_at)
+        if self.busy_s is None:
+            self.total_request_time_s += self.requests_in_progress * (now - self.updated_at)
         self.updated_at = now
         if self.recent_requests >= SPEED_HALF_LIFE_REQUESTS or now - self.last_decay_at >= SPEED_HALF_LIFE_S:
             self.recent_requests, self.total_request_time_s, self.last_decay_at = (
@@ -103,6 +109,7 @@ class MemberWeights:
                 request_capacity=report.request_capacity,
                 requests_in_progress=_count_requests_in_progress(report),
                 successful_requests=successful_requests,
+                busy_s=report.busy_s,
                 updated_at=now,
                 last_decay_at=now,
             )
@@ -110,6 +117,9 @@ class MemberWeights:
         member.add_busy_time(now)
         if successful_requests is not None and member.successful_requests is not None:
             member.recent_requests += max(0, successful_requests - member.successful_requests)
+        if report.busy_s is not None and member.busy_s is not None:
+            member.total_request_time_s += max(0.0, report.busy_s - member.busy_s)
+        member.busy_s = report.busy_s
         member.requests_in_progress, member.successful_requests = (
             _count_requests_in_progress(report),
             successful_requests,

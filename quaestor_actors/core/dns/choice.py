@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container
-from dataclasses import replace
 
 from quaestor_actors.core.balancing.live_view import LiveLocation, LiveView, list_usable_entries
 from quaestor_actors.core.location import Location, Registration
@@ -64,6 +63,5 @@ def _compute_free_capacity(entry: LiveLocation) -> float:
         return 0.0
     if entry.ranking_candidate is None:
         return 1.0
-    # Each answer counts as a request to the best location, which would then have a lower weight than others.
-    load = replace(entry.ranking_candidate, handed_out=0).load
+    load = entry.ranking_candidate.load
     return max(entry.ranking_candidate.report.request_capacity * (1 - load), 0.0)

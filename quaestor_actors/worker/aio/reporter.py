@@ -13,7 +13,6 @@ from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.reporter import (
     MAX_LOAD_WATCHERS,
-    REPORT_COALESCE_S,
     REPORT_KEEP_ALIVE_S,
     TOO_MANY_WATCHERS_MESSAGE,
     LoadReportPacer,
@@ -58,9 +57,12 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_MANY_WATCHERS_MESSAGE)
         self._watcher_count += 1
         changed = ThreadsafeEvent()
-        unsubscribe = load.on_change(changed.set)
+        pacer = LoadReportPacer(
+            load, min_interval_ms=request.min_interval_ms, keep_alive_s=self._keep_alive_s, wake=changed.set
+        )
+        unsubscribe = load.on_change(pacer.on_change)
         try:
-            await self._send_reports(LoadReportPacer(load, keep_alive_s=self._keep_alive_s), changed, context)
+            await self._send_reports(pacer, changed, context)
         finally:
             unsubscribe()
             self._watcher_count -= 1
@@ -74,7 +76,6 @@ class LoadReporter(load_reporting_pb2_grpc.LoadReportingGrpcServicer):
             report = watched.poll_due_report()
             if report is not None:
                 await context.write(report)
-                await asyncio.sleep(REPORT_COALESCE_S)
             await changed.wait(watched.compute_poll_delay_s())
 
     async def _find_service_load_or_abort_call(

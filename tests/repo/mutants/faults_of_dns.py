@@ -32,13 +32,6 @@ FAULTS_OF_DNS = (
         tests=_NAMES,
     ),
     Fault(
-        name="dns: the handed out location gets a low weight",
-        file="core/dns/choice.py",
-        old="load = replace(entry.ranking_candidate, handed_out=0).load",
-        new="load = entry.ranking_candidate.load",
-        tests=_CHOICE,
-    ),
-    Fault(
         name="dns: the best location is not the first one",
         file="adapters/dns/answers.py",
         old="places.sort(key=lambda place: place.weighted_location.location not in best)",

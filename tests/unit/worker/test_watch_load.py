@@ -90,6 +90,25 @@ def test__many_changes__are_sent_together_and_never_without_the_last_one(reporti
     assert len(told) <= most
 
 
+def test__watcher_with_an_interval__gets_requests_together_but_a_new_capacity_at_once(reporting: Reporting) -> None:
+    load = ServiceLoad()
+    with reporting.run(load) as channel:
+        stub = load_reporting_pb2_grpc.LoadReportingGrpcStub(channel)
+        request = load_reporting_pb2.LoadReportRequest(service_name="Worker", min_interval_ms=round(NEVER_S * 1000))
+        reports = stub.WatchLoad(request, timeout=60)
+        assert current(reports) == 0
+        # The first report is followed by the shortest pause.
+        load.start_request()
+        assert current(reports) == 1
+        for _ in range(20):
+            load.start_request()
+            ask(channel)
+        load.request_capacity = 0
+        report = next(reports)
+    assert (report.server_stats.current_requests, report.server_stats.request_capacity) == (21, 0)
+    assert report.busy_seconds > 0
+
+
 def test__no_change__the_last_report_is_repeated(reporting: Reporting) -> None:
     with reporting.run(ServiceLoad(current_requests=1), keep_alive_s=0.02) as channel:
         reports = watch(channel)

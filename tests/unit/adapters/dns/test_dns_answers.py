@@ -15,11 +15,11 @@ import dns.rdataclass
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.live_view_story import RANKING, Story
+from support.live_view_story import Story
 
 from quaestor_actors.adapters.dns import answers
 from quaestor_actors.adapters.dns.answers import MAX_UDP_BYTES, DnsResponder
-from quaestor_actors.core.balancing.live_view import LiveView, discover_top
+from quaestor_actors.core.balancing.live_view import LiveView
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import Location, Registration
 
@@ -48,8 +48,7 @@ class Answered:
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
         self.hand_outs += max_count
-        request: dict[str, Any] = {"scope": scope, "service_name": service_name, "max_count": max_count}
-        return discover_top(self.view, **request, ranking=RANKING, now=0.0)[0]
+        return self._story.top_locations.discover_top((scope, service_name), max_count, now=0.0)
 
     def send(self, question: bytes, *, is_udp: bool = True, is_open: bool = True) -> bytes | None:
         async def answer() -> bytes | None:

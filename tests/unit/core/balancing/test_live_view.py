@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from support.live_view_story import IDLE, Story, registration
+from support.live_view_story import HAND_OUT_LIFETIME_S, IDLE, LoadRequested, Story, registration
 
 from quaestor_actors.core.balancing.live_view import (
     ConnectLocation,
     DisconnectLocation,
     HealthChanged,
     LoadReported,
-    LoadRequested,
     LoadRequestFailed,
     LocationListReplaced,
     LocationOffered,
@@ -20,7 +19,6 @@ from quaestor_actors.core.balancing.live_view import (
     StartLoadMonitoring,
     StopLoadMonitoring,
     discover_shuffled_locations,
-    record_remote_hand_outs,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.location import Registration
@@ -156,7 +154,7 @@ def test__event_of_an_older_incarnation__changes_nothing() -> None:
     story = Story(old)
     story.on(LocationListReplaced(registrations=(new,)))
     before = story.view
-    for event in (serving(old), LoadReported(registration=old, report=IDLE), LoadRequested(registration=old)):
+    for event in (serving(old), LoadReported(registration=old, report=IDLE)):
         assert story.on(event) == ()
     assert story.view == before
 
@@ -274,10 +272,7 @@ def test__top__old_hand_outs__expire() -> None:
         story.top()
     story.now += 5.0
     story.top()
-    entry = story.view.find_live_location(one)
-    assert entry is not None
-    assert entry.ranking_candidate is not None
-    assert entry.ranking_candidate.handed_out == 1
+    assert story.count_hand_outs(one) == 1
 
 
 def test__top__expired_hand_outs__do_not_affect_the_order() -> None:
@@ -312,17 +307,6 @@ def report(story: Story, one: Registration, **changes: int) -> None:
     story.on(LoadReported(registration=one, report=replace(COUNTING, **changes)))
 
 
-def on_their_way(story: Story, one: Registration) -> int:
-    """Return the number of hand-outs of a location that the next request takes into account."""
-    entry = story.view.find_live_location(one)
-    assert entry is not None
-    seen = entry.build_ranking_update(
-        story.now, hand_out_lifetime_s=story.view.hand_out_lifetime_s, report_max_age_s=60.0
-    ).candidate
-    assert seen is not None
-    return seen.handed_out
-
-
 def test__hand_out__counts_until_its_request_has_started() -> None:
     one = registration(1)
     story = Story(one)
@@ -331,12 +315,12 @@ def test__hand_out__counts_until_its_request_has_started() -> None:
     story.top()
     # An older request has ended meanwhile.
     report(story, one, current_requests=1)
-    assert on_their_way(story, one) == 2
+    assert story.count_hand_outs(one) == 2
     report(story, one, current_requests=2, started_requests=8)
-    assert on_their_way(story, one) == 1
+    assert story.count_hand_outs(one) == 1
     # The request has started and ended between two reports.
     report(story, one, current_requests=2, started_requests=9)
-    assert on_their_way(story, one) == 0
+    assert story.count_hand_outs(one) == 0
 
 
 def test__requests_of_other_clients__never_make_hand_outs_negative() -> None:
@@ -345,9 +329,9 @@ def test__requests_of_other_clients__never_make_hand_outs_negative() -> None:
     story.serve(one, report=COUNTING)
     story.top()
     report(story, one, current_requests=5, started_requests=12)
-    assert on_their_way(story, one) == 0
+    assert story.count_hand_outs(one) == 0
     story.top()
-    assert on_their_way(story, one) == 1
+    assert story.count_hand_outs(one) == 1
 
 
 def test__count_that_starts_again_at_0__removes_no_hand_outs() -> None:
@@ -356,7 +340,7 @@ def test__count_that_starts_again_at_0__removes_no_hand_outs() -> None:
     story.serve(one, report=COUNTING)
     story.top()
     report(story, one, current_requests=1, started_requests=0)
-    assert on_their_way(story, one) == 1
+    assert story.count_hand_outs(one) == 1
 
 
 def test__clients_that_never_come__their_hand_outs_expire_one_by_one() -> None:
@@ -366,8 +350,8 @@ def test__clients_that_never_come__their_hand_outs_expire_one_by_one() -> None:
     counts = []
     for _ in range(8):
         story.top()
-        counts.append(on_their_way(story, one))
-        story.now += story.view.hand_out_lifetime_s / 4
+        counts.append(story.count_hand_outs(one))
+        story.now += HAND_OUT_LIFETIME_S / 4
     assert counts == [1, 2, 3, 4, 4, 4, 4, 4]
 
 
@@ -377,26 +361,28 @@ def test__expired_hand_out__is_not_subtracted_twice() -> None:
     story.serve(one, report=replace(COUNTING, started_requests=None))
     story.top()
     story.on(LoadRequested(registration=one))
-    story.now += story.view.hand_out_lifetime_s
+    story.now += HAND_OUT_LIFETIME_S
     story.top()
     changed = replace(COUNTING, started_requests=None, current_requests=1)
     story.on(LoadReported(registration=one, report=changed))
-    assert on_their_way(story, one) == 1
+    assert story.count_hand_outs(one) == 1
 
 
 def test__hand_outs_of_another_balancer__count_like_its_own() -> None:
     one, two = registration(1), registration(2)
     story = Story(one, two)
     story.serve(one, two, report=COUNTING)
-    story.view = record_remote_hand_outs(story.view, [one.location, registration(3).location], now=story.now)
-    assert (on_their_way(story, one), on_their_way(story, two)) == (1, 0)
+    story.top_locations.record_remote_hand_outs([one.location, registration(3).location], now=story.now)
+    assert (story.count_hand_outs(one), story.count_hand_outs(two)) == (1, 0)
     assert story.top() == [2]
     report(story, one, current_requests=1, started_requests=8)
-    assert on_their_way(story, one) == 0
+    assert story.count_hand_outs(one) == 0
 
 
 def test__hand_outs_of_another_balancer__of_locations_not_offered_here__change_nothing() -> None:
     one = registration(1)
     story = Story(one)
     for unknown in ([], [one.location], [registration(1, service="Other").location]):
-        assert record_remote_hand_outs(story.view, unknown, now=story.now) is story.view
+        story.top_locations.record_remote_hand_outs(unknown, now=story.now)
+    story.serve(one)
+    assert story.count_hand_outs(one) == 0

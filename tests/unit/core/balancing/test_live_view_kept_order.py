@@ -1,27 +1,26 @@
-"""After any events, the kept order of a live view equals a new sort, and older views stay as they were."""
+"""After any events, the kept order of a live view equals a new sort."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
-from support.live_view_story import Story, registration
+from support.live_view_story import IDLE, LoadRequested, Story, registration
 from support.profiles import examples
 
 from quaestor_actors.core.balancing.live_view import (
+    Event,
     HealthChanged,
-    LiveView,
     LoadReported,
-    LoadRequested,
     LoadRequestFailed,
     LocationListReplaced,
-    discover_top,
 )
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.ranking import Candidate, LeastLoaded, Ranking
-from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.core.balancing.ranking import Candidate, LeastLoaded
+from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
 
 KEPT = LeastLoaded(recently_used_timeout_s=5.0, seed=3)
@@ -44,74 +43,64 @@ reports = st.builds(
 )
 
 
-def top(view: LiveView, ranking: Ranking, count: int, *, now: float) -> tuple[tuple[Location, ...], LiveView]:
-    return discover_top(view, scope="", service_name="Worker", max_count=count, ranking=ranking, now=now)
-
-
 class AnyInterleaving(RuleBasedStateMachine):
     """All events of a view, in any sequence."""
 
     @initialize()
     def begin(self) -> None:
         self.incarnations = dict.fromkeys(PORTS, 1)
-        self.story = Story(*map(self.one, PORTS))
-        self.story.serve(*map(self.one, PORTS))
-        self.earlier = self.story.view
+        self.story = Story(*map(self.one, PORTS), ranking=KEPT)
+        self.sorting = Story(*map(self.one, PORTS), ranking=Sorting())
+        for port in PORTS:
+            self.serve(port, IDLE)
+
+    def on(self, event: Event | LoadRequested) -> None:
+        assert self.story.on(event) == self.sorting.on(event)
 
     def one(self, port: int) -> Registration:
-        return registration(port, incarnation=self.incarnations[port])
+        one = registration(port, incarnation=self.incarnations[port])
+        return replace(one, location=replace(one.location, host_name=f"host{port % 3}"))
 
     @rule(ports=st.sets(some_ports), restarted=some_ports)
     def relist(self, ports: set[int], restarted: int) -> None:
         self.incarnations[restarted] += 1
-        self.story.on(LocationListReplaced(registrations=tuple(map(self.one, ports))))
+        self.on(LocationListReplaced(registrations=tuple(map(self.one, ports))))
 
     @rule(port=some_ports, report=reports)
     def serve(self, port: int, report: LoadReport) -> None:
-        self.story.serve(self.one(port), report=report)
+        for story in (self.story, self.sorting):
+            story.serve(self.one(port), report=report)
 
     @rule(port=some_ports, report=reports)
     def report(self, port: int, report: LoadReport) -> None:
-        self.story.on(LoadReported(registration=self.one(port), report=report))
+        self.on(LoadReported(registration=self.one(port), report=report))
 
     @rule(port=some_ports)
     def renew(self, port: int) -> None:
         entry = self.story.view.find_live_location(self.one(port))
         if entry is not None and entry.ranking_candidate is not None:
-            self.story.on(LoadReported(registration=self.one(port), report=entry.ranking_candidate.report))
+            self.on(LoadReported(registration=self.one(port), report=entry.ranking_candidate.report))
 
     @rule(port=some_ports)
     def ask(self, port: int) -> None:
-        self.story.on(LoadRequested(registration=self.one(port)))
+        self.on(LoadRequested(registration=self.one(port)))
 
     @rule(port=some_ports, health=st.sampled_from(Health))
     def judge(self, port: int, health: Health) -> None:
-        self.story.on(HealthChanged(registration=self.one(port), health=health, detail="seen"))
+        self.on(HealthChanged(registration=self.one(port), health=health, detail="seen"))
 
     @rule(port=some_ports)
     def fail(self, port: int) -> None:
-        self.story.on(LoadRequestFailed(registration=self.one(port), reason="no answer"))
+        self.on(LoadRequestFailed(registration=self.one(port), reason="no answer"))
 
     @rule(seconds=st.sampled_from([0.1, 1.0, 4.9, 5.0, 9.9, 10.0]))
     def grow_old(self, seconds: float) -> None:
-        self.story.now += seconds
+        self.story.now = self.sorting.now = self.story.now + seconds
 
-    @rule(count=st.sampled_from([1, 1, 1, 2, 9, 0]))
-    def hand_out(self, count: int) -> None:
-        now = self.story.now
-        expected, view = top(self.story.view, Sorting(), count, now=now)
-        found, self.story.view = top(self.story.view, KEPT, count, now=now)
-        assert found == expected
-        assert self.story.view == view
-
-    @rule()
-    def remember(self) -> None:
-        self.earlier = self.story.view
-
-    @rule()
-    def ask_an_earlier_view(self) -> None:
-        now = self.story.now
-        assert top(self.earlier, KEPT, 9, now=now)[0] == top(self.earlier, Sorting(), 9, now=now)[0]
+    @rule(count=st.sampled_from([1, 1, 1, 2, 9, 0]), times=st.integers(1, 8))
+    def hand_out(self, count: int, times: int) -> None:
+        for _ in range(times):
+            assert self.story.top(count) == self.sorting.top(count)
 
 
 AnyInterleaving.TestCase.settings = settings(max_examples=examples(100), stateful_step_count=40)

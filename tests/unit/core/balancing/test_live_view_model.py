@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
-from support.live_view_story import Story, registration
+from support.live_view_story import LoadRequested, Story, registration
 from support.profiles import examples
 
 from quaestor_actors.core.balancing.live_view import (
@@ -15,7 +15,6 @@ from quaestor_actors.core.balancing.live_view import (
     Event,
     HealthChanged,
     LoadReported,
-    LoadRequested,
     LoadRequestFailed,
     LocationListReplaced,
     LocationOffered,
@@ -48,7 +47,7 @@ class AnyEvents(RuleBasedStateMachine):
         self.busy: set[Registration] = set()
         self.unranked: set[Registration] = set()
 
-    def happen(self, event: Event) -> None:
+    def happen(self, event: Event | LoadRequested) -> None:
         self.story.now += 0.5
         for effect in self.story.on(event):
             self.obey(effect)
@@ -160,7 +159,7 @@ class AnyEvents(RuleBasedStateMachine):
         for entry in entries.values():
             assert (entry.status is OfferStatus.OFFERED) == entry.is_offered
             assert entry.offer_status_reason
-            assert entry.ranking_candidate is None or entry.ranking_candidate.handed_out >= 0
+            assert entry.ranking_candidate is None or self.story.count_hand_outs(entry.registration) >= 0
 
 
 AnyEvents.TestCase.settings = settings(max_examples=examples(150), stateful_step_count=30)

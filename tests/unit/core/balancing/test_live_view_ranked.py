@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import pytest
-from support.live_view_story import IDLE, RANKING, Story, registration
+from support.census import find_mentions
+from support.live_view_story import IDLE, RANKING, LoadRequested, Story, registration
 
-from quaestor_actors.core.balancing.live_view import LoadReported, LoadRequested, LocationListReplaced, discover_top
+from quaestor_actors.core.balancing.live_view import LoadReported, LocationListReplaced
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import Candidate, Key, KeyedRanking, LeastLoaded, Ranking
 from quaestor_actors.core.location import Registration
@@ -17,18 +18,11 @@ ROOMY = LoadReport(request_capacity=10, current_requests=0)
 MANY = 32
 
 
-def story_of(count: int, report: LoadReport = IDLE) -> tuple[Story, list[Registration]]:
+def story_of(count: int, report: LoadReport = IDLE, ranking: Ranking = RANKING) -> tuple[Story, list[Registration]]:
     some = [registration(port) for port in range(1, count + 1)]
-    story = Story(*some)
+    story = Story(*some, ranking=ranking)
     story.serve(*some, report=report)
     return story, some
-
-
-def ask(story: Story, ranking: Ranking, count: int = 1) -> list[int]:
-    found, story.view = discover_top(
-        story.view, scope="", service_name="Worker", max_count=count, ranking=ranking, now=story.now
-    )
-    return [location.port for location in found]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +42,7 @@ def test__many_locations__each_client_gets_a_different_one() -> None:
 
 def test__many_locations__kept_order_equals_a_new_sort() -> None:
     kept, some = story_of(MANY, ROOMY)
-    sorted_anew, _ = story_of(MANY, ROOMY)
+    sorted_anew, _ = story_of(MANY, ROOMY, Sorting(RANKING))
     for step in range(400):
         kept.now = sorted_anew.now = step * 0.3
         one = some[step * 7 % MANY]
@@ -56,7 +50,7 @@ def test__many_locations__kept_order_equals_a_new_sort() -> None:
         for story in (kept, sorted_anew):
             story.on(LoadRequested(registration=one), LoadReported(registration=one, report=report))
         count = (1, 1, 1, 2, 0)[step % 5]
-        assert ask(kept, RANKING, count) == ask(sorted_anew, Sorting(RANKING), count)
+        assert kept.top(count) == sorted_anew.top(count)
 
 
 def test__many_locations__order_follows_added_and_removed_ones() -> None:
@@ -67,17 +61,6 @@ def test__many_locations__order_follows_added_and_removed_ones() -> None:
     assert story.top() == [3]
     story.serve(new, report=replace(IDLE, known_load_rate=0.0))
     assert sorted(story.top(0)) == [*range(3, MANY + 1), 99]
-
-
-def test__the_same_view_asked_twice__answers_the_same() -> None:
-    story, _ = story_of(MANY)
-    story.top()
-    view = story.view
-    answers = []
-    for _ in range(3):
-        story.view = view
-        answers.append([story.top() for _ in range(3)])
-    assert answers == [[[2], [3], [4]]] * 3
 
 
 def test__report_too_old__ranks_between_locations_with_free_capacity_and_full_ones() -> None:
@@ -154,12 +137,59 @@ class Fails(KeyedRanking):
 
 
 def test__ranking_that_raises__fails_only_the_request() -> None:
-    story, some = story_of(MANY)
     ranking = Fails()
-    assert ask(story, ranking) == [1]
+    story, some = story_of(MANY, ranking=ranking)
+    assert story.top() == [1]
     ranking.is_broken = True
     with pytest.raises(ZeroDivisionError):
-        ask(story, ranking)
+        story.top()
     story.on(LoadRequested(registration=some[4]), LoadReported(registration=some[4], report=ROOMY))
     ranking.is_broken = False
-    assert [ask(story, ranking) for _ in range(2)] == [[2], [3]]
+    assert [story.top() for _ in range(2)] == [[2], [3]]
+
+
+class Counting(KeyedRanking):
+    """A ranking that counts the keys that it computes."""
+
+    def __init__(self) -> None:
+        self.keys = 0
+
+    def key(self, candidate: Candidate, *, host_load: float, now: float) -> Key:  # noqa: ARG002 - one host, no expiry
+        self.keys += 1
+        return (candidate.handed_out, candidate.location.port)
+
+
+def test__request__ranks_only_the_locations_that_have_changed() -> None:
+    ranking = Counting()
+    story, some = story_of(MANY, ranking=ranking)
+    story.top()
+    ranking.keys = 0
+    story.top()
+    assert ranking.keys == 1
+    story.on(LoadReported(registration=some[9], report=ROOMY), LoadReported(registration=some[8], report=IDLE))
+    story.top()
+    # The changed location takes one more key for the order of the hosts.
+    assert ranking.keys == 1 + 2 + 1
+
+
+def test__second_host__is_compared_with_the_load_of_the_first() -> None:
+    story, some = story_of(2, ROOMY)
+    story.serve(some[1], report=replace(ROOMY, current_requests=9))
+    assert story.top() == [1]
+    other = Registration(location=replace(some[0].location, host_name="other", port=3))
+    story.on(LocationListReplaced(registrations=(*some, other)))
+    story.serve(other, report=ROOMY)
+    story.now = 1.0
+    assert [story.top() for _ in range(2)] == [[3], [3]]
+
+
+def test__a_thousand_locations_come_and_go_after_the_last_request__leave_nothing() -> None:
+    story, some = story_of(2)
+    for number in range(1000):
+        one = Registration(location=replace(some[0].location, host_name=f"gone{number}"))
+        story.on(LocationListReplaced(registrations=(*some, one)))
+        story.serve(one)
+        if number < 10:
+            story.top(3)
+    story.on(LocationListReplaced(registrations=tuple(some)))
+    assert find_mentions(story.top_locations, "gone") == []

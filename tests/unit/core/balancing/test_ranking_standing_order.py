@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -17,7 +15,6 @@ from quaestor_actors.core.balancing.ranking import (
     Key,
     KeyedRanking,
     LeastLoaded,
-    RankingCache,
     RankingUpdate,
 )
 from quaestor_actors.core.location import Location
@@ -128,43 +125,3 @@ def test__inconsistent_keys__are_an_error_once_an_item_is_not_at_its_place() -> 
     order.update([RankingUpdate(each, idle(each)) for each in LOCATIONS], now=0.0)
     with pytest.raises(ValueError, match="do not compare consistently"):
         order.update([RankingUpdate(LOCATIONS[2], None)], now=0.0)
-
-
-@dataclass(slots=True)
-class Counting(KeyedRanking):
-    """Sorts by port, and counts the calls."""
-
-    asked: int = 0
-
-    def key(self, candidate: Candidate, *, host_load: float, now: float) -> Key:  # noqa: ARG002 - the port is all
-        self.asked += 1
-        return (candidate.location.port,)
-
-
-def refreshed(memory: RankingCache, ranking: KeyedRanking) -> RankingCache:
-    after, _ = memory.refresh_ranking(ranking, LOCATIONS, lambda each: RankingUpdate(each, idle(each)), now=0.0)
-    return after
-
-
-def test__memory__only_outdated_locations_are_ranked_again() -> None:
-    ranking = Counting()
-    first = refreshed(RankingCache(), ranking)
-    ranking.asked = 0
-    refreshed(first.with_outdated_locations([LOCATIONS[0]]), ranking)
-    # Once for the order within the host, once for the order of the hosts.
-    assert ranking.asked == 2
-
-
-def test__memory__of_an_older_version__makes_a_new_order() -> None:
-    ranking = Counting()
-    first = refreshed(RankingCache(), ranking)
-    second = refreshed(first.with_outdated_locations([LOCATIONS[0]]), ranking)
-    again = refreshed(first, ranking)
-    assert second.order is first.order
-    assert again.order is not first.order
-
-
-def test__memory__of_another_ranking__makes_a_new_order() -> None:
-    first = refreshed(RankingCache(), Counting())
-    other = refreshed(first, Counting())
-    assert other.order is not first.order

@@ -5,6 +5,7 @@ from __future__ import annotations
 import heapq
 import math
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -131,3 +132,14 @@ def test__replaced_member__begins_anew() -> None:
     members.weights.forget_member(fast)
     members.weights.record_load(fast, report(), now=members.now)
     assert members.weights.get_weight(fast) == CAPACITY
+
+
+def test__rare_reports_with_busy_time__give_the_speeds_although_no_request_is_seen_running() -> None:
+    weights, seconds_per_request = MemberWeights(), {location(1): 0.001, location(2): 0.003}
+    for step in range(20):
+        for each, duration_s in seconds_per_request.items():
+            counted = replace(report(started=step * 40), busy_s=step * 40 * duration_s)
+            weights.record_load(each, counted, now=step * 0.2)
+    weights.adjust_weights_to_speeds(seconds_per_request, now=4.0)
+    fast, slow = (weights.get_weight(each) or 0.0 for each in seconds_per_request)
+    assert 3 / WEIGHT_STEP_FACTOR <= fast / slow <= 3 * WEIGHT_STEP_FACTOR
