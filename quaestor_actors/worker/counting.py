@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from typing import Any, Protocol
+from functools import lru_cache
+from typing import Any
 
 import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
+from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import ORCA_SERVICE_NAME, OrcaTrailer
-from quaestor_actors.worker.own_threads import HandlerFunctionWithPool, get_dedicated_pool
 from quaestor_actors.worker.results import CallOutcomeRecorder
 
 GRPC_BUILTIN_PACKAGE_PREFIXES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
@@ -22,6 +23,9 @@ UNCOUNTED_SERVICE_NAMES = frozenset(
     for service in file.services_by_name.values()
 ) | {ORCA_SERVICE_NAME}
 """The names of quaestor's own gRPC services and of ORCA's, whose calls do not count as load."""
+
+MAX_CACHED_METHODS = 256
+"""The number of methods about which an interceptor remembers something. Clients can send any number of names."""
 
 
 class CountedMethodFilter:
@@ -40,9 +44,10 @@ class CountedMethodFilter:
         if isinstance(methods, str):
             raise TypeError(f"methods must be a collection of names, got the string {methods!r}")
         self._counted_method_names = None if methods is None else frozenset(methods)
-
-    def includes(self, method: str) -> bool:
+        self.includes = lru_cache(maxsize=MAX_CACHED_METHODS)(self._includes)
         """Return whether calls of a method (`/package.Service/Method`) count towards the load."""
+
+    def _includes(self, method: str) -> bool:
         service = method.removeprefix("/").rpartition("/")[0]
         if self._counted_method_names is not None:
             return method in self._counted_method_names or service in self._counted_method_names
@@ -84,150 +89,68 @@ class CountRequests(grpc.ServerInterceptor):
             # gRPC answers with UNIMPLEMENTED.
             self._service_load.add_failure()
             return None
-        return wrap_with_counting(handler, _LoadReportingRequest(self._service_load, self._orca_trailer_provider))
+        request = _CountedRequest(get_handler_function(handler), self._service_load, self._orca_trailer_provider)
+        return with_handler_function(handler, request.stream if handler.response_streaming else request.answer)
 
 
-class RequestCounter(Protocol):
-    """The interface of an object that counts running requests. `ServiceLoad` is one such object."""
+class _CountedRequest:
+    """Runs the method of one call, counts the call and its result, and reports the load in its trailer.
 
-    def start_request(self) -> None:
-        """Increment the number of running requests."""
-
-    def end_request(self) -> None:
-        """Decrement the number of running requests."""
-
-
-class CountedRequest:
-    """Counts one request as running until `end` is called or this object is garbage-collected.
-
-    The second way is needed for a call that ends before it gets a thread: gRPC does not report that, but only drops the
-    handler function, which holds this object.
+    The request counts as running until the method returns, or until this object is garbage-collected. The second way is
+    needed for a call that ends before it gets a thread: gRPC does not report that, but only drops the handler.
     """
 
-    def __init__(self, counter: RequestCounter) -> None:
-        """Start counting the request."""
-        self._has_ended = False
-        self._counter = counter
-        counter.start_request()
+    __slots__ = ("_function", "_is_running", "_load", "_trailer")
 
-    def end(self) -> None:
-        """Stop counting the request; a second call has no effect."""
-        if self._has_ended:
-            return
-        self._has_ended = True
-        self._counter.end_request()
-
-    def on_handler_start(self, _context: grpc.ServicerContext) -> None:
-        """A hook that is called when the request's method begins. It does nothing unless overridden."""
-
-    def end_call(self, _context: grpc.ServicerContext, *, has_raised: bool) -> None:  # noqa: ARG002 - for subclasses
-        """Stop counting the request, because its method has returned or raised."""
-        self.end()
+    def __init__(self, function: Callable[..., Any], load: ServiceLoad, trailer: OrcaTrailer) -> None:
+        self._function = function
+        self._load = load
+        self._trailer = trailer
+        self._is_running = True
+        load.start_request()
 
     def __del__(self) -> None:
-        self.end()
+        if self._is_running:
+            self._load.end_request()
 
-
-class _LoadReportingRequest(CountedRequest):
-    """A counted request whose response reports the service's load in a gRPC trailer."""
-
-    def __init__(self, load: ServiceLoad, trailer: OrcaTrailer) -> None:
-        super().__init__(load)
-        self._service_load = load
-        self._orca_trailer_provider = trailer
-        self._outcome_recorder: CallOutcomeRecorder | None = None
-
-    def on_handler_start(self, context: grpc.ServicerContext) -> None:
-        result = self._outcome_recorder = CallOutcomeRecorder(self._service_load, context.time_remaining())
-        # A method that hangs never ends its call.
-        if result.has_deadline and not context.add_callback(result.count_client_disconnect):
-            result.count_client_disconnect()
-
-    def end_call(self, context: grpc.ServicerContext, *, has_raised: bool) -> None:
+    def answer(self, request: Any, context: grpc.ServicerContext) -> Any:
+        outcome, default_code = self._begin(context), None
         try:
-            code = context.code()  # type: ignore[attr-defined] # the stubs lack it
-            metadata = context.trailing_metadata()
-        except NotImplementedError:
-            # An interceptor of the service has brought a context of its own, and these two methods are experimental.
-            self.end()
-            return
-        if self._outcome_recorder is not None and context.is_active():
-            self._outcome_recorder.count_status(grpc.StatusCode.UNKNOWN if has_raised and code is None else code)
-        self.end()
-        if report := self._orca_trailer_provider():
-            context.set_trailing_metadata((*(metadata or ()), *report))
-
-
-def wrap_with_counting(
-    handler: grpc.RpcMethodHandler[Any, Any], count: CountedRequest
-) -> grpc.RpcMethodHandler[Any, Any]:
-    """Return a handler for one call that counts the request until the method returns."""
-    wrap = _wrap_stream_response if handler.response_streaming else _wrap_unary_response
-    return with_handler_function(handler, wrap(get_handler_function(handler), count))
-
-
-def _wrap_unary_response(behaviour: Callable[..., Any], count: CountedRequest) -> Callable[..., Any]:
-    def answer(request: Any, context: grpc.ServicerContext) -> Any:
-        has_raised = False
-        try:
-            count.on_handler_start(context)
-            return behaviour(request, context)
+            return self._function(request, context)
         except Exception:
-            has_raised = True
+            default_code = grpc.StatusCode.UNKNOWN
             raise
         finally:
-            count.end_call(context, has_raised=has_raised)
+            self._end(context, outcome, default_code)
 
-    return answer
-
-
-def _wrap_stream_response(behaviour: Callable[..., Any], count: CountedRequest) -> Callable[..., Any]:
-    def yield_answers(request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
+    def stream(self, request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
         # gRPC drops the generator of a cancelled stream, which closes it and runs `finally`.
-        has_raised = False
+        outcome, default_code = self._begin(context), None
         try:
-            count.on_handler_start(context)
-            yield from behaviour(request, context)
+            yield from self._function(request, context)
         except Exception:
-            has_raised = True
+            default_code = grpc.StatusCode.UNKNOWN
             raise
         finally:
-            count.end_call(context, has_raised=has_raised)
+            self._end(context, outcome, default_code)
 
-    return yield_answers
+    def _begin(self, context: grpc.ServicerContext) -> CallOutcomeRecorder:
+        outcome = CallOutcomeRecorder(self._load, context.time_remaining())
+        # A method that hangs never ends its call.
+        if outcome.has_deadline and not context.add_callback(outcome.count_client_disconnect):
+            outcome.count_client_disconnect()
+        return outcome
 
-
-def get_handler_function(handler: grpc.RpcMethodHandler[Any, Any]) -> Callable[..., Any]:
-    """Return the function that implements a gRPC method handler, whether unary or streaming."""
-    name, _ = _HANDLER_KINDS[_get_streaming_flags(handler)]
-    behaviour: Callable[..., Any] = getattr(handler, name)
-    return behaviour
-
-
-def with_handler_function(
-    handler: grpc.RpcMethodHandler[Any, Any], behaviour: Callable[..., Any]
-) -> grpc.RpcMethodHandler[Any, Any]:
-    """Return a copy of a gRPC method handler with another function, on the same thread pool."""
-    threads = get_dedicated_pool(get_handler_function(handler))
-    _, make = _HANDLER_KINDS[_get_streaming_flags(handler)]
-    return make(
-        behaviour if threads is None else HandlerFunctionWithPool(behaviour, threads),
-        request_deserializer=handler.request_deserializer,
-        response_serializer=handler.response_serializer,
-    )
-
-
-def _get_streaming_flags(handler: grpc.RpcMethodHandler[Any, Any]) -> tuple[bool, bool]:
-    return bool(handler.request_streaming), bool(handler.response_streaming)
-
-
-_HANDLER_KINDS: dict[tuple[bool, bool], tuple[str, Callable[..., grpc.RpcMethodHandler[Any, Any]]]] = {
-    (False, False): ("unary_unary", grpc.unary_unary_rpc_method_handler),
-    (False, True): ("unary_stream", grpc.unary_stream_rpc_method_handler),
-    (True, False): ("stream_unary", grpc.stream_unary_rpc_method_handler),
-    (True, True): ("stream_stream", grpc.stream_stream_rpc_method_handler),
-}
-"""The handler attribute and the handler factory for each kind of gRPC method.
-
-The key says whether the requests and the responses are streamed. The attribute holds the method's function.
-"""
+    def _end(self, context: Any, outcome: CallOutcomeRecorder, default_code: grpc.StatusCode | None) -> None:
+        self._is_running = False
+        try:
+            code, metadata = context.code(), context.trailing_metadata()
+            if context.is_active():
+                outcome.count_status(code or default_code)
+        except NotImplementedError:
+            # An interceptor of the service has brought a context of its own, and these methods are experimental.
+            return
+        finally:
+            self._load.end_request()
+        if report := self._trailer():
+            context.set_trailing_metadata((*(metadata or ()), *report))

@@ -29,11 +29,7 @@ class CallOutcomeRecorder:
         self._service_load_until_counted = [load]
         self._call_timeout_s = None if remaining_s is None or remaining_s > NO_DEADLINE_THRESHOLD_S else remaining_s
         self._began_at = monotonic()
-
-    @property
-    def has_deadline(self) -> bool:
-        """Whether the call can time out."""
-        return self._call_timeout_s is not None
+        self.has_deadline = self._call_timeout_s is not None
 
     def count_status(self, code: grpc.StatusCode | None) -> None:
         """Count the call as answered or failed according to its final status, where None means OK.

@@ -13,7 +13,7 @@ import signal
 import socket
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, NoReturn
@@ -28,19 +28,14 @@ from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, pro
 from quaestor_actors.util.ports import resolve_addresses, try_to_bind
 from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.cancellation import CancellableRequests, CancelRequestsServicer
-from quaestor_actors.worker.counting import (
-    CountedMethodFilter,
-    CountedRequest,
-    CountRequests,
-    get_handler_function,
-    with_handler_function,
-    wrap_with_counting,
-)
+from quaestor_actors.worker.counting import CountedMethodFilter, CountRequests
 from quaestor_actors.worker.forks import reset_signals_in_forked_children
+from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaStreamHandler, build_orca_service
 from quaestor_actors.worker.own_threads import RequestExecutor, assign_thread_pools, get_dedicated_pool
 from quaestor_actors.worker.reporter import MAX_LOAD_WATCHERS, LoadReporter
+from quaestor_actors.worker.request_pool import RequestPool
 
 DEFAULT_REQUEST_THREADS = 16
 """The default number of requests that run at the same time."""
@@ -79,6 +74,7 @@ OVERLOAD_REFUSAL = (
 GrpcServerOptions = Sequence[tuple[str, Any]]
 
 _REUSE_PORT_OPTION = "grpc.so_reuseport"
+_DRAIN_POLL_INTERVAL_S = 0.005
 
 
 class WorkerServer:
@@ -155,7 +151,7 @@ class WorkerServer:
         # the status changes.
         self.health = health.HealthServicer(experimental_non_blocking=False)
         self._control_pool = ThreadPoolExecutor(max_workers=HEALTH_AND_LOAD_THREADS, thread_name_prefix="control")
-        request_threads = RequestExecutor(thread_pool or ThreadPoolExecutor(threads, thread_name_prefix="request"))
+        request_threads = RequestExecutor(thread_pool or RequestPool(threads))
         self._admission_interceptor = AdmissionInterceptor(
             self._control_pool,
             request_threads,
@@ -285,10 +281,10 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
         self._refusal_pool = refusal_pool
         self._request_executor = threads
         self._is_accepting = True
-        self._running_requests = _RunningRequestCounter()
-        """The count of requests from their arrival until their methods return."""
-        self._responding_requests = _RunningRequestCounter()
-        """The count of requests from the start of their methods until their responses are sent."""
+        self._running_requests: list[None] = []
+        """One item for each request from its arrival until its method returns."""
+        self._responding_requests: list[None] = []
+        """One item for each request from the start of its method until its response is sent."""
         self._counted_method_filter = CountedMethodFilter(None)
 
     def refuse_new_requests(self) -> None:
@@ -298,10 +294,11 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
     def wait_until_finished(self, timeout_s: float) -> bool:
         """Wait until all requests are done and their responses sent, and return False on timeout."""
         deadline = time.monotonic() + timeout_s
-        return all(
-            each.wait_until_empty(deadline - time.monotonic())
-            for each in (self._running_requests, self._responding_requests)
-        )
+        while self._running_requests or self._responding_requests:
+            if time.monotonic() >= deadline:
+                return False
+            time.sleep(_DRAIN_POLL_INTERVAL_S)
+        return True
 
     def intercept_service(
         self,
@@ -313,23 +310,19 @@ class AdmissionInterceptor(grpc.ServerInterceptor):
         if not self._counted_method_filter.includes(handler_call_details.method):
             return continuation(handler_call_details)
         # Counted before the check, so that the server waits for every request that it has accepted.
-        count = CountedRequest(self._running_requests)
+        request = _AdmittedRequest(self._running_requests, self._responding_requests)
         if not self._is_accepting:
             self._request_executor.pool_for_next_call = self._refusal_pool
             return _build_refusal_handler(*SHUTDOWN_REFUSAL)
-        if self._running_requests.count > self._max_concurrent_requests:
-            count.end()
+        if len(self._running_requests) > self._max_concurrent_requests:
+            request.end()
             self._request_executor.pool_for_next_call = self._refusal_pool
             return self._refuse_overload_and_count_failure(handler_call_details)
         handler = continuation(handler_call_details)
         if handler is None:
             return None
-        return wrap_with_counting(
-            with_handler_function(
-                handler, _count_until_response_sent(get_handler_function(handler), self._responding_requests)
-            ),
-            count,
-        )
+        request.function = get_handler_function(handler)
+        return with_handler_function(handler, request.stream if handler.response_streaming else request.answer)
 
     def _refuse_overload_and_count_failure(
         self, details: grpc.HandlerCallDetails
@@ -364,37 +357,50 @@ class _PoolSelectingInterceptor(grpc.ServerInterceptor):
         return handler
 
 
-class _RunningRequestCounter:
-    """A thread-safe counter of running requests that can wait until it reaches zero."""
+class _AdmittedRequest:
+    """Runs the method of one call, and counts the call until the method has returned and its response is sent.
 
-    def __init__(self) -> None:
-        self.count = 0
-        self._change_condition = threading.Condition()
+    A counter is a list with one item for each request, because `append` and `pop` need no lock. gRPC drops this object
+    without running it if the call ends before it gets a thread.
+    """
 
-    def start_request(self) -> None:
-        with self._change_condition:
-            self.count += 1
+    __slots__ = ("_is_running", "_responding", "_running", "function")
 
-    def end_request(self) -> None:
-        with self._change_condition:
-            self.count -= 1
-            self._change_condition.notify_all()
+    function: Callable[..., Any]
 
-    def wait_until_empty(self, timeout_s: float) -> bool:
-        with self._change_condition:
-            return self._change_condition.wait_for(lambda: self.count == 0, timeout_s)
+    def __init__(self, running: list[None], responding: list[None]) -> None:
+        self._running = running
+        self._responding = responding
+        self._is_running = True
+        running.append(None)
 
+    def __del__(self) -> None:
+        self.end()
 
-def _count_until_response_sent(behaviour: Callable[..., Any], running: _RunningRequestCounter) -> Callable[..., Any]:
-    """Wrap a method's function so that each call is counted until gRPC has sent its response."""
+    def end(self) -> None:
+        """Stop counting the request as running; a second call has no effect."""
+        if self._is_running:
+            self._is_running = False
+            self._running.pop()
 
-    def count_until_sent(request: Any, context: grpc.ServicerContext) -> Any:
-        sending = CountedRequest(running)
-        if not context.add_callback(sending.end):
-            sending.end()
-        return behaviour(request, context)
+    def answer(self, request: Any, context: grpc.ServicerContext) -> Any:
+        try:
+            self._count_until_sent(context)
+            return self.function(request, context)
+        finally:
+            self.end()
 
-    return count_until_sent
+    def stream(self, request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
+        try:
+            self._count_until_sent(context)
+            yield from self.function(request, context)
+        finally:
+            self.end()
+
+    def _count_until_sent(self, context: grpc.ServicerContext) -> None:
+        self._responding.append(None)
+        if not context.add_callback(self._responding.pop):
+            self._responding.pop()
 
 
 def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:

@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 
 from quaestor_actors.worker.aio.orca import wrap_with_load_report
-from quaestor_actors.worker.counting import CountedMethodFilter
+from quaestor_actors.worker.counting import MAX_CACHED_METHODS, CountedMethodFilter
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer
 
@@ -32,6 +32,8 @@ class CountRequests(grpc.aio.ServerInterceptor):
         self._service_load = load
         self._orca_trailer_provider = OrcaTrailer(load)
         self._counted_method_filter = CountedMethodFilter(methods)
+        self._wrapped_handlers: dict[str, tuple[object, grpc.RpcMethodHandler[Any, Any]]] = {}
+        """The last handler of each method and its wrapped form. Most methods have the same handler for all calls."""
 
     async def intercept_service(
         self,
@@ -48,7 +50,13 @@ class CountRequests(grpc.aio.ServerInterceptor):
             return None
         self._service_load.start_request()
         get_call_task().add_done_callback(lambda _: self._service_load.end_request())
-        return wrap_with_load_report(handler, self._service_load, self._orca_trailer_provider)
+        known = self._wrapped_handlers.get(handler_call_details.method)
+        if known is None or known[0] is not handler:
+            if len(self._wrapped_handlers) >= MAX_CACHED_METHODS:
+                self._wrapped_handlers.clear()
+            known = handler, wrap_with_load_report(handler, self._service_load, self._orca_trailer_provider)
+            self._wrapped_handlers[handler_call_details.method] = known
+        return known[1]
 
 
 def get_call_task() -> asyncio.Task[Any]:

@@ -13,7 +13,7 @@ import grpc
 import grpc.aio
 
 from quaestor_actors.rpc import orca_pb2
-from quaestor_actors.worker.counting import get_handler_function, with_handler_function
+from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer, build_orca_report, parse_report_interval
 from quaestor_actors.worker.results import CallOutcomeRecorder
@@ -77,34 +77,49 @@ def wrap_with_load_report(
 ) -> grpc.RpcMethodHandler[Any, Any]:
     """Wrap a gRPC method handler so that its responses have the ORCA load report in their trailers."""
     behaviour = get_handler_function(handler)
+    # gRPC uses the same checks to decide how to run a method.
+    wrapper: Callable[..., Any]
+    if inspect.iscoroutinefunction(behaviour):
+        wrapper = _wrap_coroutine
+    elif inspect.isasyncgenfunction(behaviour):
+        wrapper = _wrap_async_generator
+    else:
+        wrapper = _wrap_generator if handler.response_streaming else _wrap_function
+    return with_handler_function(handler, wrapper(behaviour, load, trailer))
 
+
+def _wrap_coroutine(behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer) -> Callable[..., Any]:
     async def answer(request: Any, context: Any) -> Any:
         with _LoadReportingContext(context, load, trailer) as call:
             return await behaviour(request, call)
 
+    return answer
+
+
+def _wrap_async_generator(behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer) -> Callable[..., Any]:
     async def stream(request: Any, context: Any) -> AsyncIterator[Any]:
         with _LoadReportingContext(context, load, trailer) as call:
             async with aclosing(behaviour(request, call)) as responses:
                 async for response in responses:
                     yield response
 
+    return stream
+
+
+def _wrap_function(behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer) -> Callable[..., Any]:
     def answer_on_thread(request: Any, context: Any) -> Any:
         with _LoadReportingContext(context, load, trailer) as call:
             return behaviour(request, call)
 
+    return answer_on_thread
+
+
+def _wrap_generator(behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer) -> Callable[..., Any]:
     def stream_on_thread(request: Any, context: Any) -> Iterator[Any]:
         with _LoadReportingContext(context, load, trailer) as call:
             yield from behaviour(request, call)
 
-    # gRPC uses the same checks to decide how to run a method.
-    wrapped: Callable[..., Any]
-    if inspect.iscoroutinefunction(behaviour):
-        wrapped = answer
-    elif inspect.isasyncgenfunction(behaviour):
-        wrapped = stream
-    else:
-        wrapped = stream_on_thread if handler.response_streaming else answer_on_thread
-    return with_handler_function(handler, wrapped)
+    return stream_on_thread
 
 
 async def stream_orca_reports(
