@@ -18,6 +18,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from enum import Enum, auto
 from functools import lru_cache, partial
+from weakref import WeakValueDictionary
 
 import grpc
 
@@ -103,12 +104,16 @@ class ServiceWatchRegistry:
         self.balancer_rotation = rotation
         self.closed_event = threading.Event()
         self._pid = os.getpid()
-        self._watches: dict[str, ServiceWatch] = {}
+        self._watches = WeakValueDictionary[str, ServiceWatch]()
+        """The watch of each service, while a channel or its own thread uses it."""
+        # Reentrant: a garbage-collected owner closes this, perhaps on the thread that holds the lock.
+        self._lock = threading.RLock()
         self.connections = make_balancer_pool(credentials)
 
     def get_or_create(self, service: str) -> ServiceWatch:
         """Return the watch of a service."""
-        return self._watches.get(service) or self._watches.setdefault(service, ServiceWatch(service, self))
+        with self._lock:
+            return self._watches.get(service) or self._watches.setdefault(service, ServiceWatch(service, self))
 
     def list_timeout_failures(self) -> tuple[BalancerFailure, ...]:
         """Return a timeout failure for each balancer, for a call that timed out waiting for them."""
@@ -122,7 +127,9 @@ class ServiceWatchRegistry:
         if os.getpid() != self._pid:
             return
         self.closed_event.set()
-        for thread in [watch.interrupt() for watch in list(self._watches.values())]:
+        with self._lock:
+            watches = list(self._watches.values())
+        for thread in [watch.interrupt() for watch in watches]:
             if thread is not None and thread is not threading.current_thread():
                 thread.join(2 * FINAL_CALL_REPORT_TIMEOUT_S)
         for channel, _ in self.connections.close_and_pop_channels():

@@ -58,7 +58,7 @@ class ServiceResourceCache:
         self.services_by_name: dict[str, XdsService] = {}
         """All known services, by xDS name.
 
-        A service without members stays, because clients such as Envoy refer to its name.
+        A service without members stays for a while, because clients such as Envoy refer to its name.
         """
         self.encoded_responses: dict[tuple[XdsResponse, bool], bytes] = {}
         """A cache of serialized xDS responses, keyed by the response and whether it is a delta."""
@@ -67,6 +67,12 @@ class ServiceResourceCache:
             str, tuple[XdsService, dict[tuple[ResourceKind, ClientDialect, str | None], _VersionedResource]]
         ] = {}
         """The cached xDS resources of each service, with the service state from which they were built."""
+
+    def remove_service(self, name: str) -> None:
+        """Forget a service and its resources."""
+        del self.services_by_name[name]
+        self._resources_by_service.pop(name, None)
+        self.encoded_responses.clear()
 
     def find_resource(
         self, kind: ResourceKind, name: str, dialect: ClientDialect, host: str

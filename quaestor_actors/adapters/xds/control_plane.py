@@ -51,6 +51,12 @@ WEIGHT_UPDATE_INTERVAL_S = 2.0
 Each update also asks the balancer to keep the loads fresh, and such a request lasts for 3 s.
 """
 
+UNREGISTERED_SERVICE_RETENTION_S = 3600.0
+"""The seconds for which clients that subscribe to a service keep it, without members, after its last one has left.
+
+Envoy subscribes to all services, and would otherwise drop a cluster and its statistics at each restart of its members.
+"""
+
 SAME_HOST_OVERLOAD_CHECK_INTERVAL_S = 0.2
 """The seconds between two checks whether a host's calls must spill over to members on other hosts.
 
@@ -122,6 +128,8 @@ class XdsControlPlane:
         The value is None while the first DNS lookup runs, and an empty string after a failed lookup, which is retried.
         """
         self._changed_services: set[_ScopeAndServiceName] = set()
+        self._unregistered_since: dict[str, float] = {}
+        """The time at which each known service has lost its last registration, by xDS name."""
         self._server: grpc.aio.Server | None = None
         self._weight_update_timer: asyncio.TimerHandle | None = None
         self._same_host_recheck_timer: asyncio.TimerHandle | None = None
@@ -149,9 +157,6 @@ class XdsControlPlane:
             is_shared=is_shared,
         )
         await self._server.start()
-        self._update_weights()
-        if self._cross_host_spillovers_by_service:
-            self._recheck_same_host_preferences()
 
     async def close(self) -> None:
         """Stop the xDS server.
@@ -220,6 +225,11 @@ class XdsControlPlane:
         self._member_weights.forget_member(registration.location)
 
     def _build_catalog(self, node: base_pb2.Node, address: str) -> ClientCatalog:
+        """Return the catalog of a new client, and start the timers, which run only while there are clients."""
+        if self._weight_update_timer is None:
+            self._update_weights()
+        if self._same_host_recheck_timer is None and self._cross_host_spillovers_by_service:
+            self._recheck_same_host_preferences()
         host = identify_host(address, list_own_addresses() if self._cross_host_spillovers_by_service else ())
         return ClientCatalog(self._services, detect_dialect(node.user_agent_name, format_client_version(node)), host)
 
@@ -227,6 +237,29 @@ class XdsControlPlane:
         """Rebuild the services that have changed, and send them to their clients."""
         changed, self._changed_services = self._changed_services, set()
         self._push_services_that_differ([self._build_service(*key) for key in changed])
+        registered = self._get_balancer_view().services
+        for key in changed:
+            if key in registered:
+                self._unregistered_since.pop(build_resource_name(*key), None)
+            else:
+                self._unregistered_since.setdefault(build_resource_name(*key), self._loop.time())
+        # With clients, the timer of the weights does this.
+        if self._weight_update_timer is None:
+            self._remove_unregistered_services()
+
+    def _remove_unregistered_services(self) -> None:
+        """Forget the services without registrations that no client subscribes to, or that have been gone for long."""
+        expired_at = self._loop.time() - UNREGISTERED_SERVICE_RETENTION_S
+        gone = [
+            name
+            for name, since in self._unregistered_since.items()
+            if since <= expired_at or not self._discovery_service.has_subscriber(name)
+        ]
+        for name in gone:
+            del self._unregistered_since[name]
+            self._services.remove_service(name)
+        if gone:
+            self._discovery_service.push_services(gone)
 
     def _push_services_that_differ(self, services: Iterable[XdsService]) -> None:
         known = self._services.services_by_name
@@ -298,10 +331,11 @@ class XdsControlPlane:
         )
 
     def _recheck_same_host_preferences(self) -> None:
-        self._same_host_recheck_timer = self._loop.call_later(
-            SAME_HOST_OVERLOAD_CHECK_INTERVAL_S, self._recheck_same_host_preferences
-        )
+        self._same_host_recheck_timer = None
         if len(self._discovery_service):
+            self._same_host_recheck_timer = self._loop.call_later(
+                SAME_HOST_OVERLOAD_CHECK_INTERVAL_S, self._recheck_same_host_preferences
+            )
             known = self._services.services_by_name
             self._push_services_that_differ(
                 [
@@ -341,11 +375,13 @@ class XdsControlPlane:
     def _update_weights(self) -> None:
         """Adjust the members' weights to their speeds, and schedule the next update.
 
-        This does nothing while there are no clients. It also asks the balancer to keep the loads fresh.
+        The updates end with the last client. Each also asks the balancer to keep the loads fresh.
         """
-        self._weight_update_timer = self._loop.call_later(WEIGHT_UPDATE_INTERVAL_S, self._update_weights)
+        self._weight_update_timer = None
+        self._remove_unregistered_services()
         if not len(self._discovery_service):
             return
+        self._weight_update_timer = self._loop.call_later(WEIGHT_UPDATE_INTERVAL_S, self._update_weights)
         self._request_fresh_loads()
         now = self._loop.time()
         for locations in self._get_balancer_view().services.values():

@@ -82,6 +82,10 @@ class XdsDiscoveryService:
             if stream.is_subscribed_to_any(names):
                 stream.wake_sender()
 
+    def has_subscriber(self, name: str) -> bool:
+        """Return whether a client subscribes to a service, by its name or to all."""
+        return any(stream.is_subscribed_to_any((name,)) for stream in self._open_streams)
+
     def push_all(self) -> None:
         """Send all clients the resources that they wait for."""
         for stream in self._open_streams:
