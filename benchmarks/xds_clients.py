@@ -1,4 +1,4 @@
-"""Measures clients that balance by xDS: their calls, how fast they hear of a change, and what they take.
+"""Measures clients that balance by xDS: their calls, what these cost others, and how fast they hear of a change.
 
 Exit code: 0 if every target is kept; 1 if one is not; 2 if something could not be measured; 130 after Ctrl+C.
 """
@@ -37,7 +37,7 @@ from measure.follower import DeadlineError
 from measure.names import names_among
 
 EXAMPLE = "example: .venv/bin/python benchmarks/xds_clients.py --quick --measure calls"
-MEASURES = ("calls", "lengths", "changes", "off")
+MEASURES = ("calls", "server", "reports", "lengths", "changes", "off")
 
 WORKERS = 4
 LOOK_ASIDE, XDS, STATIC, SDK = "asks before each call", "xds:///", "static list", "balanced_channel"
@@ -59,6 +59,10 @@ ROUND_ROBIN = {
 }
 """For the static list, with the same retries as clients get by xDS."""
 THREADS = (1, 8)
+SERVER_KINDS = {"synchronous": False, "asyncio": True}
+"""Whether each kind of server uses asyncio."""
+CALL_RATES = (100, 1_000)
+"""Calls a second to all workers together."""
 LENGTHS_MS = (10, 30, 100)
 """Of the work that calls bring."""
 UTILIZATIONS = (0.5, 0.8)
@@ -76,7 +80,9 @@ _WARM_UP_S = 2.0
 _REST_S = 0.5
 """Before and after a change."""
 _SETTLE_S = 3.0
-_NS_PER_MS = 1_000_000
+_REPORTS_ROUND_S = 2.0
+"""As long as the balancer's longest period, so that each round has the same periodic work."""
+_NS_PER_US, _NS_PER_MS = 1_000, 1_000_000
 _MS_PER_S, _BYTES_PER_MB, _BYTES_PER_KB = 1_000, 1_000_000, 1_000
 _MODULES = """
 import sys
@@ -217,6 +223,78 @@ def _show_calls(found: dict[tuple[str, int], list[dict[str, float]]]) -> list[Go
     ]
 
 
+def _server(thoroughness: Thoroughness, directory: Path) -> list[Goal]:
+    """Compare a server's CPU time for an empty call: a plain one, and one of the SDK that a balancer watches."""
+    goals = []
+    print(f"\n{'CPU us of an empty call':26}{'other clients':>22}{'plain':>11}{'SDK':>11}{'ratio':>11}")
+    for kind, is_aio in SERVER_KINDS.items():
+        with ExitStack() as running:
+            servers, callers = (
+                [running.enter_context(Child(name)) for _ in range(2)] for name in ("empty_worker", "calling_client")
+            )
+            for server, caller, has_sdk in zip(servers, callers, (False, True), strict=True):
+                port = server.ask(is_aio=is_aio, has_sdk=has_sdk, deadline_s=_START_DEADLINE_S)
+                caller.ask(channel=target(port), options={}, deadline_s=_START_DEADLINE_S)
+                caller.ask(seconds=_WARM_UP_S, threads=1, deadline_s=_ANSWER_DEADLINE_S)
+            offered = running.enter_context(_offered([port], directory=directory))
+            # Each needs more load reports than the one before, so that no earlier one has an effect.
+            others: dict[str, dict[str, Any]] = {
+                XDS: {"channel": XDS_TARGET, "options": {}},
+                SDK: {"sdk": target(offered.port)},
+                LOOK_ASIDE: {"ask": target(offered.port)},
+            }
+            for way, question in others.items():
+                with Child("calling_client", **bootstrap(offered.xds_port)) as other:
+                    other.ask(deadline_s=_START_DEADLINE_S, **question)
+                    rounds = []
+                    for _ in range(thoroughness.rounds):
+                        other.ask(seconds=0, threads=1, deadline_s=_ANSWER_DEADLINE_S)
+                        rounds.append(
+                            [
+                                _time_server_us(*each, thoroughness.round_s)
+                                for each in zip(servers, callers, strict=True)
+                            ]
+                        )
+                plain_us, sdk_us = map(statistics.median, zip(*rounds, strict=True))
+                ratio = statistics.median(sdk / plain for plain, sdk in rounds)
+                print(f"{f'  {kind}':26}{way:>22}{plain_us:>11.0f}{sdk_us:>11.0f}{ratio:>11.2f}", flush=True)
+                title = f"CPU of a watched {kind} server, by a plain one's; other clients: {way}"
+                goals.append(Goal(title=title, limit=1.15, measured=ratio))
+    return goals
+
+
+def _time_server_us(server: Child, caller: Child, seconds: float) -> float:
+    """Return a server's CPU time for each call of one round."""
+    before_ns = processes.clocked_ns([server.pid])
+    calls: int = caller.ask(seconds=seconds, threads=1, deadline_s=_ANSWER_DEADLINE_S)["calls"]
+    return (processes.clocked_ns([server.pid]) - before_ns) / _NS_PER_US / calls
+
+
+def _reports(thoroughness: Thoroughness, directory: Path) -> list[Goal]:
+    """Measure the balancer's CPU time while an xDS client calls its workers at two rates."""
+    found: dict[int, list[tuple[float, float]]] = {rate: [] for rate in CALL_RATES}
+    with ExitStack() as running:
+        workers = running.enter_context(Child("working_locations"))
+        ports: list[int] = workers.ask(servers=[asdict(Server())] * WORKERS, deadline_s=_START_DEADLINE_S)
+        offered = running.enter_context(_offered(ports, directory=directory))
+        client = running.enter_context(Child("calling_client", **bootstrap(offered.xds_port)))
+        client.ask(channel=XDS_TARGET, options={}, deadline_s=_START_DEADLINE_S)
+        client.ask(seconds=_WARM_UP_S, threads=1, per_second=CALL_RATES[0], deadline_s=_ANSWER_DEADLINE_S)
+        pids = offered.balancer.tree()
+        for _ in range(round(thoroughness.length_s / _REPORTS_ROUND_S)):
+            for rate, rounds in found.items():
+                before_ns = processes.clocked_ns(pids)
+                made = client.ask(seconds=_REPORTS_ROUND_S, threads=1, per_second=rate, deadline_s=_ANSWER_DEADLINE_S)
+                rounds.append((made["rate"], (processes.clocked_ns(pids) - before_ns) / _NS_PER_MS / _REPORTS_ROUND_S))
+    print(f"\n{'only an xDS client':26}{'calls/s':>11}{'CPU ms/s':>11}")
+    for rounds in found.values():
+        made_per_s, used_ms = map(statistics.median, zip(*rounds, strict=True))
+        print(f"{'  the balancer':26}{made_per_s:>11,.0f}{used_ms:>11.1f}", flush=True)
+    ratio = statistics.median(many[1] / few[1] for few, many in zip(*found.values(), strict=True))
+    title = f"the balancer's CPU at {CALL_RATES[1]:,} calls a second, by that at {CALL_RATES[0]}"
+    return [Goal(title=title, limit=1.1, measured=ratio)]
+
+
 def _lengths(thoroughness: Thoroughness, directory: Path) -> list[Goal]:
     """Compare response times of calls that bring more or less work: by xDS, and where the balancer chooses for each."""
     head = "".join(f"{f'utilisation {utilization:g}':>33}" for utilization in UTILIZATIONS)
@@ -340,6 +418,8 @@ def _measure(arguments: argparse.Namespace, directory: Path) -> int:
     print(conditions(), flush=True)
     measures: dict[str, Callable[[Thoroughness, Path], list[Goal]]] = {
         "calls": _calls,
+        "server": _server,
+        "reports": _reports,
         "lengths": _lengths,
         "changes": _changes,
         "off": _off,

@@ -3,12 +3,14 @@
 First question: `{"channel": TARGET, "options": {...}}` for a channel of gRPC's own; `{"sdk": ADDRESS}` for a balanced
 channel; or `{"ask": ADDRESS}`, which asks the balancer for the best location before each call. Answer: true, when the
 service has answered.
-Further questions: `{"seconds": 1, "threads": 1}`. Answer: `{"rate": per second, "cpu_us": processor time of a call}`.
+Further questions: `{"seconds": 1, "threads": 1}`, perhaps with `"per_second"`, the most calls of each thread. Answer:
+`{"calls": , "rate": per second, "cpu_us": processor time of a call}`.
 """
 
 from __future__ import annotations
 
 import json
+import math
 import sys
 import time
 from collections.abc import Callable
@@ -65,13 +67,15 @@ def _opened(question: Any, opened: ExitStack) -> Call:
     return lambda: method(_NO_WORK, timeout=_TIMEOUT_S)
 
 
-def _measured(call: Call, *, seconds: float, threads: int) -> dict[str, float]:
+def _measured(call: Call, *, seconds: float, threads: int, per_second: float = math.inf) -> dict[str, float]:
     began, began_cpu = time.perf_counter(), time.process_time()
     end = began + seconds
 
     def call_again_and_again(_: int) -> int:
         count = 0
-        while time.perf_counter() < end:
+        while (now := time.perf_counter()) < end or not count:
+            if (early_s := began + count / per_second - now) > 0:
+                time.sleep(early_s)
             call()
             count += 1
         return count
@@ -79,7 +83,7 @@ def _measured(call: Call, *, seconds: float, threads: int) -> dict[str, float]:
     with ThreadPoolExecutor(threads) as callers:
         calls = sum(callers.map(call_again_and_again, range(threads)))
     elapsed, used = time.perf_counter() - began, time.process_time() - began_cpu
-    return {"rate": calls / elapsed, "cpu_us": used / calls * _US_PER_S}
+    return {"calls": calls, "rate": calls / elapsed, "cpu_us": used / calls * _US_PER_S}
 
 
 def main() -> None:

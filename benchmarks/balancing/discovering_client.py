@@ -1,7 +1,7 @@
 """A client process that asks a balancer for the best location, as often as it can.
 
 Question `{"measure": ADDRESS, "callers": 16, "seconds": 2}`, perhaps with `"services": [...]` that take turns: answer
-`{"rate": per second, "p50_ms": , "p99_ms": }`.
+`{"calls": , "rate": per second, "p50_ms": , "p99_ms": }`.
 Question `{"await": ADDRESS, "locations": 4, "seconds": 30}`: answered with true once so many are offered, else false.
 """
 
@@ -42,6 +42,7 @@ async def _measure(stub: Any, services: Sequence[str], *, callers: int, seconds:
     await asyncio.gather(*(call_again_and_again() for _ in range(callers)))
     elapsed = time.perf_counter() - begin
     return {
+        "calls": len(times),
         "rate": len(times) / elapsed,
         "p50_ms": quantile(times, 0.5) * _MS_PER_S,
         "p99_ms": quantile(times, 0.99) * _MS_PER_S,

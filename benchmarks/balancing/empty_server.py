@@ -1,47 +1,67 @@
-"""A server of the same kind as the balancer's, that does nothing: grpc.aio, the same messages, a constant answer.
+"""A server that does nothing: it decodes each request of DiscoverTopServices, and sends constant bytes.
 
-Question: `{}`. Answer: its port.
+Question: `{"kind": "own"}` for the balancer's kind of server, which answers on gRPC's own thread, or `{"kind": "aio"}`
+for grpc.aio, which is slower. Answer: its port.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from contextlib import AsyncExitStack
 from typing import Any
 
 import grpc
 import grpc.aio
 
 from balancing.children import answer, questions
-from balancing.deployed_balancer import HOST_NAME, SERVICE_NAME
-from quaestor_actors.rpc import service_discovery_pb2, service_discovery_pb2_grpc
+from balancing.deployed_balancer import HOST_NAME, SERVICE_NAME, target
+from quaestor_actors.adapters.balancing.methods import (
+    RpcHandlerFunction,
+    RunOnGrpcThreadExecutor,
+    ThreadPerCallExecutor,
+    add_rpc_handlers,
+)
+from quaestor_actors.rpc import service_discovery_pb2
+
+OWN_KIND, AIO_KIND = "own", "aio"
+
+_LOCATION = service_discovery_pb2.ServiceLocationMsg(service_name=SERVICE_NAME, host_name=HOST_NAME, port=65535)
+_RESPONSE = service_discovery_pb2.DiscoverServicesResponse(service_locations=[_LOCATION]).SerializeToString()
 
 
-class _Empty(service_discovery_pb2_grpc.ServiceDiscoveryGrpcServicer):
-    def __init__(self) -> None:
-        location = service_discovery_pb2.ServiceLocationMsg(service_name=SERVICE_NAME, host_name=HOST_NAME, port=65535)
-        self._response = service_discovery_pb2.DiscoverServicesResponse(service_locations=[location])
+def _listen(server: Any, function: Callable[..., Any]) -> int:
+    handler: grpc.RpcMethodHandler[Any, Any] = grpc.unary_unary_rpc_method_handler(
+        function, request_deserializer=service_discovery_pb2.DiscoverServicesRequest.FromString
+    )
+    service = service_discovery_pb2.DESCRIPTOR.services_by_name["ServiceDiscoveryGrpc"].full_name
+    add_rpc_handlers(server, service, {"DiscoverTopServices": handler})
+    return int(server.add_insecure_port(target(0)))
 
-    async def DiscoverServices(  # noqa: N802 - the name of the rpc
-        self, request: service_discovery_pb2.DiscoverServicesRequest, context: grpc.aio.ServicerContext[Any, Any]
-    ) -> service_discovery_pb2.DiscoverServicesResponse:
-        return await self.DiscoverTopServices(request, context)
 
-    async def DiscoverTopServices(  # noqa: N802 - the name of the rpc
-        self,
-        request: service_discovery_pb2.DiscoverServicesRequest,  # noqa: ARG002 - nothing is done with it
-        context: grpc.aio.ServicerContext[Any, Any],  # noqa: ARG002 - likewise
-    ) -> service_discovery_pb2.DiscoverServicesResponse:
-        return self._response
+def _start_own_kind(running: AsyncExitStack) -> int:
+    server = grpc.server(ThreadPerCallExecutor())
+    port = _listen(server, RpcHandlerFunction(lambda _request, _context: _RESPONSE, RunOnGrpcThreadExecutor()))
+    server.start()
+    running.callback(server.stop, None)
+    return port
+
+
+async def _start_aio(running: AsyncExitStack) -> int:
+    async def respond(_request: object, _context: object) -> bytes:
+        return _RESPONSE
+
+    server = grpc.aio.server()
+    port = _listen(server, respond)
+    await server.start()
+    running.push_async_callback(server.stop, None)
+    return port
 
 
 async def _serve() -> None:
-    server = grpc.aio.server()
-    service_discovery_pb2_grpc.add_ServiceDiscoveryGrpcServicer_to_server(_Empty(), server)
-    port = server.add_insecure_port(f"{HOST_NAME}:0")
-    await server.start()
-    async for _ in questions():
-        answer(port)
-    await server.stop(0)
+    async with AsyncExitStack() as running:
+        async for question in questions():
+            answer(_start_own_kind(running) if question["kind"] == OWN_KIND else await _start_aio(running))
 
 
 if __name__ == "__main__":

@@ -16,6 +16,8 @@ import grpc
 
 METHOD = "/benchmark.Empty/Call"
 _DEADLINE_S = 30.0
+_WARM_UP_CALLS = 200
+"""Each turn has a new process and connection, while the member that it is compared with has long been running."""
 
 
 def _serve(host: str) -> None:
@@ -31,7 +33,8 @@ def _serve(host: str) -> None:
 
 def _call(address: str, count: int) -> None:
     call: Any = grpc.insecure_channel(address).unary_unary(METHOD)
-    call(b"", wait_for_ready=True, timeout=_DEADLINE_S)
+    for _ in range(_WARM_UP_CALLS):
+        call(b"", wait_for_ready=True, timeout=_DEADLINE_S)
     taken_ms = []
     for _ in range(count):
         before = time.perf_counter()

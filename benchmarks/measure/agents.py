@@ -52,6 +52,8 @@ def _turn(session: Session, agents: int, peer: Peer) -> None:
         session.figures.add(f"{sample}pss_mb", peer.name, processes.proportional_bytes(deployment.own()) / BYTES_PER_MB)
         within_s = session.thoroughness.agents_restart_s
         kill_some(session, peer, deployment, follower, within_s=within_s, sample=sample)
+        # daemontools and runit sleep for a second after they have started a member, and would stop only then.
+        time.sleep(SETTLE_S)
         stopped_s, gone_s = stop(deployment, follower)
         session.figures.add(f"{sample}stop_s", peer.name, stopped_s)
         session.figures.add(f"{sample}gone_s", peer.name, gone_s)

@@ -90,6 +90,9 @@ def write_services(services: Path, workloads: Sequence[Workload]) -> None:
     for workload in workloads:
         for number in range(workload.count):
             write_script(services / f"{workload.name}-{number:04}" / "run", f"exec {shlex.join(workload.command)}")
+    # runsvdir sleeps for a second before it reads a directory that has just changed.
+    earlier = services.stat().st_mtime - 60
+    os.utime(services, (earlier, earlier))
 
 
 def write_script(path: Path, *lines: str) -> Path:

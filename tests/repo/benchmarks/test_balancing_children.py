@@ -11,6 +11,7 @@ from balancing.arrivals import Scenario
 from balancing.cases import Trial, cases
 from balancing.children import Child, ChildError
 from balancing.contenders import ASKING, ENVOY, HAPROXY, OURS, ROUND_ROBIN
+from balancing.empty_server import AIO_KIND, OWN_KIND
 from balancing.race import Entry, heats, race
 from peers.peer import UnavailableError
 
@@ -33,9 +34,10 @@ def test__child__does_not_know_the_question__ends_and_the_asker_is_told() -> Non
         child.ask(deadline_s=DEADLINE_S, nonsense=True)
 
 
-def test__empty_server__measured_by_the_client__has_a_rate() -> None:
+@pytest.mark.parametrize("kind", [OWN_KIND, AIO_KIND])
+def test__empty_server__measured_by_the_client__has_a_rate(kind: str) -> None:
     with Child("empty_server") as server, Child("discovering_client") as client:
-        address = f"127.0.0.1:{server.ask(deadline_s=DEADLINE_S)}"
+        address = f"127.0.0.1:{server.ask(kind=kind, deadline_s=DEADLINE_S)}"
         found = client.ask(deadline_s=DEADLINE_S, measure=address, callers=2, seconds=0.1)
     assert found["rate"] > 0
     assert 0 < found["p50_ms"] <= found["p99_ms"]
