@@ -334,7 +334,7 @@ class RecordingBalancer:
     def reject(self, client: XdsClient, rejection: Rejection) -> None:
         self._on_notice(XdsRejected(client=client, rejection=rejection))
 
-    def build_status(self) -> BalancerStatus:
+    def build_status(self, addresses: frozenset[str] | None = None) -> BalancerStatus:
         """Every location is offered."""
         locations = (
             LocationStatus(
@@ -347,6 +347,7 @@ class RecordingBalancer:
                 report_age_s=None,
             )
             for each in self.known.values()
+            if addresses is None or each.location.address in addresses
         )
         return BalancerStatus(
             host_name=self._spec.host_name,

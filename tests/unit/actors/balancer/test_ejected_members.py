@@ -44,8 +44,8 @@ def shop(start: Start, monkeypatch: pytest.MonkeyPatch) -> Shop:
     made = Shop(start(agent(), notify=(receiver(unhealthy_s=20.0),), balancer=BalancerSpec(frontends=2)))
     usual = RecordingBalancer.build_status
 
-    def status(balancer: RecordingBalancer) -> BalancerStatus:
-        found = usual(balancer)
+    def status(balancer: RecordingBalancer, addresses: frozenset[str] | None = None) -> BalancerStatus:
+        found = usual(balancer, addresses)
         locations = (
             replace(each, errors=made.errors) if each.registration.location.port == 5002 else each
             for each in found.locations
