@@ -78,7 +78,7 @@ class LoadReportPacer:
     """Decides when the next load report is sent to one watching balancer.
 
     After a report, it collects changes for the watcher's interval. The first report after a quiet time is followed only
-    by the shortest pause, so that a single short request does not seem to run for the whole interval.
+    by the shortest delay, so that a single short request does not seem to run for the whole interval.
     """
 
     def __init__(
@@ -95,24 +95,24 @@ class LoadReportPacer:
         self._last_report: load_reporting_pb2.LoadReportResponse | None = None
         self._reported_at = -math.inf
         self._reported_capacity = 0
-        self._pause_s: float | None = None
+        self._delay_s: float | None = None
         """The seconds after the last report during which changes are collected, or None once they are over."""
         self._next_keep_alive_at = 0.0
 
     def on_change(self) -> None:
-        """Wake the sender, unless it will poll at the end of its pause and the change can wait until then."""
-        if self._pause_s is None or self._load.request_capacity != self._reported_capacity:
+        """Wake the sender, unless it will poll at the end of its delay and the change can wait until then."""
+        if self._delay_s is None or self._load.request_capacity != self._reported_capacity:
             self._wake()
 
     def poll_due_report(self) -> load_reporting_pb2.LoadReportResponse | None:
         """Return the current load report if a change or a keep-alive is due, and otherwise None."""
-        now, was_quiet = time.monotonic(), self._pause_s is None
-        if self._pause_s is not None and self._load.request_capacity != self._reported_capacity:
-            self._pause_s = REPORT_COALESCE_S
-        if self._pause_s is not None and now < self._reported_at + self._pause_s:
+        now, was_quiet = time.monotonic(), self._delay_s is None
+        if self._delay_s is not None and self._load.request_capacity != self._reported_capacity:
+            self._delay_s = REPORT_COALESCE_S
+        if self._delay_s is not None and now < self._reported_at + self._delay_s:
             return None
         # Before the load is read, so that no change is missed.
-        self._pause_s = None
+        self._delay_s = None
         report = self._load.report()
         if report == self._last_report and now < self._next_keep_alive_at:
             return None
@@ -122,15 +122,15 @@ class LoadReportPacer:
             now,
             report.server_stats.request_capacity,
         )
-        self._pause_s = REPORT_COALESCE_S if is_first else self._interval_s
+        self._delay_s = REPORT_COALESCE_S if is_first else self._interval_s
         # Random, so that watches that began at the same time do not repeat their reports at the same time.
         self._next_keep_alive_at = now + self._keep_alive_s * random.uniform(1 - KEEP_ALIVE_JITTER_FRACTION, 1)  # noqa: S311 - no secret
         return report
 
     def compute_poll_delay_s(self) -> float:
         """Return the seconds until the load must be polled again, even without a call of `wake`."""
-        if self._pause_s is not None:
-            return max(0.0, self._reported_at + self._pause_s - time.monotonic())
+        if self._delay_s is not None:
+            return max(0.0, self._reported_at + self._delay_s - time.monotonic())
         until_repetition_s = max(0.0, self._next_keep_alive_at - time.monotonic())
         return min(MIN_MEASUREMENT_INTERVAL_S, until_repetition_s) if self._load.is_measured else until_repetition_s
 

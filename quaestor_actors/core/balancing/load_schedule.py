@@ -58,7 +58,7 @@ Idle locations are silent, and polling a thousand of them every second would tak
 (every 30 s, see `load_reporting.proto`) show that they are alive, too.
 """
 
-MAX_POLLS_PER_ROUND = 10
+MAX_POLLS_PER_BATCH = 10
 """The maximum number of silent locations that are polled at the same moment, while no client asks.
 
 After any call, gRPC's idle threads wake about 40 times in the next seconds. Calls at the same moment share that cost.
@@ -450,7 +450,7 @@ class LoadSchedule(Generic[Key]):
                 break
             self._last_call_at = at
             if queue is self._poll_after_silence_queue and not is_busy:
-                effects += self._dequeue_round_of_polls(queue, now=now)
+                effects += self._dequeue_batch_of_polls(queue, now=now)
             else:
                 effects.append(self._dequeue_call(queue, now=now))
         dues = [due for due in (_compute_due_time(each, is_busy) for each in self._queues) if due is not None]
@@ -461,12 +461,12 @@ class LoadSchedule(Generic[Key]):
                 effects.append(SetWakeUpTimer(wake_at))
         return effects
 
-    def _dequeue_round_of_polls(self, queue: _LoadCallQueue[Key], *, now: float) -> list[Effect[Key]]:
+    def _dequeue_batch_of_polls(self, queue: _LoadCallQueue[Key], *, now: float) -> list[Effect[Key]]:
         """Return the polls of a queue's first location, and of the next ones that have waited half of their time.
 
-        The rounds are of equal size, so that no location waits longer than it would with evenly spaced polls.
+        The batches are of equal size, so that no location waits longer than it would with evenly spaced polls.
         """
-        size = len(queue.enqueued_at) / math.ceil(len(queue.enqueued_at) / MAX_POLLS_PER_ROUND)
+        size = len(queue.enqueued_at) / math.ceil(len(queue.enqueued_at) / MAX_POLLS_PER_BATCH)
         first = islice(queue.enqueued_at.values(), math.ceil(size))
         count = sum(now >= since + queue.wait_without_clients_s / 2 for since in first)
         polls = [self._dequeue_call(queue, now=now) for _ in range(count)]

@@ -36,7 +36,7 @@ class World:
     def do(self, effects: list[Effect[int]]) -> None:
         calls = [effect for effect in effects if isinstance(effect, WatchLoad | PollLoad)]
         assert len(effects) - len(calls) <= 2
-        assert len(calls) <= (load_schedule.MAX_POLLS_PER_ROUND if self._is_round(calls) else 1)
+        assert len(calls) <= (load_schedule.MAX_POLLS_PER_BATCH if self._is_batch(calls) else 1)
         if calls and self.calls:
             assert self.now - self.calls[-1][0] >= 1 / load_schedule.MAX_BUSY_POLLS_PER_S - EPSILON_S
         for effect in effects:
@@ -56,7 +56,7 @@ class World:
                     self.asked.add(key)
                     self._call(key, effect)
 
-    def _is_round(self, calls: list[WatchLoad[int] | PollLoad[int]]) -> bool:
+    def _is_batch(self, calls: list[WatchLoad[int] | PollLoad[int]]) -> bool:
         return all(isinstance(call, PollLoad) and call.key in self.watched for call in calls)
 
     def _call(self, key: int, effect: Effect[int]) -> None:

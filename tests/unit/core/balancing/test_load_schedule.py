@@ -273,9 +273,9 @@ def test__a_thousand_silent_watched_locations__are_asked_at_a_low_rate_without_d
     assert max(world.asks(since=begin).values()) - min(world.asks(since=begin)[key] for key in MANY) <= 1
 
 
-@pytest.mark.parametrize(("count", "rounds"), [(4, 1), (10, 1), (11, 2), (25, 3)])
-def test__silent_locations_without_demand__are_asked_in_rounds_and_none_waits_longer_for_it(
-    count: int, rounds: int
+@pytest.mark.parametrize(("count", "batches"), [(4, 1), (10, 1), (11, 2), (25, 3)])
+def test__silent_locations_without_demand__are_asked_in_batches_and_none_waits_longer_for_it(
+    count: int, batches: int
 ) -> None:
     world = world_of(*range(count))
     for key in range(count):
@@ -286,7 +286,7 @@ def test__silent_locations_without_demand__are_asked_in_rounds_and_none_waits_lo
     begin = world.now
     world.pass_time(10 * period_s, answers=True)
     polls = [(at, call.key) for at, call in world.calls if at >= begin and isinstance(call, PollLoad)]
-    assert len({at for at, _ in polls}) <= 10 * rounds + 1
+    assert len({at for at, _ in polls}) <= 10 * batches + 1
     for key in range(count):
         times = [begin, *(at for at, polled in polls if polled == key), world.now]
         assert max(later - earlier for earlier, later in pairwise(times)) <= period_s + SLACK_S
