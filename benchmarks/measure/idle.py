@@ -1,6 +1,6 @@
 """Processor time of supervisors that have nothing to do.
 
-All peers idle at the same time, each from at least five seconds after its own start: what each uses is counted process
+All peers idle at the same time, each from at least ten seconds after its own start: what each uses is counted process
 by process, in the scheduler's nanoseconds. Beside it, for comparison, what the kernel charges in ticks, which includes
 children that have ended.
 """
@@ -23,7 +23,7 @@ from measure.our_tree import serving_sample
 from measure.session import Session, deployed, start
 
 COUNTS = (100, 1_000)
-_SETTLE_S = 5.0
+_SETTLE_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
