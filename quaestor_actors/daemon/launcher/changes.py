@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.view import ConfigurationView
+from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
@@ -617,6 +618,16 @@ class ConfigurationTracker(EventSource):
                 self.why_config_files_are_not_applied = f"the files still have configuration {back}"
             case _:
                 self.why_config_files_are_not_applied = ""
+
+    @property
+    def watched_patterns(self) -> tuple[str, ...]:
+        """The files of the saved secrets."""
+        return escape_paths(self._secret_files)
+
+    @property
+    def needs_polling(self) -> bool:
+        """Whether a write of the history must be retried."""
+        return bool(self._history.write_error)
 
     def tick(self) -> None:
         """Retry failed writes of the configuration history, and rewrite deleted files of saved secrets."""

@@ -130,9 +130,9 @@ class DeployManager(EventSource):
         return (*self.config_watcher.fds_to_watch, *self._config_request_reader.fds_to_watch)
 
     @property
-    def wake_at(self) -> float | None:
-        """The monotonic time at which the configuration files are next polled, or their read times out."""
-        return self.config_watcher.wake_at
+    def needs_polling(self) -> bool:
+        """Whether a read of a configuration is in progress, and may time out."""
+        return bool(self.fds)
 
     def handle_readable(self, _ready: Collection[int]) -> None:
         """Apply the configurations whose background reads have finished."""

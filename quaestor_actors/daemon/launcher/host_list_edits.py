@@ -55,6 +55,11 @@ class HostListEditor(EventSource):
         """The descriptor that becomes readable when the edited configuration has been read."""
         return self._reader.fds_to_watch
 
+    @property
+    def needs_polling(self) -> bool:
+        """Whether an edit is in progress, and may time out."""
+        return bool(self._edits)
+
     def begin_edit(self, request: HostListRequest, reply: Callable[[HostListReply], None]) -> None:
         """Queue an edit, and call `reply` when it is in force, or was refused."""
         give_up_at = time.monotonic() + OTHER_CHANGE_TIMEOUT_S

@@ -18,7 +18,6 @@ from pathlib import Path
 from quaestor_actors.adapters.machine import disk_errors
 from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.adapters.records.kept_secrets import SECRETS_DIRECTORY_NAME
 from quaestor_actors.adapters.records.runtime_directory import (
     ACTOR_SYSTEM_FILE_NAME,
     ACTOR_SYSTEM_PID_FILE_NAME,
@@ -85,12 +84,9 @@ class RuntimeFiles(EventSource):
 
     @property
     def watched_patterns(self) -> tuple[str, ...]:
-        """The directories and files that are restored, including the secrets of `ConfigurationTracker`."""
+        """The directories and files that are restored."""
         files = (self._runtime_directory / name for name in (LOCK_FILE_NAME, *self._contents_by_name))
-        secrets, *others = escape_paths(
-            (self._runtime_directory / SECRETS_DIRECTORY_NAME, *self._list_directories(), *files)
-        )
-        return f"{secrets}/*", *others
+        return escape_paths((*self._list_directories(), *files))
 
     @property
     def needs_polling(self) -> bool:

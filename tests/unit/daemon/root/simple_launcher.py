@@ -21,6 +21,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher import configuration_source, scale_file, start_configuration
 from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+from quaestor_actors.daemon.launcher.file_polls import POLL_INTERVAL_S
 from quaestor_actors.daemon.launcher.loop import LauncherLoop
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.operations.queries.configuration import ConfigurationReadResult, read_cluster_config
@@ -58,6 +59,7 @@ class SimpleLauncher:
         self.is_running = False
         self._files = directory / "conf"
         self._ports = ports
+        self._clock = clock
         self._run: Any = SimpleNamespace(tree=SimpleNamespace(send=send))
         self._report = LauncherProgressCallbacks(
             on_tree_changed=lambda _: None,
@@ -113,6 +115,7 @@ class SimpleLauncher:
         self._deploys.edit_current_and_rollback_specs(
             scale_file.load_saved_manual_scaling(loop._host_setup.directories.runtime)
         )
+        self._next_poll_at = self._clock() + POLL_INTERVAL_S
         self.is_running = True
 
     def start_root(self) -> StartRoot:
@@ -127,9 +130,13 @@ class SimpleLauncher:
     @property
     def wake_at(self) -> float | None:
         """When `tick` is due."""
-        return 0.0 if self._deploys.fds else self._deploys.config_watcher.wake_at
+        return 0.0 if self._deploys.fds else self._next_poll_at
 
     def tick(self) -> None:
+        if self._clock() >= self._next_poll_at:
+            self._next_poll_at = self._clock() + POLL_INTERVAL_S
+            self._deploys.config_watcher.poll_files()
+        self._deploys.config_watcher.tick()
         self._deploys.tick()
 
     def _begin_reading(self, previous: Configuration | None) -> Any:
