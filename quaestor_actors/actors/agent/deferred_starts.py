@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from quaestor_actors.actors.agent.member_orphans import ORPHAN_SIGKILL_DELAY_S, OrphanCleaner
@@ -22,6 +22,7 @@ from quaestor_actors.core.member.state import (
     SpawnFailed,
     SpawnProcess,
     StartDeferred,
+    SupervisedMember,
     strip_successor_suffix,
 )
 from quaestor_actors.core.member_name import MemberName
@@ -37,6 +38,11 @@ moment longer than the member did.
 
 ResultsBySpawnEffect = Mapping[SpawnProcess, MemberEventReported]
 """The results of the starts that were done early to save time, by the `SpawnProcess` effect of each."""
+
+
+def _iter_processes(group: AgentState) -> Iterator[SupervisedMember]:
+    """Iterate over an agent's processes, at no cost unless a start finds its port taken."""
+    yield from group.all_processes
 
 
 class MemberStarter:
@@ -77,7 +83,7 @@ class MemberStarter:
                 if self.floating_one_off_state.token is None
                 else replace(spec, numbers=(1,), tokens=(self.floating_one_off_state.token,))
             )
-        fact = fact or self._processes.spawn(effect, spec, group.all_processes if spec.ports else ())
+        fact = fact or self._processes.spawn(effect, spec, _iter_processes(group))
         if isinstance(fact, StartDeferred | PortHeldByMember):
             self._deferred_spawns[effect] = fact
         return MemberEventReported(member_id=effect.member_id, fact=fact)

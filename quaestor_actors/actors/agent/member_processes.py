@@ -21,6 +21,7 @@ from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProce
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.agent.adoption import TaggedMemberProcess
 from quaestor_actors.core.agent.launch import LaunchSpec, are_all_members_launched_alike, build_launch_spec
+from quaestor_actors.core.agent.member_map import get_deadline, is_starting
 from quaestor_actors.core.agent.state import AgentState, MemberEventReported
 from quaestor_actors.core.agent.xds_variables import add_xds_bootstrap
 from quaestor_actors.core.diagnosis.cpu_time import add_reached_cpu_limit
@@ -44,7 +45,6 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import can_distinguish_processes
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, Slot, StopSpec
-from quaestor_actors.core.states import MemberState
 from quaestor_actors.errors import SpawnError
 from quaestor_actors.util.data_classes import dataclass
 
@@ -511,13 +511,8 @@ class MemberProcesses:
     def measure_cpu_waits(self, group: AgentState) -> list[MemberEventReported]:
         """For each member that is overdue in starting, measure how long its process has waited for a CPU."""
         now, measured = self._env.clock(), []
-        for member in group.all_processes:
-            is_late = (
-                member.state is MemberState.STARTING
-                and member.state_deadline is not None
-                and member.state_deadline <= now
-            )
-            if is_late and member.process is not None:
+        for member in group.select_processes(is_starting):
+            if get_deadline(member) <= now and member.process is not None:
                 waited_s = self._env.measure_longest_cpu_wait_s(member.process.pid)
                 fact = CpuWaitMeasured(incarnation=member.incarnation, waited_s=waited_s)
                 measured.append(MemberEventReported(member_id=member.member_id, fact=fact))

@@ -13,6 +13,7 @@ from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.view import JobView, MemberView, build_member_view
+from quaestor_actors.core.agent.member_map import list_member_changes
 from quaestor_actors.core.agent.offers import list_not_offered_reasons
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.hosts.grants import OneOffRunRequest, OneOffRunResult, StoredFloatingJobHistory
@@ -70,17 +71,19 @@ class AgentReporter:
         # A service may have become a job, or a job a service.
         is_complete = self._last_summary is None or (self._last_summary.job is None) != (job is None)
         affects_all = is_complete or self._should_resend_all_member_views(agent, objections)
-        changed = [
-            member
-            for name, member in group.members.items()
-            if affects_all
-            or self._last_members.get(name) is not member
-            or self._last_successors.get(name) is not group.successors.get(name)
-        ]
-        removed = () if is_complete else tuple(name for name in self._last_members if name not in group.members)
+        changed, gone = list_member_changes(self._last_members, group.members)
+        if affects_all or self._last_successors or group.successors:
+            changed = [
+                member
+                for name, member in group.members.items()
+                if affects_all
+                or self._last_members.get(name) is not member
+                or self._last_successors.get(name) is not group.successors.get(name)
+            ]
+        removed = () if is_complete else tuple(member.member_id for member in gone)
         if not (changed or removed) and agent == self._last_summary:
             return
-        self._last_summary, self._last_members, self._last_successors = agent, dict(group.members), group.successors
+        self._last_summary, self._last_members, self._last_successors = agent, group.members, group.successors
         self._last_blocking_reason, self._last_not_offered_reasons = self._start_gate.blocking_reason, objections
         zero = self._supervisor.to_wall_clock_time(0.0)
         update = AgentChanged(

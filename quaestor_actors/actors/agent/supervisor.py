@@ -53,6 +53,7 @@ from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
 from quaestor_actors.actors.messages.signals import SignalMembers
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.core.agent.group import are_all_members_stopped, mark_agent_unsupervised
+from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentStartRequested,
@@ -62,7 +63,7 @@ from quaestor_actors.core.agent.state import (
     MemberEventReported,
 )
 from quaestor_actors.core.hosts.grants import StoredFloatingJobHistory
-from quaestor_actors.core.member.state import Effect, ProcessSpawned
+from quaestor_actors.core.member.state import Effect, ProcessSpawned, SupervisedMember
 from quaestor_actors.core.spec import ShutdownAction
 from quaestor_actors.core.states import AgentPhase, MemberState
 
@@ -72,6 +73,10 @@ MAX_PERIODIC_CHECK_INTERVAL_S = 10.0
 
 A shorter heartbeat makes them more frequent.
 """
+
+
+def _is_backing_off(member: SupervisedMember) -> bool:
+    return member.state is MemberState.BACKING_OFF
 
 
 class AgentSupervisor(CarriedActor):
@@ -196,9 +201,7 @@ class AgentSupervisor(CarriedActor):
                 self._apply_events(*self._start_gate.check_prerequisites())
             case _:
                 # A deadline has passed, or a start slot is free.
-                may_restart = any(
-                    member.state is MemberState.BACKING_OFF for member in self._agent_state.members.values()
-                )
+                may_restart = any(index_members(self._agent_state.members).select(_is_backing_off))
                 gate_events = self._start_gate.check_prerequisites() if may_restart else ()
                 self._apply_events(
                     *gate_events, *self._processes.measure_cpu_waits(self._agent_state), DeadlineCheckDue()

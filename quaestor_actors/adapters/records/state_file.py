@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, NotRequired, TypedDict, cast
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.core.agent.failing_calls import CallMonitorState
+from quaestor_actors.core.agent.member_map import list_member_changes
 from quaestor_actors.core.agent.offers import PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
 from quaestor_actors.core.agent.state import AgentState
@@ -268,13 +269,12 @@ def _parse_json_line(line: str) -> _JournalLineJson | None:
 
 
 def _iter_journal_lines_for_changes(before: AgentState, after: AgentState) -> Iterator[_JournalLineJson]:
-    for name, member in after.members.items():
-        if before.members.get(name) is not member:
-            yield _serialize_member(member)
+    changed, removed = list_member_changes(before.members, after.members)
+    yield from map(_serialize_member, changed)
     for name, member in after.successors.items():
         if before.successors.get(name) is not member:
             yield _serialize_member(member)
-    gone = [name for name in before.members if name not in after.members]
+    gone = [member.member_id for member in removed]
     gone += [to_successor_id(name) for name in before.successors if name not in after.successors]
     for name in gone:
         yield {"gone": name}

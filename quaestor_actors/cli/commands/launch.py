@@ -108,6 +108,7 @@ def _read_config_and_launch(
     from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand
 
     running_code.keep_package_copy()
+    gc.freeze()
     gc.enable()
     launch = LaunchCommand(
         read_configuration=read,

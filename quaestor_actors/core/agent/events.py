@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from quaestor_actors.core.agent.member_map import list_member_changes
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.event import Event, EventKind
@@ -16,10 +17,11 @@ def list_state_change_events(before: AgentState, after: AgentState, *, agent: st
 
     The members' events come first, in the members' order, and then those of the agent itself.
     """
+    changed, removed = list_member_changes(before.members, after.members)
     events = [
-        _build_member_event(before.members.get(name), member, at)
-        for name, member in after.members.items()
-        if _has_member_changed(before.members.get(name), member)
+        _build_member_event(previous, member, at)
+        for member in changed
+        if _has_member_changed(previous := before.members.get(member.member_id), member)
     ]
     events += [
         _build_successor_event(before.successors.get(name), other, after.members[name], at)
@@ -30,13 +32,12 @@ def list_state_change_events(before: AgentState, after: AgentState, *, agent: st
         Event(
             at=at,
             kind=EventKind.MEMBER,
-            subject=name,
+            subject=member.member_id,
             before=member.state.value,
             after=DisplayState.GONE.value,
             reason=member.reason,
         )
-        for name, member in before.members.items()
-        if name not in after.members
+        for member in removed
     ]
     if before.rollout != after.rollout and (reason := _describe_rollout_change(before.rollout, after.rollout)):
         events.append(

@@ -11,7 +11,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import itertools
+from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from types import MappingProxyType
@@ -20,6 +21,14 @@ from typing import assert_never
 from quaestor_actors.core.agent import failing_calls, offers, one_off, ports, rolling, successors, trial
 from quaestor_actors.core.agent.failing_calls import CallMonitorState
 from quaestor_actors.core.agent.launch import JOB_FINGERPRINT_PREFIX
+from quaestor_actors.core.agent.member_map import (
+    MemberMap,
+    MemberPredicate,
+    get_deadline,
+    index_members,
+    is_starting,
+    is_waiting_to_start,
+)
 from quaestor_actors.core.agent.offers import PendingOffers
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import (
@@ -92,9 +101,7 @@ def create_agent_state(configured_members: Mapping[str, str]) -> AgentState:
     """Create the initial state of an agent with the given members, none of which is started yet."""
     members = {name: SupervisedMember(member_id=name, reason="cluster start") for name in configured_members}
     goal = MappingProxyType(dict(configured_members))
-    return AgentState(
-        members=MappingProxyType(members), configured_fingerprints=goal, trial=Trial(new_fingerprints=goal)
-    )
+    return AgentState(members=MemberMap(members), configured_fingerprints=goal, trial=Trial(new_fingerprints=goal))
 
 
 def apply_agent_events(
@@ -142,13 +149,28 @@ def mark_agent_unsupervised(group: AgentState) -> AgentState:
 
 def find_next_agent_deadline(group: AgentState) -> float | None:
     """Return the time of the earliest deadline of an agent or its members, or None if there is none."""
-    times = [group.settles_at, group.rollout_delay_ends_at, *(member.state_deadline for member in group.all_processes)]
+    times = [
+        *(group.settles_at, group.rollout_delay_ends_at, index_members(group.members).find_next_deadline()),
+        *(successor.state_deadline for successor in group.successors.values()),
+    ]
     return min((at for at in times if at is not None), default=None)
 
 
 def are_all_members_stopped(group: AgentState) -> bool:
     """Return whether no member of an agent has a process or waits for a restart after a backoff."""
-    return all(member.state in TERMINAL_STATES or member.state is MemberState.PENDING for member in group.all_processes)
+    return not any(group.select_processes(_is_active))
+
+
+def _is_active(member: SupervisedMember) -> bool:
+    return member.state not in TERMINAL_STATES and member.state is not MemberState.PENDING
+
+
+def _is_waiting_after_failure(member: SupervisedMember) -> bool:
+    return is_waiting_to_start(member) and bool(member.consecutive_failures)
+
+
+def _is_gone(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+    return member.state in TERMINAL_STATES and member.member_id not in configured
 
 
 def _is_stopped_on_purpose(member: SupervisedMember) -> bool:
@@ -163,7 +185,7 @@ class _AgentStateTransition:
         self, group: AgentState, now: float, rules: MemberRules, draw: float, free_starts: int | None = None
     ) -> None:
         self._agent_state = group
-        self._members = dict(group.members)
+        self._members = index_members(group.members)
         self._successors = dict(group.successors)
         self._effects: list[Effect] = []
         self._unhandled_member_exit_notices: list[MemberNoticeToAgent] = []
@@ -181,9 +203,7 @@ class _AgentStateTransition:
         self._remaining_allowed_starts = free_starts
 
     def build_result(self) -> AgentStateAndEffects:
-        group = replace(
-            self._agent_state, members=MappingProxyType(self._members), successors=MappingProxyType(self._successors)
-        )
+        group = replace(self._agent_state, members=self._members, successors=MappingProxyType(self._successors))
         return group, tuple(self._effects)
 
     def store_member_state_and_effects(
@@ -193,7 +213,7 @@ class _AgentStateTransition:
         member, caused = step
         is_own = member.member_id in self._members
         if is_own:
-            self._members[member.member_id] = member
+            self._store_member(member)
         else:
             self._successors[strip_successor_suffix(member.member_id)] = member
         for each in caused:
@@ -202,6 +222,12 @@ class _AgentStateTransition:
             elif is_own:
                 # The failure of a successor takes nothing away from the agent.
                 self._unhandled_member_exit_notices.append(each)
+
+    def _store_member(self, member: SupervisedMember) -> None:
+        self._members = self._members.with_member(member)
+
+    def _select_processes(self, predicate: MemberPredicate) -> Iterator[SupervisedMember]:
+        return itertools.chain(self._members.select(predicate), list(filter(predicate, self._successors.values())))
 
     def _find_process(self, name: str) -> SupervisedMember | None:
         return self._members.get(name) or self._successors.get(strip_successor_suffix(name))
@@ -266,11 +292,8 @@ class _AgentStateTransition:
             case CallCountsReceived():
                 self._check_error_rates(event)
             case DeadlineCheckDue():
-                due = [
-                    m.member_id
-                    for m in self._members_and_successors
-                    if m.state_deadline is not None and m.state_deadline <= self._now
-                ]
+                seconds = (each for each in self._successors.values() if get_deadline(each) <= self._now)
+                due = [each.member_id for each in itertools.chain(self._members.select_due(self._now), seconds)]
                 self._send_event_to_member_state_machines(due, DeadlinePassed())
             case _:
                 assert_never(event)
@@ -362,7 +385,7 @@ class _AgentStateTransition:
             self._send_event_to_member_state_machines([name], DrainRequested(reason=moved.drained))
         if moved.stopped:
             self._send_event_to_member_state_machines([name], StopRequested(reason=moved.stopped))
-            self._members[name] = replace(self._members[name], completed=moved.completed, fingerprint=fingerprint)
+            self._store_member(replace(self._members[name], completed=moved.completed, fingerprint=fingerprint))
 
     def _promote_successors_early(self, names: AbstractSet[str]) -> None:
         """Replace the named members by their healthy successors now, ahead of the normal order.
@@ -392,11 +415,12 @@ class _AgentStateTransition:
             name: self._create_member(name, added_reason) for name in configured_members if name not in self._members
         }
         others = {name: member for name, member in self._members.items() if name not in configured_members}
-        self._members = {name: new.get(name) or self._members[name] for name in configured_members} | others
+        # A new map also drops the results of the queries about the previous configuration.
+        self._members = MemberMap({name: new.get(name) or self._members[name] for name in configured_members} | others)
         self._agent_state = replace(self._agent_state, configured_fingerprints=configured_members)
         back = [name for name in configured_members if not self._members[name].configured]
         for name in (*back, *others):
-            self._members[name] = replace(self._members[name], configured=name in configured_members)
+            self._store_member(replace(self._members[name], configured=name in configured_members))
         self._send_event_to_member_state_machines(others, StopRequested(reason=removed_reason))
         if self._agent_state.phase is AgentPhase.DONE:
             self._send_event_to_member_state_machines(
@@ -492,9 +516,7 @@ class _AgentStateTransition:
         """
         while self._unhandled_member_exit_notices:
             notices, self._unhandled_member_exit_notices = self._unhandled_member_exit_notices, []
-            # Ends of the same moment arrive in any order. The specification's order decides whose strategy comes first.
-            positions = {name: position for position, name in enumerate(self._members)}
-            for notice in sorted(notices, key=lambda each: positions[each.member_id]):
+            for notice in self._sort_notices(notices):
                 self._handle_member_notice(notice)
         self._allow_sibling_restart_once_stopped()
         self._fail_members_not_offered_in_time()
@@ -508,19 +530,23 @@ class _AgentStateTransition:
             self._advance_rolling_replacement()
             self._cancel_unscheduled_job_start()
             self._start_pending_members()
-        gone = [
-            n
-            for n, m in self._members.items()
-            if n not in self._agent_state.configured_fingerprints and m.state in TERMINAL_STATES
-        ]
+        configured = self._agent_state.configured_fingerprints
+        gone = [each.member_id for each in self._members.select_by_configuration(_is_gone, configured)]
         self._remember_last_incarnation_numbers({name: self._find_highest_incarnation(name) for name in gone})
         for name in gone:
-            del self._members[name]
+            self._members = index_members(self._members.remove_entry(name))
         self._choose_processes_to_ask_balancers_about()
         self._update_settle_time()
         delay_ends_at = min(self._list_rollout_delay_ends().values(), default=None)
         if delay_ends_at != self._agent_state.rollout_delay_ends_at:
             self._agent_state = replace(self._agent_state, rollout_delay_ends_at=delay_ends_at)
+
+    def _sort_notices(self, notices: list[MemberNoticeToAgent]) -> list[MemberNoticeToAgent]:
+        """Sort ends of the same moment by the specification's order, which decides whose strategy comes first."""
+        if len(notices) == 1:
+            return notices
+        positions = dict(zip(self._members, itertools.count()))
+        return sorted(notices, key=lambda each: positions[each.member_id])
 
     def _list_rollout_delay_ends(self) -> dict[str, float]:
         return rolling.list_rollout_delay_ends(self._members, self._now, self._supervision_settings.rollout_delay_s)
@@ -668,7 +694,7 @@ class _AgentStateTransition:
 
         As many are replaced as the limits allow.
         """
-        if self._agent_state.held_members:
+        if self._agent_state.held_members or not self._may_need_replacements():
             return
         self._try_new_health_check_on_one_member()
         goals = self._choose_desired_fingerprints()
@@ -726,8 +752,16 @@ class _AgentStateTransition:
         for name, reason in choice.successor_first_members.items():
             self._start_successor(name, reason)
         for name in choice.members_to_recycle_once_idle:
-            self._members[name] = replace(self._members[name], idle_watched=True)
+            self._store_member(replace(self._members[name], idle_watched=True))
             self._effects.append(WatchForIdleProcess(member_id=name, incarnation=self._members[name].incarnation))
+
+    def _may_need_replacements(self) -> bool:
+        group = self._agent_state
+        return (
+            group.trial.last_good_fingerprints is not None
+            or bool(group.rollout.remaining_members)
+            or rolling.has_outdated_or_due_members(self._members, group.configured_fingerprints)
+        )
 
     def _choose_desired_fingerprints(self) -> Mapping[str, str]:
         """Return the hash of the launch settings that each member should run with at this moment.
@@ -785,22 +819,18 @@ class _AgentStateTransition:
     def _start_pending_members(self) -> None:
         """Start pending members, up to the limit on concurrent starts."""
         limit = self._supervision_settings.start_concurrency if self._supervision_settings.has_health_check else None
-        everyone = self._members_and_successors
-        starting = sum(member.state is MemberState.STARTING for member in everyone)
-        for member in everyone:
+        starting = self._members.count(is_starting) + sum(map(is_starting, self._successors.values()))
+        has_failed_members = any(self._select_processes(_is_waiting_after_failure))
+        for member in self._select_processes(is_waiting_to_start):
             name = strip_successor_suffix(member.member_id)
             if limit is not None and starting >= limit:
                 return
-            if (
-                member.state is not MemberState.PENDING
-                or not member.should_run
-                or name in self._agent_state.held_members
-            ):
-                continue
-            if name not in self._agent_state.configured_fingerprints:
+            if name in self._agent_state.held_members or name not in self._agent_state.configured_fingerprints:
                 continue
             if self._remaining_allowed_starts is not None:
                 # Clients miss a member that has failed. All others can wait for a start slot.
+                if self._remaining_allowed_starts <= 0 and not has_failed_members:
+                    return
                 if self._remaining_allowed_starts <= 0 and not member.consecutive_failures:
                     continue
                 self._remaining_allowed_starts -= 1
@@ -926,7 +956,7 @@ class _AgentStateTransition:
             if name in self._members and one_off.has_failed_with_outdated_settings(self._members[name], fingerprint):
                 self._resume_given_up_or_done_agent()
                 if self._agent_state.has_completed:
-                    self._members[name] = one_off.restore_completed_state(self._members[name], self._now)
+                    self._store_member(one_off.restore_completed_state(self._members[name], self._now))
                 else:
                     self._send_event_to_member_state_machines(
                         [name], StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON)
@@ -1089,7 +1119,7 @@ class _AgentStateTransition:
     def _switch_to_successor(self, name: str) -> None:
         """Make a successor the member's process, and drain and stop the previous process."""
         previous, successor = self._members[name], self._successors[name]
-        self._members[name] = replace(successor, member_id=name)
+        self._store_member(replace(successor, member_id=name))
         self._successors[name] = replace(previous, member_id=to_successor_id(name))
         if self._is_successor_for_change(name):
             self._update_configuration_trial(

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member.state import MemberRules, ProcessExited, SpawnProcess, SupervisedMember
 from quaestor_actors.core.restart import RestartType, Strategy
@@ -60,10 +61,11 @@ def _can_restart_members_within_limits(group: AgentState, count: int, now: float
         return False
     if not rules.has_health_check or rules.start_concurrency is None:
         return True
-    return (
-        sum(member.state in _PENDING_OR_STARTING_STATES for member in group.members.values()) + count
-        <= rules.start_concurrency
-    )
+    return index_members(group.members).count(_is_pending_or_starting) + count <= rules.start_concurrency
+
+
+def _is_pending_or_starting(member: SupervisedMember) -> bool:
+    return member.state in _PENDING_OR_STARTING_STATES
 
 
 def _will_restart_immediately(

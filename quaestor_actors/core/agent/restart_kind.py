@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from quaestor_actors.core.agent.member_map import list_member_changes
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember
 from quaestor_actors.core.states import MemberState
@@ -37,10 +38,11 @@ RESTART_KINDS = tuple(RestartKind)
 
 def list_restarts(before: AgentState, after: AgentState) -> list[tuple[str, RestartKind]]:
     """Return the members that restart between two states of an agent, each with the restart's cause."""
+    changed, _ = list_member_changes(before.members, after.members)
     return [
-        (name, kind)
-        for name, member in after.members.items()
-        if (previous := before.members.get(name)) is not None
+        (member.member_id, kind)
+        for member in changed
+        if (previous := before.members.get(member.member_id)) is not None
         and (kind := classify_restart(previous, member)) is not None
     ]
 

@@ -17,6 +17,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import field, replace
 from types import MappingProxyType
 
+from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
@@ -131,11 +132,17 @@ def list_rollout_delay_ends(members: Mapping[str, SupervisedMember], now: float,
 
 def list_outdated_members(members: Mapping[str, SupervisedMember], configured_members: Mapping[str, str]) -> list[str]:
     """Return the members whose process was started from another specification than the current one."""
-    return [
-        name
-        for name, member in members.items()
-        if member.state in LIVE_STATES and _is_outdated(member, configured_members)
-    ]
+    outdated = index_members(members).select_by_configuration(_is_outdated, configured_members)
+    return [member.member_id for member in outdated if member.state in LIVE_STATES]
+
+
+def has_outdated_or_due_members(members: Mapping[str, SupervisedMember], configured_members: Mapping[str, str]) -> bool:
+    """Return whether any member's process has another specification than the current one, or is due for recycling."""
+    return any(index_members(members).select_by_configuration(_is_outdated_or_due, configured_members))
+
+
+def _is_outdated_or_due(member: SupervisedMember, configured_members: Mapping[str, str]) -> bool:
+    return member.due is not None or _is_outdated(member, configured_members)
 
 
 def _find_replacement_reason(

@@ -10,9 +10,10 @@ from collections.abc import Mapping
 from dataclasses import field, replace
 from types import MappingProxyType
 
+from quaestor_actors.core.agent.member_map import is_starting, is_waiting_to_start
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.member.state import strip_successor_suffix
-from quaestor_actors.core.states import AgentPhase, MemberState
+from quaestor_actors.core.states import AgentPhase
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_START_SLOT_HOLD_S = 5.0
@@ -40,16 +41,14 @@ def count_free_slots(slots: StartSlots, now: float) -> int:
 
 def list_start_times(group: AgentState) -> tuple[float, ...]:
     """Return the start times of an agent's processes that do not serve yet."""
-    return tuple(member.since for member in group.all_processes if member.state is MemberState.STARTING)
+    return tuple(member.since for member in group.select_processes(is_starting))
 
 
 def is_waiting_for_slot(group: AgentState) -> bool:
     """Return whether a member of an agent would start if it had a start slot."""
     return group.phase is AgentPhase.RUNNING and any(
-        member.state is MemberState.PENDING
-        and member.should_run
-        and strip_successor_suffix(member.member_id) not in group.held_members
-        for member in group.all_processes
+        strip_successor_suffix(member.member_id) not in group.held_members
+        for member in group.select_processes(is_waiting_to_start)
     )
 
 

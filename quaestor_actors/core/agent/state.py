@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import field
+from itertools import chain
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.failing_calls import CallCountSnapshot, CallMonitorState
+from quaestor_actors.core.agent.member_map import MemberMap, MemberPredicate, index_members
 from quaestor_actors.core.agent.offers import BalancerOfferAnswer, PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
 from quaestor_actors.core.agent.trial import Trial, TrialStage
@@ -22,7 +24,7 @@ class AgentState:
     The members are kept by id, in the order of the specification.
     """
 
-    members: Mapping[str, SupervisedMember] = field(default_factory=lambda: MappingProxyType({}))
+    members: Mapping[str, SupervisedMember] = field(default_factory=MemberMap)
     configured_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """The configured members, each with the fingerprint of its `LaunchSpec`."""
     phase: AgentPhase = AgentPhase.WAITING
@@ -78,6 +80,10 @@ class AgentState:
     def all_processes(self) -> list[SupervisedMember]:
         """The processes of all members, including the second process of those being replaced."""
         return [*self.members.values(), *self.successors.values()]
+
+    def select_processes(self, predicate: MemberPredicate) -> Iterator[SupervisedMember]:
+        """Iterate over those of `all_processes` that pass a test, without visiting unchanged members again."""
+        return chain(index_members(self.members).select(predicate), filter(predicate, self.successors.values()))
 
     def is_port_shared_within_member(self, process: SupervisedMember) -> bool:
         """Return whether another process of the same member listens on the port of `process`."""

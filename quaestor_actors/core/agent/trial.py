@@ -14,6 +14,7 @@ from dataclasses import field, replace
 from enum import IntEnum
 from types import MappingProxyType
 
+from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
@@ -125,6 +126,8 @@ class Trial:
     @property
     def new_or_changed_member_count(self) -> int:
         """The number of members that the configuration on trial adds or replaces."""
+        if self.last_good_fingerprints is None:
+            return 0
         return sum(map(self.is_member_new_or_changed, self.new_fingerprints))
 
     def is_member_new_or_changed(self, name: str) -> bool:
@@ -155,9 +158,13 @@ class Trial:
 
     def list_pending_members(self) -> list[str]:
         """Return the members that have yet to get the new specification, now or at a later stage."""
-        if self.change_stop_reason or (
-            self.max_members is not None
-            and sum(map(self.is_member_new_or_changed, self.switch_time_by_member)) >= self.max_members
+        if (
+            self.change_stop_reason
+            or self.last_good_fingerprints is None
+            or (
+                self.max_members is not None
+                and sum(map(self.is_member_new_or_changed, self.switch_time_by_member)) >= self.max_members
+            )
         ):
             return []
         return [
@@ -332,7 +339,9 @@ def evaluate_trial(
 
     The processes in `unconfirmed_ids`, which the balancers have not confirmed yet, cannot prove the change.
     """
-    if trial.is_proven and trial.last_good_fingerprints is None:
+    if trial.last_good_fingerprints is None and (
+        trial.is_proven or not (trial.switch_time_by_member or trial.switch_time_by_unproven_member)
+    ):
         return trial
     for name, failure in _find_failed_members(trial, members):
         trial = fail_trial(trial, name, failure)
@@ -446,12 +455,14 @@ def find_settle_time(
     return min(_iter_settle_times(trial, members, successors, settle_s), default=None)
 
 
+def _should_run_as_configured(member: SupervisedMember) -> bool:
+    return member.should_run and member.configured
+
+
 def find_last_finished_trial_stage(trial: Trial, members: Mapping[str, SupervisedMember]) -> TrialStage:
     """Return the last trial stage that the agent has finished."""
     if trial.last_good_fingerprints is None:
-        needs_proof = bool(trial.change_number) and any(
-            member.should_run for member in members.values() if member.configured
-        )
+        needs_proof = bool(trial.change_number) and any(index_members(members).select(_should_run_as_configured))
     else:
         tried = (
             trial.new_fingerprints

@@ -5,18 +5,19 @@ This module is about the members that the agents keep. `core.tree.child_actors` 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field, replace
 from graphlib import TopologicalSorter
 from types import MappingProxyType
 from typing import assert_never
 
 from quaestor_actors.core.agent import one_off, trial
+from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.agent.rolling import list_outdated_members
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.chunked_map import ChunkedMap
-from quaestor_actors.core.member.state import LIVE_STATES, TERMINAL_STATES
+from quaestor_actors.core.member.state import LIVE_STATES, TERMINAL_STATES, SupervisedMember
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, Condition
 from quaestor_actors.core.states import AgentPhase, MemberState
@@ -197,19 +198,42 @@ def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentR
     if group.phase is AgentPhase.WAITING or (not group.configured_fingerprints and group.trial.list_pending_members()):
         # Any members are left over from before, and the configured ones may not be known yet.
         return report
-    configured = [member for name, member in group.members.items() if name in group.configured_fingerprints]
+    members, configured = index_members(group.members), group.configured_fingerprints
+
+    def is_true_for_none(test: Callable[[SupervisedMember, Mapping[str, str]], bool]) -> bool:
+        return not any(members.select_by_configuration(test, configured))
+
     reached = {
-        Condition.STARTED: all(m.process is not None or m.has_foreign_process or m.completed for m in configured),
-        Condition.SERVING: all(m.state is MemberState.SERVING for m in configured),
+        Condition.STARTED: is_true_for_none(_has_yet_to_start),
+        Condition.SERVING: is_true_for_none(_has_yet_to_serve),
         # While it runs for a change, old members keep depending on its last run.
-        Condition.COMPLETED: all(m.completed for m in configured)
+        Condition.COMPLETED: is_true_for_none(_has_yet_to_complete)
         or (group.has_completed and group.trial.is_in_progress),
     }
     met = frozenset(condition for condition, is_met in reached.items() if is_met)
-    halted_member = next(
-        (f"{m.member_id}: {m.reason}" for m in configured if m.state in TERMINAL_STATES and not m.completed), ""
-    )
-    return replace(report, met_conditions=met, member_needing_operator=halted_member)
+    halted = (f"{m.member_id}: {m.reason}" for m in members.select_by_configuration(_is_halted, configured))
+    return replace(report, met_conditions=met, member_needing_operator=next(halted, ""))
+
+
+def _has_yet_to_start(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+    has_started = member.process is not None or member.has_foreign_process or member.completed
+    return not has_started and member.member_id in configured
+
+
+def _has_yet_to_serve(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+    return member.state is not MemberState.SERVING and member.member_id in configured
+
+
+def _has_yet_to_complete(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+    return not member.completed and member.member_id in configured
+
+
+def _is_halted(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+    return member.state in TERMINAL_STATES and _has_yet_to_complete(member, configured)
+
+
+def _has_or_awaits_process(member: SupervisedMember) -> bool:
+    return member.state in LIVE_STATES or member.state is MemberState.BACKING_OFF
 
 
 def _build_basic_agent_report(group: AgentState, *, is_one_off: bool) -> AgentReport:
@@ -222,6 +246,7 @@ def _build_basic_agent_report(group: AgentState, *, is_one_off: bool) -> AgentRe
     coming = (name for name in left if name in group.members and not group.members[name].is_stopped_by_operator)
     old = [] if is_one_off else list_outdated_members(group.members, group.configured_fingerprints)
     to_replace = {*group.rollout.remaining_members, *group.rollout.restarting_members, *old, *coming}
+    on_trial = () if change.last_good_fingerprints is None else group.members.values()
     if is_one_off:
         finished = one_off.find_last_completed_change_stage(change)
     elif change.is_in_progress and any(
@@ -237,18 +262,16 @@ def _build_basic_agent_report(group: AgentState, *, is_one_off: bool) -> AgentRe
     return AgentReport(
         phase=group.phase,
         reason=group.reason,
-        to_replace=tuple(name for name in group.members if name in to_replace),
+        to_replace=tuple(name for name in group.members if name in to_replace) if to_replace else (),
         rollout_abort_reason=group.rollout.abort_reason,
         rolling_restart_count=group.rollout.rolling_restart_count,
         change=change.change_number,
         change_stopped=change.change_stop_reason,
         finished=finished,
         canary_count=change.max_members,
-        has_processes=any(
-            each.state in LIVE_STATES or each.state is MemberState.BACKING_OFF for each in group.all_processes
-        ),
+        has_processes=any(group.select_processes(_has_or_awaits_process)),
         members_affected_by_change=change.new_or_changed_member_count,
-        changed=sum(map(change.is_member_running_new_spec, group.members.values())),
+        changed=sum(map(change.is_member_running_new_spec, on_trial)),
         settles_at=None if is_one_off else group.settles_at,
         is_one_off=is_one_off,
     )

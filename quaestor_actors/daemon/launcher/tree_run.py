@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import sys
 import time
 from collections.abc import Callable
 
@@ -35,6 +36,14 @@ Further restarts get growing delays. The launcher never gives up, because nothin
 members would be left without supervisors.
 """
 TREE_RESTART_BACKOFF = Backoff(cap_s=5.0)
+
+
+def _share_objects_with_forks() -> None:
+    """Keep forks from writing to the pages of objects that they do not use."""
+    # The collector writes to each object that it checks.
+    gc.freeze()
+    # A lookup that displaces an entry of the type cache writes to that entry's name. Python 3.13 has a new function.
+    (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()  # noqa: SLF001 - both are documented
 
 
 class TreeRun:
@@ -111,9 +120,10 @@ class TreeRunner(EventSource):
         self._root_incarnation += 1
         gc.disable()
         preload_actor_modules(spec)
-        # Every actor shares the objects that exist now. In the actors the collector need not touch them.
-        gc.collect()
-        gc.freeze()
+        if self._root_incarnation > 1:
+            # The first start has little garbage, and actors would copy each page in which they fill its place.
+            gc.collect()
+        _share_objects_with_forks()
         gc.enable()
         self._host_setup.runtime_files.poll_files()
         self._current_run = TreeRun(self._host_setup, self._print_line)
