@@ -13,7 +13,6 @@ import os
 import sys
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 
@@ -25,6 +24,7 @@ from quaestor_actors.adapters.records.event_log import (
     matches_event_filter,
 )
 from quaestor_actors.core.event import Event
+from quaestor_actors.util.data_classes import dataclass
 
 MAX_HELD_EVENTS = 10_000
 """About how many events a selection has in memory at once."""

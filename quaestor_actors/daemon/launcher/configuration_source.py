@@ -5,7 +5,7 @@ from __future__ import annotations
 import select
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from pathlib import Path
 from typing import Protocol
 
@@ -18,6 +18,7 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.listening_ports import check_new_admin_port, check_new_balancer_ports
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
+from quaestor_actors.util.data_classes import dataclass
 
 CONFIG_READ_TIMEOUT_S = 30.0
 """The seconds after which a read of the configuration is given up.

@@ -34,30 +34,15 @@ FAULTS_OF_TELEMETRY = (
     Fault(
         name="traces: the cluster replaces attributes that the user has set",
         file="core/member/telemetry.py",
-        old=(
-            "own = [\n"
-            '        f"{key}={quote(value)}"\n'
-            "        for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict=True)\n"
-            "        if key not in known\n"
-            "    ]"
-        ),
-        new=('own = [f"{key}={quote(value)}" for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict=True)]'),
+        old="_MEMBER_RESOURCE_ATTRIBUTES, 1) if key not in known]",
+        new="_MEMBER_RESOURCE_ATTRIBUTES, 1)]",
         tests=_NAMES,
     ),
     Fault(
         name="traces: a comma in a name ends an attribute",
         file="core/member/telemetry.py",
-        old=(
-            "own = [\n"
-            '        f"{key}={quote(value)}"\n'
-            "        for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict=True)\n"
-            "        if key not in known\n"
-            "    ]"
-        ),
-        new=(
-            'own = [f"{key}={value}" for key, value in zip(_MEMBER_RESOURCE_ATTRIBUTES, values, strict='
-            "True) if key not in known]"
-        ),
+        old="*(map(quote, values) if needs_quoting else values)",
+        new="*values",
         tests=_NAMES,
     ),
     Fault(
