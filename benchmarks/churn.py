@@ -40,6 +40,7 @@ _WARM_UP_BATCHES = 4
 _DEADLINE_S = 120.0
 _REST_S = 12.0
 """Longer than idle connections, threads and the command server last."""
+_SERVICE_KEYS = {"clusterShutdownAction": "Kill", "startupWaitSeconds": _DEADLINE_S}
 _NOTIFIES = (
     "use Socket; socket(S, AF_UNIX, SOCK_DGRAM, 0); ($to = $ENV{NOTIFY_SOCKET}) =~ s/@/\\0/;"
     'send(S, "READY=1", 0, pack_sockaddr_un($to)); sleep'
@@ -117,7 +118,7 @@ class ChurnedCluster:
         }
         staying = {f"Stays{number}": self._build_agent("Stays", number) for number in range(2)}
         listed = [
-            {"agentType": name, **keys, **({} if "schedule" in keys else {"clusterShutdownAction": "Kill"})}
+            {"agentType": name, **keys, **({} if "schedule" in keys else _SERVICE_KEYS)}
             for name, keys in (staying | dict(agents)).items()
         ]
         document = {"clusterConfig": settings, "agents": [*listed, {"agentType": "LoadBalancer"}]}
