@@ -136,6 +136,8 @@ class Carrier(ProcessActor):
         self._carried_actors: dict[str, CarriedActor] = {}
         self._actors_with_readable_fds: dict[CarriedActor, None] = {}
         """The actors that had a readable descriptor during the current handler."""
+        self._ended_actors: list[CarriedActor] = []
+        """The actors that have ended during the current message. Their handlers may still be running."""
         self._per_message_cache: dict[Hashable, Any] = {}
         self._singletons_by_factory: dict[Callable[[Carrier], Any], Any] = {}
 
@@ -204,6 +206,12 @@ class Carrier(ProcessActor):
         for actor in actors:
             self._run_for_actor(actor, actor.on_descriptors_handled)
 
+    def on_messages_handled(self) -> None:
+        """Free the ended actors. Their parts refer back to them, and a full garbage collection is rare and slow."""
+        while self._ended_actors:
+            actor = self._ended_actors.pop()
+            actor.__dict__ = {"identity": actor.identity}
+
     def cache_result_during_message(self, key: Hashable, compute: Callable[[], Any]) -> Any:
         """Return a function's result, cached by key while the carrier handles the current message."""
         if key not in self._per_message_cache:
@@ -224,6 +232,7 @@ class Carrier(ProcessActor):
         if not self.is_running_actor(actor):
             return
         del self._carried_actors[actor.identity.name]
+        self._ended_actors.append(actor)
         try:
             actor.release_resources()
         except Exception:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 import logging
+import weakref
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -17,6 +19,7 @@ from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
+from quaestor_actors.core.spec import JobSpec
 
 Start = Callable[..., SimpleTree]
 
@@ -76,3 +79,17 @@ def test__removed_member__no_actor_keeps_it_beyond_the_next_change(start: Start)
     # If the member comes back, it continues with the next incarnation.
     kept = [each for each in kept if ".retired_incarnations" not in each]
     assert not kept, "\n".join(kept)
+
+
+@pytest.mark.parametrize("job", [None, JobSpec()], ids=["service", "job"])
+def test__removed_agent__is_freed_without_the_garbage_collector(start: Start, job: JobSpec | None) -> None:
+    stays = agent("Stays", count=1)
+    tree = start(stays, agent("Gone", count=1, first_port=6001, job=job))
+    supervisor = weakref.ref(tree.actors["agent/Gone"])
+    gc.disable()
+    try:
+        tree.reload(replace(tree.spec, agents=(stays,)))
+        tree.pass_time(1.0)
+        assert supervisor() is None
+    finally:
+        gc.enable()
