@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from quaestor_actors.actors.messages.launcher import ApplyClusterSpec
-from quaestor_actors.core.changes.shared_agents import SpecDifference, subtract_base
+from quaestor_actors.core.shared_agents import SpecDifference, subtract_base
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.util.data_classes import dataclass
 

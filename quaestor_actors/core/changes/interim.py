@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from quaestor_actors.core.changes.host_list import list_hosts_during_change
-from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.changes.verdict import ConfigurationChange
+from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
 

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from quaestor_actors.core.changes.conflicts import find_renamed_agent_pairs
 from quaestor_actors.core.changes.interim import index_agents_by_type_name
-from quaestor_actors.core.changes.shared_agents import list_unshared_agents
+from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 from quaestor_actors.util.data_classes import dataclass

@@ -10,7 +10,6 @@ from quaestor_actors.core.agent.launch import LAUNCH_SPEC_FIELD_NAMES, compute_l
 from quaestor_actors.core.changes.conflicts import find_moved_values
 from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs, format_ranges
 from quaestor_actors.core.changes.host_list import describe_tree_move, find_own_endpoint
-from quaestor_actors.core.changes.shared_agents import list_unshared_agents, share_equal_agents
 from quaestor_actors.core.etcd.agent import find_etcd_agent, find_managed_etcd, is_multi_host_etcd, read_etcd_flags
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.keys.cluster import ClusterKeys
@@ -19,6 +18,7 @@ from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import Strategy
+from quaestor_actors.core.shared_agents import list_unshared_agents, share_equal_agents
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.core.states import (
     PlanActionKind,

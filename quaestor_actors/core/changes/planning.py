@@ -17,10 +17,10 @@ from quaestor_actors.core.changes import interim, plan, scaling
 from quaestor_actors.core.changes.conflicts import MemberConflict, find_conflicts, has_same_program
 from quaestor_actors.core.changes.order import AgentDowntimeRisk, build_ordered_change_steps
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
-from quaestor_actors.core.changes.shared_agents import AgentResultCache, list_unshared_agents
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ConfigurationChange, describe_steps
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
+from quaestor_actors.core.shared_agents import AgentResultCache, list_unshared_agents
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, AgentSpec, ClusterSpec
 from quaestor_actors.core.states import (
     PlanActionKind,

@@ -23,9 +23,9 @@ from dataclasses import field, replace
 from graphlib import CycleError, TopologicalSorter
 from typing import assert_never
 
-from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.chunked_map import ChunkedMap
 from quaestor_actors.core.member.state import HEALTHY_STATES, TERMINAL_STATES
+from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass

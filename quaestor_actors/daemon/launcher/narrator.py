@@ -20,9 +20,9 @@ from quaestor_actors.actors.messages.view import (
 )
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.changes.plan import ChangePlan
-from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.states import (
     ActorState,

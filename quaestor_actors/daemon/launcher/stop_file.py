@@ -71,7 +71,7 @@ class StopFileSerializer:
             shutdown_deadline_s: the cluster's time from the signal to SIGKILL, for agents that have none of their own.
         """
         # A command that only reads the state file starts faster without these imports.
-        from quaestor_actors.core.changes.shared_agents import list_unshared_agents  # noqa: PLC0415 - see above
+        from quaestor_actors.core.shared_agents import list_unshared_agents  # noqa: PLC0415 - see above
         from quaestor_actors.core.tree.cluster_agents import compute_stop_ranks  # noqa: PLC0415 - see above
 
         before, after = (

@@ -37,7 +37,6 @@ from quaestor_actors.core.agent.rules import build_member_rules
 from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.alerts.links import list_page_addresses
 from quaestor_actors.core.changes.progress import ChangeProgress, extract_settings_for_all_agents
-from quaestor_actors.core.changes.shared_agents import list_unshared_agents
 from quaestor_actors.core.diagnosis.certificates import list_certificates
 from quaestor_actors.core.etcd.agent import find_managed_etcd
 from quaestor_actors.core.etcd.space import derive_quota_settings
@@ -45,6 +44,7 @@ from quaestor_actors.core.hosts.floating import list_placeable_agents
 from quaestor_actors.core.hosts.grants import MemberMove, OneOffRunPermission
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.restart import RestartType
+from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction, Slot
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.actor_settings import collect_registry_tls, list_static_registrations

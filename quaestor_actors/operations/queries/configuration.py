@@ -20,8 +20,8 @@ from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
-from quaestor_actors.core.changes.shared_agents import SpecDifference, share_equal_agents, subtract_base
 from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.shared_agents import SpecDifference, share_equal_agents, subtract_base
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 from quaestor_actors.util import bounded, running_code, system_calls

@@ -98,13 +98,8 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: nobody has restarted a member",
         file="daemon/root/operator_requests.py",
-        old=(
-            "command = MemberCommandMessage(\n"
-            "                command=request.command, members=members, requested_by=request.by, backup_"
-            "job_history=record\n"
-            "            )"
-        ),
-        new="command = MemberCommandMessage(command=request.command, members=members, backup_job_history=record)",
+        old="members=tuple(members), requested_by=request.by,",
+        new="members=tuple(members),",
         tests=_OPERATING,
     ),
     Fault(

@@ -80,13 +80,8 @@ FAULTS_OF_LAUNCHES = (
     Fault(
         name="launches: the start waits for members that cannot start",
         file="core/tree/readiness.py",
-        old=(
-            "settled = all(\n"
-            "        found in HEALTHY_STATES | TERMINAL_STATES or name in blocked for name, found in st"
-            "ate.member_states.items()\n"
-            "    )"
-        ),
-        new=("settled = all(found in HEALTHY_STATES | TERMINAL_STATES for name, found in state.member_states.items())"),
+        old="count(_is_unsettled) == len(blocked)",
+        new="count(_is_unsettled) == 0",
         tests=("tests/unit/core/tree/test_readiness.py",),
     ),
 )

@@ -186,8 +186,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="actors: all stop at once",
         file="core/tree/child_actors.py",
-        old="c.spec.stop_rank == rank and c.state is not ActorState.STOPPING and not c.creation_reason]",
-        new="c.state is not ActorState.STOPPING and not c.creation_reason]",
+        old=" if child.spec.stop_rank == rank]\n    state = ",
+        new="]\n    state = ",
         tests=_TREE,
     ),
     Fault(
@@ -214,8 +214,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="agents: stop in the order of their start",
         file="core/tree/cluster_agents.py",
-        old="return {name: deepest - depths[name] for name in depends_on}",
-        new="return {name: depths[name] for name in depends_on}",
+        old="{name: deepest - depth for name",
+        new="{name: depth for name",
         tests=_CLUSTER,
     ),
     Fault(
@@ -339,7 +339,7 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="order of stop is not reversed",
         file="core/tree/cluster_agents.py",
-        old="    return {name: deepest - depths[name] for name in depends_on}",
+        old="    return {name: deepest - depth for name, depth in depths.items()}",
         new="    return depths",
         tests=_CLUSTER,
     ),

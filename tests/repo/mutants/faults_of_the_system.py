@@ -25,8 +25,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="guardian: after a lost tree the configuration of the start holds again",
         file="daemon/launcher/tree_run.py",
-        old="            spec=deploys.spec,\n",
-        new='            spec=self.__dict__.setdefault("first", deploys.spec),\n',
+        old="            spec=drop_files(deploys.spec),\n",
+        new='            spec=self.__dict__.setdefault("first", drop_files(deploys.spec)),\n',
         tests=_GUARDIAN,
     ),
     Fault(
@@ -98,14 +98,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="root: carries out a command with an unknown selector",
         file="daemon/root/operator_requests.py",
-        old=(
-            "if (\n"
-            "                not members\n"
-            "                or chosen.unknown_selectors\n"
-            "                or (request.command is MemberCommand.RUN_NOW and agent.job is None)\n"
-            "            ):"
-        ),
-        new="if not members or (request.command is MemberCommand.RUN_NOW and agent.job is None):",
+        old="                or chosen.unknown_selectors\n",
+        new="",
         tests=_OPERATORS,
     ),
     Fault(
@@ -132,8 +126,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="root: removed members are shown for ever",
         file="daemon/root/view.py",
-        old="        for name in gone:\n            self.members.pop(name, None)\n",
-        new="",
+        old="message.members, gone)",
+        new="message.members, ())",
         tests=("tests/unit/daemon/root/test_actors_that_die.py",),
     ),
     Fault(

@@ -38,8 +38,8 @@ FAULTS_OF_USER_ACTORS = (
     Fault(
         name="user actors: the stop waits for a given-up actor",
         file="core/tree/child_actors.py",
-        old="left = [c for c in state.children.values() if c.state not in FINAL_ACTOR_STATES]",
-        new="left = [c for c in state.children.values() if c.state is not ActorState.STOPPED]",
+        old="None if child.state in FINAL_ACTOR_STATES else child.spec.stop_rank",
+        new="None if child.state is ActorState.STOPPED else child.spec.stop_rank",
         tests=_TREE,
     ),
     Fault(

@@ -6,7 +6,7 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.core.changes.shared_agents import (
+from quaestor_actors.core.shared_agents import (
     AgentResultCache,
     list_unshared_agents,
     share_equal_agents,
