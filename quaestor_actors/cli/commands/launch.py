@@ -11,7 +11,7 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -48,6 +48,10 @@ from quaestor_actors.util.directory_names import (
     replace_symlinks_with_targets,
     save_current_directory_identity,
 )
+
+_NEW_OBJECTS_PER_COLLECTION = 3000
+_NEVER = 1_000_000
+"""A threshold of the garbage collector that imports do not reach."""
 
 log_format_option = click.option(
     "--log-format",
@@ -88,6 +92,22 @@ def _launch_cluster_and_report_errors(
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
+@contextlib.contextmanager
+def _collect_only_new_objects() -> Iterator[None]:
+    """Enable the garbage collector, and let it check the objects of this block only once.
+
+    Later modules then take the place of the garbage of earlier ones, which every actor would otherwise inherit.
+    """
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_NEW_OBJECTS_PER_COLLECTION, _NEVER)
+    gc.enable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.set_threshold(*thresholds)
+
+
 def _read_config_and_launch(
     read: Callable[..., ConfigurationReadResult],
     directory: Path | None,
@@ -102,14 +122,13 @@ def _read_config_and_launch(
     # At the start, missing programs may still come, like a disk at boot. A later change that needs them is refused.
     reader = ConfigurationReader(partial(read, is_tolerant=True), directory)
     # These imports take about as long as the reading, which uses another core.
-    from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
-    from quaestor_actors.cli.launcher import run_launcher
-    from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
-    from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand
+    with _collect_only_new_objects():
+        from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
+        from quaestor_actors.cli.launcher import run_launcher
+        from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+        from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand
 
-    running_code.keep_package_copy()
-    gc.freeze()
-    gc.enable()
+        running_code.keep_package_copy()
     launch = LaunchCommand(
         read_configuration=read,
         directory=directory,
