@@ -34,13 +34,15 @@ class DeclaredHostConfig:
 
     hosts: frozenset[str]
     floating_agents: frozenset[Floating]
+    count_by_host_or_agent: Mapping[str, int] = field(init=False, compare=False, repr=False)
+    """The declared hosts and floating agents as one mapping: 1 per host, the member count per agent."""
 
-    @property
-    def count_by_host_or_agent(self) -> dict[str, int]:
-        """The declared hosts and floating agents as one mapping: 1 per host, the member count per agent."""
-        return {_HOST_KEY_PREFIX + host: 1 for host in self.hosts} | {
+    def __post_init__(self) -> None:
+        """Derive the counts once, because they are looked up for each agent."""
+        counts = {_HOST_KEY_PREFIX + host: 1 for host in self.hosts} | {
             _AGENT_KEY_PREFIX + each.agent: each.count for each in self.floating_agents
         }
+        object.__setattr__(self, "count_by_host_or_agent", counts)
 
     @property
     def floating_members(self) -> frozenset[Slot]:
@@ -82,15 +84,13 @@ class Agreement:
 
     A host of version 0.2 has none.
     """
+    hosts: frozenset[str] = field(init=False, compare=False, repr=False)
+    """The names of the hosts that belong to the cluster according to the agreement."""
 
-    @property
-    def hosts(self) -> frozenset[str]:
-        """The names of the hosts that belong to the cluster according to the agreement."""
-        return frozenset(
-            item.removeprefix(_HOST_KEY_PREFIX)
-            for item in self.count_by_host_or_agent
-            if item.startswith(_HOST_KEY_PREFIX)
-        )
+    def __post_init__(self) -> None:
+        """Derive the hosts once, because they are looked up for each member."""
+        items = (item for item in self.count_by_host_or_agent if item.startswith(_HOST_KEY_PREFIX))
+        object.__setattr__(self, "hosts", frozenset(item.removeprefix(_HOST_KEY_PREFIX) for item in items))
 
     @property
     def declared_config_by_host(self) -> dict[str, DeclaredHostConfig]:

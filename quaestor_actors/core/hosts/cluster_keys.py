@@ -90,25 +90,25 @@ def build_unchanged_condition(entries: Mapping[str, KeyValue], key: str) -> Cond
 
 def parse_host_key(cluster: str, key: str) -> str | None:
     """Return the host that a key of `build_host_key` names, or None for other keys."""
-    host = unescape_key_part(key.removeprefix(f"{build_cluster_prefix(cluster)}hosts/"))
+    host = unescape_key_part(key.removeprefix(f"{build_cluster_prefix(cluster)}hosts/")) if "/hosts/" in key else ""
     return host if host and key == build_host_key(cluster, host) else None
 
 
 def parse_placement_key(cluster: str, key: str) -> Slot | None:
     """Return the floating member that a placement key refers to, or None for other keys."""
-    slot = parse_member_from_key(key)
+    slot = parse_member_from_key(key) if "/slots/" in key else None
     return slot if slot is not None and key == build_member_placement_key(cluster, slot) else None
 
 
 def parse_claim_key(cluster: str, key: str) -> Slot | None:
     """Return the floating member that a claim key refers to, or None for other keys."""
-    slot = parse_member_from_key(key)
+    slot = parse_member_from_key(key) if "/claims/" in key else None
     return slot if slot is not None and key == build_claim_key(cluster, slot) else None
 
 
 def parse_job_record_key(cluster: str, key: str) -> Slot | None:
     """Return the floating job that a job record key refers to, or None for other keys."""
-    slot = parse_member_from_key(key)
+    slot = parse_member_from_key(key) if "/jobs/" in key else None
     return slot if slot is not None and key == build_job_record_key(cluster, slot) else None
 
 

@@ -75,6 +75,9 @@ _MAX_JOB_RECORDS_PER_WRITE = MAX_OPERATIONS // 3
 etcd limits the number of conditions in a transaction, and each record needs three.
 """
 
+_MAX_CLAIMS_PER_WRITE = MAX_OPERATIONS // 2
+"""The maximum number of claims that one etcd transaction takes or releases. Each needs two conditions."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostCoordinationSettings:
@@ -253,12 +256,11 @@ def find_coordinator(state: CoordinationState, rules: HostCoordinationSettings) 
 
 def _find_own_claims(state: CoordinationState, rules: HostCoordinationSettings) -> dict[Slot, int]:
     """Return the members that this host has claimed under its lease, each with its fencing token."""
-    if state.lease_with_expiry is None:
+    if (term := state.lease_with_expiry) is None:
         return {}
     claims = {}
     for key, entry in state.entries.items():
-        slot = cluster_keys.parse_claim_key(rules.cluster, key)
-        if slot is not None and entry.lease == state.lease_with_expiry.lease:
+        if entry.lease == term.lease and (slot := cluster_keys.parse_claim_key(rules.cluster, key)) is not None:
             claims[slot] = cluster_keys.to_fencing_token(state.entries, rules.cluster, entry.create_revision)
     return claims
 
@@ -567,19 +569,25 @@ def _plan_next_etcd_write(
 def _plan_member_claim(
     state: CoordinationState, term: HostLease, rules: HostCoordinationSettings
 ) -> EtcdOperationsAndConditions | None:
-    for key in sorted(state.entries):
+    """Return the etcd write that claims the members that are placed on this host, or else a one-off step.
+
+    Members are claimed together, because each write makes all hosts decide anew, and this one configure its agents.
+    """
+    operations: list[Operation] = []
+    conditions: list[Condition] = []
+    # The coordinator is about to move the members of a drained host that has no presence, as after its reboot.
+    is_withdrawn = rules.is_drained and cluster_keys.build_host_key(rules.cluster, rules.host) not in state.entries
+    for key in sorted(key for key, entry in state.entries.items() if entry.value == rules.host):
         slot = cluster_keys.parse_placement_key(rules.cluster, key)
         if slot is None or not _is_member_placed_on_this_host(state, slot, rules):
             continue
         claim = cluster_keys.build_claim_key(rules.cluster, slot)
-        # The coordinator is about to move the members of a drained host that has no presence, as after its reboot.
-        is_withdrawn = rules.is_drained and cluster_keys.build_host_key(rules.cluster, rules.host) not in state.entries
-        if claim not in state.entries and not is_withdrawn:
+        if claim not in state.entries and not is_withdrawn and len(operations) < _MAX_CLAIMS_PER_WRITE:
+            operations.append(Put(key=claim, value=rules.host, lease=term.lease))
             # The coordinator may have moved the member meanwhile.
-            return [Put(key=claim, value=rules.host, lease=term.lease)], [
-                _build_key_unchanged_condition(state, key),
-                _build_key_unchanged_condition(state, claim),
-            ]
+            conditions += [_build_key_unchanged_condition(state, each) for each in (key, claim)]
+    if operations:
+        return operations, conditions
     roles = build_placement_planner(state, rules)
     requests = {
         slot: each
@@ -627,8 +635,7 @@ def _plan_claim_release(
     releasable = sorted(slot for slot in stopped if not _should_run_here(state, slot, claims[slot], rules))
     if not releasable:
         return None
-    # Each has two conditions.
-    releasable = releasable[: MAX_OPERATIONS // 2]
+    releasable = releasable[:_MAX_CLAIMS_PER_WRITE]
     released = [cluster_keys.build_claim_key(rules.cluster, slot) for slot in releasable]
     # If the coordinator has moved a member back here, it starts again under the claim that is still there.
     places = [

@@ -39,18 +39,23 @@ def place_members(
         for slot in agent.slots
         if (host := current_placement.get(slot)) and host in hosts
     }
+    load = Counter(placed.values())
     for agent in agents:
+        members = Counter(placed[slot] for slot in agent.slots if slot in placed)
         for slot in agent.slots:
             eligible = hosts if eligible_hosts is None else eligible_hosts[slot]
             candidates = [host for host in known if host in eligible or slot not in current_placement]
             if slot not in placed and candidates:
-                placed[slot] = _choose_best_host(agent, candidates, eligible, placed)
+                best = placed[slot] = _choose_best_host(agent, candidates, eligible, members, load)
+                members[best] += 1
+                load[best] += 1
     return placed
 
 
-def _choose_best_host(agent: Floating, hosts: list[str], eligible: AbstractSet[str], placed: Mapping[Slot, str]) -> str:
-    members = Counter(host for slot, host in placed.items() if slot.agent == agent.agent)
-    load = Counter(placed.values())
+def _choose_best_host(
+    agent: Floating, hosts: list[str], eligible: AbstractSet[str], members: Counter[str], load: Counter[str]
+) -> str:
+    """Return the best host, given each host's number of this agent's `members`, and of all: its `load`."""
 
     def rank_host(host: str) -> tuple[int, int, bool, int, int]:
         return (

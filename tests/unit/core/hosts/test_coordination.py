@@ -15,7 +15,7 @@ from quaestor_actors.core.hosts.coordination import (
 )
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, HostLease, RunningMembersChanged
 from quaestor_actors.core.spec import Floating, Slot
-from quaestor_actors.core.store import NO_LEASE, Deleted, KeyValue, Listing, WatchBatch
+from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, Deleted, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeStore,
     ClockAdvanced,
@@ -110,6 +110,15 @@ def test__restore__its_offset_gives_a_running_member_a_higher_token(running: Hos
     (grant,) = running.hear(entry(cluster_keys.build_fencing_token_offset_key("demo"), "1000", 10))
     assert isinstance(grant, FloatingMemberGrant)
     assert grant.token_by_member == {SLOT: 1000 + CLAIM.create_revision}
+
+
+def test__many_members_placed_here__one_write_claims_as_many_as_etcd_allows(running: Host) -> None:
+    slots = [Slot("Worker", number) for number in range(2, 2 + MAX_OPERATIONS)]
+    effects = running.hear(*(entry(cluster_keys.build_member_placement_key("demo", each), "a1", 10) for each in slots))
+    (write,) = (each for each in effects if isinstance(each, ChangeStore))
+    claims = {each.key for each in write.operations}
+    assert len(claims) == MAX_OPERATIONS // 2
+    assert {each.key for each in write.conditions} == claims | {key.replace("/claims/", "/slots/") for key in claims}
 
 
 # The lease
