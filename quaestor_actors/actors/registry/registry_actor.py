@@ -121,7 +121,6 @@ class _RegistryActorBase(TreeActor):
         self._connection_numbers_by_agent: dict[str, int] = {}
         self._recent_senders: set[str] = set()
         """The agents that have sent something since the timer `late messages` last fired."""
-        self._this_host_registrations: dict[Location, Registration] = {}
         self._registrar = RegistrarState()
         self._registrar_settings = RegistrarSettings()
         self._store_events: PollableQueue[Event | DatabaseSpace | BaseException] = self.env.create_adapter(
@@ -226,7 +225,7 @@ class _RegistryActorBase(TreeActor):
             if self._peers.is_connected
             else {STATIC_REGISTRATIONS_OWNER}
         )
-        self._registry = LocalRegistry(awaited_owners=message.agents_to_wait_for | others)
+        self._registry = LocalRegistry(awaited_owners=dict.fromkeys(message.agents_to_wait_for | others))
         static = () if message.stores else message.static_registrations
         self._update_local_registry(
             local_registry.replace_registrations(self._registry, STATIC_REGISTRATIONS_OWNER, static)
@@ -324,7 +323,7 @@ class _RegistryActorBase(TreeActor):
 
     def _forget_silent_agents(self) -> None:
         """Forget the agents that have no registrations and have sent nothing for a while. They may be removed."""
-        owners = {entry.owner for entry in self._registry.entries.values()}
+        owners = self._registry.locations_by_owner
         recent, self._recent_senders = self._recent_senders, set()
         numbers = self._connection_numbers_by_agent.items()
         self._connection_numbers_by_agent = {name: each for name, each in numbers if name in owners or name in recent}
@@ -332,11 +331,8 @@ class _RegistryActorBase(TreeActor):
             self.wake_at("late messages", self.env.clock() + LATE_MESSAGE_TIMEOUT_S)
 
     def _update_local_registry(self, found: LocalRegistry) -> None:
+        added, removed = local_registry.compare_registries(self._registry, found)
         self._registry = found
-        after = {location: entry.registration for location, entry in found.entries.items()}
-        before, self._this_host_registrations = self._this_host_registrations, after
-        added = tuple(new for location, new in after.items() if before.get(location) != new)
-        removed = tuple(location for location in before if location not in after)
         if added or removed:
             self._apply_event(OwnRegistrationsChanged(added_registrations=added, removed_locations=removed))
         if found.has_all_registrations and not self._registrar.have_all_local_agents_registered:
@@ -381,10 +377,10 @@ class _RegistryActorBase(TreeActor):
             ttl_s=self._registrar_settings.ttl_s,
             kept_incarnations=self._registrar.kept_incarnations,
         )
+        saved, self._saved_lease = self._saved_lease, found
         # The directory may have been removed and created again.
-        if found == self._saved_lease and self._lease_file.exists():
+        if found == saved and self._lease_file.exists():
             return
-        self._saved_lease = found
         try:
             self._lease_file.save(found)
         except OSError as error:

@@ -650,7 +650,7 @@ class _BalancerEngine:
             self._track_or_forget_member_traffic(event.registration)
             self._notify_clients_of_changed_services(_list_affected_services(event, before, self.view))
         if self.frontend.state is FrontendLifecycleState.WAITING and self._has_registrations:
-            self._serve_if_all_locations_checked(event)
+            self._serve_if_all_locations_checked(event, effects)
 
     def _track_or_forget_member_traffic(self, registration: Registration) -> None:
         entry, now = self.view.find_live_location(registration), self._loop.time()
@@ -663,16 +663,16 @@ class _BalancerEngine:
             effects = self.traffic_tracker.forget_member(registration, now=now)
         self._perform_traffic_effects(effects)
 
-    def _serve_if_all_locations_checked(self, event: Event) -> None:
+    def _serve_if_all_locations_checked(self, event: Event, effects: Iterable[Effect]) -> None:
         """Start serving when it is known for every location whether clients can be sent there."""
+        changed = [each.registration for each in effects if isinstance(each, ConnectLocation | DisconnectLocation)]
         if isinstance(event, LocationListReplaced | LocationsAddedOrRemoved):
-            self._unchecked_registrations = {
-                entry.registration for entry in self.view.iter_entries() if entry.status is OfferStatus.PENDING
-            }
-        elif (
-            entry := self.view.find_live_location(event.registration)
-        ) is None or entry.status is not OfferStatus.PENDING:
-            self._unchecked_registrations.discard(event.registration)
+            self._unchecked_registrations.update(changed)
+        else:
+            changed.append(event.registration)
+        for registration in changed:
+            if (entry := self.view.find_live_location(registration)) is None or entry.status is not OfferStatus.PENDING:
+                self._unchecked_registrations.discard(registration)
         if not self._unchecked_registrations:
             self._event_callback(BalancerBecameReady())
             self.frontend.set_serving()

@@ -33,6 +33,7 @@ from quaestor_actors.core.dns.choice import WeightedLocation, choose_locations
 from quaestor_actors.core.dns.names import (
     NoDnsRecordsReason,
     ResolvedServiceName,
+    ServiceNameIndex,
     format_dns_name_for_ip,
     format_srv_target,
     resolve_name,
@@ -115,6 +116,7 @@ class DnsResponder:
         self._non_grpc_servers = non_grpc_servers
         self._domain = dns.name.from_text(domain)
         self._address_resolver = AddressResolver()
+        self._service_names = ServiceNameIndex()
         self._initial_checks_done_event = asyncio.Event()
         server = f"{format_dns_name_for_ip(host)}.{domain}."
         # Serial, refresh, retry, expire, and the time for which resolvers remember that there is no such name.
@@ -172,7 +174,8 @@ class DnsResponder:
                 _set_server_failure(response, dns.edns.EDECode.NOT_READY, "the balancer has just started")
                 return
             name = ".".join(label.decode("latin-1") for label in labels)
-            match resolve_name(name, self._discovery.view.services):
+            self._service_names.update(self._discovery.view.services)
+            match resolve_name(name, self._service_names):
                 case NoDnsRecordsReason.NAME:
                     response.set_rcode(dns.rcode.NXDOMAIN)
                 case NoDnsRecordsReason.DATA:

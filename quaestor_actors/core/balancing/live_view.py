@@ -18,20 +18,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import field, replace
 from enum import StrEnum
-from itertools import chain
 from typing import assert_never
 
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import Candidate
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.sharded_map import copy_with, list_changed_keys
 from quaestor_actors.util.data_classes import dataclass
-
-_SHARD_COUNT = 32
-"""The number of shards of a service's locations.
-
-With a thousand locations, copying one shard and the tuple of shards costs a tenth of copying one large dict.
-"""
 
 _FULL_LOAD_REPORT = LoadReport(request_capacity=1, current_requests=1)
 """The load report that is assumed for a location that has always been too busy to send one."""
@@ -165,70 +159,35 @@ class LiveLocation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceLocations:
-    """The entries of one scope and service, in no particular order. Treat the shards as read-only.
+    """The entries of one scope and service, in no particular order. Treat the mapping as read-only."""
 
-    A changed copy shares all unchanged shards with the original.
-    """
-
-    location_shards: tuple[Mapping[Location, LiveLocation], ...] = ({},) * _SHARD_COUNT
-    """The entries, split into shards. The hash of a location selects its shard."""
+    entries: Mapping[Location, LiveLocation] = field(default_factory=dict)
 
     def __iter__(self) -> Iterator[Location]:
-        return chain.from_iterable(self.location_shards)
+        return iter(self.entries)
 
     def __getitem__(self, location: Location) -> LiveLocation:
-        return self.location_shards[hash(location) % _SHARD_COUNT][location]
+        return self.entries[location]
 
     def get(self, location: Location) -> LiveLocation | None:
         """Return the entry of the location, or None."""
-        return self.location_shards[hash(location) % _SHARD_COUNT].get(location)
+        return self.entries.get(location)
 
     def iter_entries(self) -> Iterator[LiveLocation]:
         """Yield every entry."""
-        return chain.from_iterable(shard.values() for shard in self.location_shards)
+        return iter(self.entries.values())
 
     def with_entries(self, entries: Iterable[LiveLocation]) -> ServiceLocations:
         """Return a copy in which the entries of some locations are added or replaced."""
-        changed: dict[int, dict[Location, LiveLocation]] = {}
-        for entry in entries:
-            location = entry.registration.location
-            _get_writable_shard_copy(changed, self.location_shards, location)[location] = entry
-        return ServiceLocations(location_shards=_merge_changed_location_shards(self.location_shards, changed))
+        return ServiceLocations(entries=copy_with(self.entries, {each.registration.location: each for each in entries}))
 
     def remove_locations(self, locations: Collection[Location]) -> ServiceLocations:
-        """Return a copy without these locations, all of which must be in it."""
-        changed: dict[int, dict[Location, LiveLocation]] = {}
-        for location in locations:
-            del _get_writable_shard_copy(changed, self.location_shards, location)[location]
-        return ServiceLocations(location_shards=_merge_changed_location_shards(self.location_shards, changed))
+        """Return a copy without these locations."""
+        return ServiceLocations(entries=copy_with(self.entries, {}, locations))
 
     def with_all_entries_replaced(self, entries: Mapping[Location, LiveLocation]) -> ServiceLocations:
         """Return a copy with exactly these entries, or this object if nothing has changed."""
-        if all(self.get(each) is entries.get(each) for each in {*self, *entries}):
-            return self
-        shards: list[dict[Location, LiveLocation]] = [{} for _ in range(_SHARD_COUNT)]
-        for location, entry in entries.items():
-            shards[hash(location) % _SHARD_COUNT][location] = entry
-        return ServiceLocations(location_shards=tuple(shards))
-
-
-_Shards = tuple[Mapping[Location, LiveLocation], ...]
-
-
-def _get_writable_shard_copy(
-    changed: dict[int, dict[Location, LiveLocation]], shards: _Shards, location: Location
-) -> dict[Location, LiveLocation]:
-    index = hash(location) % _SHARD_COUNT
-    if index not in changed:
-        changed[index] = dict(shards[index])
-    return changed[index]
-
-
-def _merge_changed_location_shards(shards: _Shards, changed: Mapping[int, Mapping[Location, LiveLocation]]) -> _Shards:
-    result = list(shards)
-    for index, shard in changed.items():
-        result[index] = shard
-    return tuple(result)
+        return ServiceLocations(entries=copy_with({}, entries)) if list_changed_keys(self.entries, entries) else self
 
 
 _NO_LOCATIONS = ServiceLocations()
@@ -386,7 +345,7 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
         case _:
             assert_never(event)
     key = get_service_key(event.registration.location)
-    services = {**view.services, key: view.services[key].with_entries((after,))}
+    services = copy_with(view.services, {key: view.services[key].with_entries((after,))})
     return LiveView(services=services), _list_transition_effects(before, after)
 
 
@@ -475,9 +434,9 @@ def _replace_all_locations(view: LiveView, event: LocationListReplaced) -> tuple
 
 def _update_locations(view: LiveView, event: LocationsAddedOrRemoved) -> tuple[LiveView, tuple[Effect, ...]]:
     effects: list[Effect] = []
-    services = dict(view.services)
+    services: dict[tuple[str, str], ServiceLocations] = {}
     for key, locations in _group_by_service(event.removed_locations).items():
-        service = services.get(key, _NO_LOCATIONS)
+        service = view.services.get(key, _NO_LOCATIONS)
         gone = [entry for location in locations if (entry := service.get(location)) is not None]
         effects += [effect for entry in gone for effect in _list_removal_effects(entry, None)]
         services[key] = service.remove_locations([entry.registration.location for entry in gone])
@@ -485,7 +444,7 @@ def _update_locations(view: LiveView, event: LocationsAddedOrRemoved) -> tuple[L
         added.location: added for added in event.added_registrations if view.find_registration(added.location) != added
     }
     for key, locations in _group_by_service(new).items():
-        service = services.get(key, _NO_LOCATIONS)
+        service = services.get(key) or view.services.get(key, _NO_LOCATIONS)
         replaced = [entry for location in locations if (entry := service.get(location)) is not None]
         effects += [
             effect for entry in replaced for effect in _list_removal_effects(entry, new[entry.registration.location])
@@ -494,7 +453,7 @@ def _update_locations(view: LiveView, event: LocationsAddedOrRemoved) -> tuple[L
         entries = [LiveLocation(registration=new[location]) for location in locations]
         services[key] = service.with_entries(entries)
     kept = {key: service for key, service in services.items() if any(service)}
-    return replace(view, services=kept), tuple(effects)
+    return replace(view, services=copy_with(view.services, kept, services.keys() - kept.keys())), tuple(effects)
 
 
 def _group_by_service(locations: Iterable[Location]) -> dict[tuple[str, str], list[Location]]:

@@ -10,11 +10,12 @@ other character except dots and underscores: `my-service` finds `My/Service`.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Mapping
 from enum import Enum
-from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
+from quaestor_actors.core.sharded_map import list_changed_keys
 from quaestor_actors.util.data_classes import dataclass
 
 ServiceKey = tuple[str, str]
@@ -63,13 +64,48 @@ class ResolvedServiceName:
 ResolvedName = ResolvedServiceName | IPv4Address | IPv6Address | NoDnsRecordsReason
 
 
-def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
+class ServiceNameIndex:
+    """The services that have a registered location, by their DNS names. It changes in place."""
+
+    def __init__(self) -> None:
+        """Begin without services."""
+        self._services: Mapping[ServiceKey, object] = {}
+        self.services_by_name: dict[str, set[ServiceKey]] = {}
+        self.parent_names = Counter[str]()
+        """The number of services below each name that has any."""
+
+    def update(self, services: Mapping[ServiceKey, object]) -> None:
+        """Index the keys of a read-only mapping instead of those of its earlier version."""
+        before, self._services = self._services, services
+        for service in list_changed_keys(before, services):
+            if service not in before:
+                self._add(service)
+            elif service not in services:
+                self._remove(service)
+
+    def _add(self, service: ServiceKey) -> None:
+        name = _format_service_name(service)
+        self.services_by_name.setdefault(name, set()).add(service)
+        self.parent_names.update(_list_parent_names(name))
+
+    def _remove(self, service: ServiceKey) -> None:
+        name = _format_service_name(service)
+        self.services_by_name[name].remove(service)
+        if not self.services_by_name[name]:
+            del self.services_by_name[name]
+        for parent in _list_parent_names(name):
+            self.parent_names[parent] -= 1
+            if not self.parent_names[parent]:
+                del self.parent_names[parent]
+
+
+def resolve_name(name: str, index: ServiceNameIndex) -> ResolvedName:
     """Return the service or IP address that a DNS name stands for, or why it has no records.
 
     Args:
         name: Not empty; with any letters.
-        services: All that have a registered location. If several have the name, the first one in alphabetical order
-            gets it, those in the empty scope before others.
+        index: The services. If several have the name, the first one in alphabetical order gets it, those in the empty
+            scope before others.
     """
     name = _normalize_name(name)
     if (address := _parse_ip_from_dns_name(name)) is not None:
@@ -78,12 +114,11 @@ def resolve_name(name: str, services: Iterable[ServiceKey]) -> ResolvedName:
     if of_srv is not None and of_srv[1] == _GRPCLB_LABEL:
         return NoDnsRecordsReason.NAME
     wanted = name if of_srv is None else of_srv[2]
-    names = {service: _format_service_name(service) for service in services}
-    if found := [service for service, known in names.items() if known == wanted]:
+    if found := index.services_by_name.get(wanted):
         return ResolvedServiceName(service=min(found), has_address_records=of_srv is None)
     # Resolvers that ask label by label end their search at a name that does not exist: RFC 8020.
     wanted = name.removeprefix(_TCP_PREFIX)
-    has_names_below = any(known == wanted or known.endswith(f".{name}") for known in names.values())
+    has_names_below = wanted in index.services_by_name or name in index.parent_names
     return NoDnsRecordsReason.DATA if has_names_below or name == _ADDRESS_LABEL else NoDnsRecordsReason.NAME
 
 
@@ -115,10 +150,14 @@ def _parse_ip_from_dns_name(name: str) -> IPv4Address | IPv6Address | None:
     return address if name.endswith(format_dns_name_for_ip(address)) else None
 
 
-@lru_cache(maxsize=4096)
 def _format_service_name(service: ServiceKey) -> str:
     scope, name = service
     return _normalize_name(f"{name}.{scope}" if scope else name)
+
+
+def _list_parent_names(name: str) -> list[str]:
+    labels = name.split(".")
+    return [".".join(labels[at:]) for at in range(1, len(labels))]
 
 
 def _normalize_name(name: str) -> str:

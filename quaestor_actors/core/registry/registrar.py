@@ -28,6 +28,7 @@ from quaestor_actors.core.registry.registrar_state import (
     RegistrarState,
     StoredLocation,
 )
+from quaestor_actors.core.sharded_map import copy_with
 from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import KeyWriteFailed, KeyWriteSucceeded, RevokeLease, WriteKeys
@@ -128,7 +129,10 @@ def _handle_event(
         case OwnRegistrationsChanged():
             return *_apply_own_registration_changes(state, event), []
         case AllLocalRegistrationsReceived():
-            return replace(state, have_all_local_agents_registered=True), None, []
+            dirty = state.keys_to_sync | {
+                key for key in state.stored_locations if _should_delete_location_key(state, key)
+            }
+            return replace(state, have_all_local_agents_registered=True, keys_to_sync=dirty), None, []
         case KeyWriteSucceeded():
             # A key without lease was in the view as another cluster's; now it is ours.
             return (
@@ -150,16 +154,15 @@ def _handle_event(
 def _apply_own_registration_changes(
     state: RegistrarState, event: OwnRegistrationsChanged
 ) -> tuple[RegistrarState, ChangedLocationsOrAll]:
-    own = dict(state.own_registrations)
-    for location in event.removed_locations:
-        own.pop(build_location_key(location), None)
-    own.update({build_location_key(added.location): added for added in event.added_registrations})
+    own = copy_with(
+        state.own_registrations,
+        {build_location_key(added.location): added for added in event.added_registrations},
+        [build_location_key(location) for location in event.removed_locations],
+    )
     touched = {*event.removed_locations, *(added.location for added in event.added_registrations)}
     dirty = state.keys_to_sync | {build_location_key(location) for location in touched}
     # A held location that is registered here is no longer another cluster's.
-    held = {
-        location: each for location, each in state.vanished_locations.items() if build_location_key(location) not in own
-    }
+    held = copy_with(state.vanished_locations, {}, [added.location for added in event.added_registrations])
     return replace(state, own_registrations=own, keys_to_sync=dirty, vanished_locations=held), touched
 
 
@@ -254,7 +257,7 @@ def _apply_watch_batch(
 ) -> tuple[RegistrarState, set[Location], list[LogWarning]]:
     """Apply a batch of etcd watch events, and return the new state, the changed locations and warnings."""
     holds = _is_during_or_just_after_outage(state, now)
-    stored, held = dict(state.stored_locations), dict(state.vanished_locations)
+    stored, held = state.stored_locations, state.vanished_locations
     touched: set[Location] = set()
     unknown_keys: list[str] = []
     for event in batch.events:
@@ -268,14 +271,15 @@ def _apply_watch_batch(
             continue
         touched.add(location)
         if isinstance(event, KeyValue):
-            stored[event.key] = _build_stored_location(state, event, location, keeps_incarnation=location in held)
-            held.pop(location, None)
+            after = _build_stored_location(state, event, location, keeps_incarnation=location in held)
+            stored, held = copy_with(stored, {event.key: after}), copy_with(held, {}, (location,))
         elif before is not None:
-            del stored[event.key]
+            stored = copy_with(stored, {}, (event.key,))
             if holds and _belongs_to_other_cluster(state, event.key, before):
-                held[location] = LocationKeptAfterOutage(
+                kept = LocationKeptAfterOutage(
                     registration=_to_registration(before, rules), expires_at=now + rules.vanished_location_grace_s
                 )
+                held = copy_with(held, {location: kept})
     state, warnings = _warn_once_of_unparsable_keys(state, unknown_keys)
     dirty = state.keys_to_sync | {build_location_key(location) for location in touched}
     state = replace(state, kept_incarnations=_update_incarnation_overrides(state, stored, batch))
@@ -336,9 +340,7 @@ def _update_incarnation_overrides(
         for key, each in changed.items()
         if each and each.incarnation != each.create_revision
     }
-    if not new and not state.kept_incarnations.keys() & changed.keys():
-        return state.kept_incarnations
-    return {key: pair for key, pair in state.kept_incarnations.items() if key not in changed} | new
+    return copy_with(state.kept_incarnations, new, [key for key in changed if key in state.kept_incarnations])
 
 
 def _warn_once_of_unparsable_keys(
@@ -388,22 +390,22 @@ def notify_subscribers(
     """
     if state.view is None or touched is None:
         return _recompute_all_and_notify_subscribers(state, rules)
-    view = dict(state.view)
-    added, removed = [], []
+    added: dict[Location, Registration] = {}
+    removed = []
     for location in touched:
         after = _find_registration(state, location, rules)
-        if after == view.get(location):
+        if after == state.view.get(location):
             continue
         if after is None:
-            del view[location]
             removed.append(location)
         else:
-            view[location] = after
-            added.append(after)
+            added[location] = after
     if not added and not removed:
         return state, []
-    return replace(state, view=view), [
-        NotifySubscribers(is_snapshot=False, added_registrations=tuple(added), removed_locations=tuple(removed))
+    return replace(state, view=copy_with(state.view, added, removed)), [
+        NotifySubscribers(
+            is_snapshot=False, added_registrations=tuple(added.values()), removed_locations=tuple(removed)
+        )
     ]
 
 
@@ -505,8 +507,8 @@ def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState,
                 puts.append((key, state.own_registrations[key].location.service_name))
             else:
                 waiting.add(key)
-        elif stored is not None and _should_delete_location_key(state, key):
-            if state.have_all_local_agents_registered and len(removals) < MAX_OPERATIONS:
+        elif stored is not None and state.have_all_local_agents_registered and _should_delete_location_key(state, key):
+            if len(removals) < MAX_OPERATIONS:
                 removals.append((key, stored.lease))
             else:
                 waiting.add(key)
@@ -520,24 +522,20 @@ def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState,
 
 def _handle_write_done(state: RegistrarState, done: KeyWriteSucceeded, now: float) -> RegistrarState:
     """Return the registrar's state, updated with the keys that a successful write has put and deleted."""
-    stored = dict(state.stored_locations)
+    stored = state.stored_locations
     if done.revision > state.follower.revision:
         # Otherwise the watch has already delivered these puts, and perhaps later changes.
-        stored |= _build_stored_locations_from_write(state, done)
-    for key in done.removed_keys:
-        # If the entry is another one by now, the watch has delivered it since the write.
-        if key in stored and stored[key] == state.locations_being_deleted.get(key):
-            del stored[key]
-    times: dict[str, tuple[int, float]] = {
-        key: at for key, at in state.last_write_by_key.items() if _is_too_recent_to_rewrite(at, now)
-    }
-    times |= dict.fromkeys(done.put_keys, (done.lease, now))
-    for key in done.removed_keys:
-        # We deleted it ourselves, so the limit on rewriting does not apply.
-        times.pop(key, None)
+        stored = copy_with(stored, _build_stored_locations_from_write(state, done))
+    # If the entry is another one by now, the watch has delivered it since the write.
+    deleted = [key for key in done.removed_keys if stored.get(key) == state.locations_being_deleted.get(key)]
+    if now >= state.forget_old_writes_at:
+        recent = {key: at for key, at in state.last_write_by_key.items() if _is_too_recent_to_rewrite(at, now)}
+        state = replace(state, last_write_by_key=recent, forget_old_writes_at=now + MIN_KEY_REWRITE_INTERVAL_S)
+    # We deleted the removed keys ourselves, so the limit on rewriting does not apply.
+    times = copy_with(state.last_write_by_key, dict.fromkeys(done.put_keys, (done.lease, now)), done.removed_keys)
     return replace(
         state,
-        stored_locations=stored,
+        stored_locations=copy_with(stored, {}, deleted),
         last_write_by_key=times,
         is_writing=False,
         locations_being_deleted={},

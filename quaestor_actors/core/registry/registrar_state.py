@@ -92,9 +92,11 @@ class RegistrarState:
     """The previous registrar's lease, which is revoked when no key is left under it."""
 
     keys_to_sync: frozenset[str] = frozenset()
-    """Keys that may have to be written or deleted."""
+    """Keys that may have to be written or deleted. Those to delete are added when all agents have registered."""
     last_write_by_key: Mapping[str, tuple[int, float]] = field(default_factory=dict)
     """The lease and the time of the last write of each recently written key."""
+    forget_old_writes_at: float = 0.0
+    """The time after which the next write removes the old entries of `last_write_by_key`."""
     is_writing: bool = False
     locations_being_deleted: Mapping[str, StoredLocation] = field(default_factory=dict)
     """The locations that the latest write asked etcd to delete, by key, as they were when it was sent."""

@@ -10,7 +10,9 @@ once it is in etcd and they have had a moment to check it.
 
 from __future__ import annotations
 
+from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, Location, split_address
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
+from quaestor_actors.core.registry.location_key import build_location_key
 from quaestor_actors.core.registry.registrar_state import RegistrarState
 
 BALANCER_PROPAGATION_DELAY_S = 0.5
@@ -27,17 +29,12 @@ def explain_why_successor_may_be_unknown(state: RegistrarState, question: IsSucc
     """
     if state.view is None:
         return "has not read the store yet"
-    keys = {
-        each.location.address: key
-        for key, each in state.stored_locations.items()
-        if (each.location.scope, each.location.service_name) == ("", question.service)
-    }
-    if not any(address in keys for address in question.replaced):
+    if not any(_find_stored_key(state, question.service, address) for address in question.replaced):
         return ""
     subject = f"{question.service} at {question.address}"
-    if question.address not in keys:
+    if (key := _find_stored_key(state, question.service, question.address)) is None:
         return f"has not stored {subject}" + ("" if state.last_error is None else f": {state.last_error.reason}")
-    written = state.last_write_by_key.get(keys[question.address])
+    written = state.last_write_by_key.get(key)
     # The watch may bring a key before the answer to its write.
     is_recent = (
         state.is_writing and state.last_error is None
@@ -45,3 +42,13 @@ def explain_why_successor_may_be_unknown(state: RegistrarState, question: IsSucc
         else now < written[1] + BALANCER_PROPAGATION_DELAY_S
     )
     return f"has only just stored {subject}" if is_recent else ""
+
+
+def _find_stored_key(state: RegistrarState, service: str, address: str) -> str | None:
+    """Return the key under which the store has a service at an address, with or without TLS."""
+    if address.startswith(UNIX_SOCKET_PREFIX):
+        # It has no port, and no other machine can reach it.
+        return None
+    host_name, port = split_address(address)
+    locations = (Location(service_name=service, host_name=host_name, port=port, use_tls=tls) for tls in (True, False))
+    return next((key for key in map(build_location_key, locations) if key in state.stored_locations), None)

@@ -5,7 +5,7 @@ It merges their answers into one reply.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import assert_never
@@ -23,10 +23,13 @@ from quaestor_actors.actors.messages.offers import (
 )
 from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.actors.messages.view import MemberView
+from quaestor_actors.actors.wakeups import WakeupQueue
 from quaestor_actors.core.hosts import inquiry
 from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.offer_question import MAX_OLD_ADDRESSES_PER_OFFER_QUERY
+from quaestor_actors.core.shared_agents import list_unshared_agents
+from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.daemon.root.child_plans import HOSTS_ACTOR_NAME, REGISTRY_ACTOR_NAME, ChildActorPlanner
 from quaestor_actors.util.data_classes import dataclass
 
@@ -75,7 +78,12 @@ class OfferRequestAggregator:
         self._member_views_by_name = members
         self._pending_requests: dict[str, _PendingOfferRequest] = {}
         """The requests about offers that wait for answers, by request number."""
+        self._reply_times = WakeupQueue()
+        """When each pending request is finished at the latest, by request number."""
         self._last_request_number = 0
+        self._compared_agents: tuple[Sequence[AgentSpec], Sequence[AgentSpec]] = (), ()
+        """The last good and the desired agents, from which `_leaving_members_by_service` results."""
+        self._leaving_members_by_service: Mapping[str, Sequence[str]] = {}
 
     def handle_offer_request_or_reply(
         self, message: CheckAgentOffersRequest | OffersRequest | OffersReply, sender: ActorAddress
@@ -91,8 +99,8 @@ class OfferRequestAggregator:
             case OffersReply():
                 number, _, name = message.request_id.partition(" ")
                 if (pending := self._pending_requests.get(number)) is not None:
-                    self._pending_requests[number] = replace(
-                        pending, child_answers=inquiry.add_answer(pending.child_answers, name, message)
+                    self._record_request(
+                        number, replace(pending, child_answers=inquiry.add_answer(pending.child_answers, name, message))
                     )
             case _:
                 assert_never(message)
@@ -100,11 +108,8 @@ class OfferRequestAggregator:
 
     def reply_to_finished_requests(self) -> None:
         """Reply to the requests about offers that have all their answers or have timed out."""
-        now = self._root_actor.env.clock()
-        for number in [
-            number for number, pending in self._pending_requests.items() if pending.child_answers.is_finished(now)
-        ]:
-            pending = self._pending_requests.pop(number)
+        for number in self._reply_times.pop_due_keys(self._root_actor.env.clock()):
+            pending = self._pending_requests.pop(str(number))
             count, answers = len(pending.request.questions), pending.child_answers.answers
             found = (
                 ("" if name == HOSTS_ACTOR_NAME else f"{name} ", answers[name].objections)
@@ -125,10 +130,15 @@ class OfferRequestAggregator:
                 counted=tuple(each for name in sources for each in answers[name].label_counts_with_source(name)),
             )
             self._root_actor.send(pending.reply_to, reply)
-        self._root_actor.wake_at(
-            OFFER_REQUEST_TIMEOUT_WAKE_KEY,
-            min((each.child_answers.deadline for each in self._pending_requests.values()), default=None),
-        )
+        self._root_actor.wake_at(OFFER_REQUEST_TIMEOUT_WAKE_KEY, self._reply_times.earliest_time)
+        if self._child_actor_planner.changes.change is None:
+            # The specifications of a finished change must not stay in memory.
+            self._compared_agents, self._leaving_members_by_service = ((), ()), {}
+
+    def _record_request(self, number: str, pending: _PendingOfferRequest) -> None:
+        self._pending_requests[number] = pending
+        now = self._root_actor.env.clock()
+        self._reply_times.set(number, now if pending.child_answers.is_finished(now) else pending.child_answers.deadline)
 
     def _handle_agent_request(self, wanted: CheckAgentOffersRequest) -> None:
         if (supervisor := self._child_actors.find_address(wanted.agent)) is None:
@@ -153,16 +163,12 @@ class OfferRequestAggregator:
     def _list_addresses_being_removed(self, service: str) -> tuple[str, ...]:
         """Return the addresses of a service's members that the current change will remove when it commits."""
         changes = self._child_actor_planner.changes
-        old = {
-            name
-            for agent in changes.last_good_agents.values()
-            if service in agent.service_names
-            for name in agent.members
-        }
-        new = {
-            name for agent in changes.desired_spec.agents if service in agent.service_names for name in agent.members
-        }
-        members = (self._member_views_by_name.get(name) for name in sorted(old - new))
+        if changes.change is None or changes.change.previous_spec is None:
+            return ()
+        old, new = changes.change.previous_spec.agents, changes.desired_spec.agents
+        if old is not self._compared_agents[0] or new is not self._compared_agents[1]:
+            self._compared_agents, self._leaving_members_by_service = (old, new), _list_leaving_members(old, new)
+        members = map(self._member_views_by_name.get, self._leaving_members_by_service.get(service, ()))
         addresses = (join_address(each.host, each.port) for each in members if each and each.pid and each.port)
         return tuple(islice(addresses, MAX_OLD_ADDRESSES_PER_OFFER_QUERY))
 
@@ -189,6 +195,19 @@ class OfferRequestAggregator:
             name: f"does not answer within {timeout_s:g} s" if name in running else "does not run" for name in names
         }
         begun = inquiry.begin_multi_host_request(running, now=self._root_actor.env.clock(), timeout_s=timeout_s)
-        self._pending_requests[str(self._last_request_number)] = _PendingOfferRequest(
+        pending = _PendingOfferRequest(
             request=request, reply_to=reply_to, no_answer_reasons_by_actor=timeout_objections, child_answers=begun
         )
+        self._record_request(str(self._last_request_number), pending)
+
+
+def _list_leaving_members(old: Sequence[AgentSpec], new: Sequence[AgentSpec]) -> dict[str, list[str]]:
+    """Return, for each service, the sorted members that offer it among the old agents, but not among the new."""
+    before, after = (
+        {(service, member) for agent in agents for service in agent.service_names for member in agent.members}
+        for agents in list_unshared_agents(old, new)
+    )
+    leaving: dict[str, list[str]] = {}
+    for service, member in sorted(before - after):
+        leaving.setdefault(service, []).append(member)
+    return leaving

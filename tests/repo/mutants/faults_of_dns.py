@@ -20,8 +20,8 @@ FAULTS_OF_DNS = (
     Fault(
         name="dns: a name above services does not exist",
         file="core/dns/names.py",
-        old='known == wanted or known.endswith(f".{name}")',
-        new="known == wanted",
+        old=" or name in index.parent_names",
+        new="",
         tests=_NAMES,
     ),
     Fault(

@@ -47,8 +47,8 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="owners: an announcement does not remove old registrations",
         file="core/registry/local_registry.py",
-        old="entries = {location: entry for location, entry in registry.entries.items() if entry.owner != owner}",
-        new="entries = {location: entry for location, entry in registry.entries.items()}",
+        old="    return _change_entries(registry, owner, added, removed)\n",
+        new="    return _change_entries(registry, owner, added, ())\n",
         tests=_OWN,
     ),
     Fault(
@@ -142,8 +142,8 @@ FAULTS_OF_THE_REGISTRY = (
     Fault(
         name="store: keys are deleted before all owners have announced",
         file="core/registry/registrar.py",
-        old="if state.have_all_local_agents_registered and len(removals) < MAX_OPERATIONS:",
-        new="if len(removals) < MAX_OPERATIONS:",
+        old="elif stored is not None and state.have_all_local_agents_registered and ",
+        new="elif stored is not None and ",
         tests=_REGISTRAR,
     ),
     Fault(

@@ -26,7 +26,7 @@ EXCEPTIONS = {
         ClientError.traceback FailedCall.cancelled FailedCall.code FailedCall.details FailedCall.done
         ReadAheadCall.cancelled ReadAheadCall.code ReadAheadCall.details ReadAheadCall.done UnaryResponseMethod.future
         channel_ready debug_error_string done_writing initial_metadata trailing_metadata unary_stream unary_unary
-        ChunkedMap.items ChunkedMap.values MemberViews.values
+        ChunkedMap.items ChunkedMap.values MemberViews.values _ShardedMap.values
         connection_lost connection_made data_received
         Convention.convention_inattention_delay Convention.got_convention_deregister
         Convention.got_convention_register Convention.setup_convention FrameBuffer.completed

@@ -12,13 +12,23 @@ from quaestor_actors.core.dns.names import (
     NoDnsRecordsReason,
     ResolvedName,
     ResolvedServiceName,
+    ServiceNameIndex,
     format_dns_name_for_ip,
     format_srv_target,
     resolve_name,
 )
 
 GREETER, PROD, ORDERS, ODD = ("", "Greeter"), ("prod", "Greeter"), ("", "shop.v1.Orders"), ("eu.west", "My/Odd näme")
-SERVICES = [ORDERS, ODD, PROD, GREETER]
+
+
+def index(services: list[tuple[str, str]], *earlier: list[tuple[str, str]]) -> ServiceNameIndex:
+    found = ServiceNameIndex()
+    for version in (*earlier, services):
+        found.update({service: object() for service in version})
+    return found
+
+
+SERVICES = index([ORDERS, ODD, PROD, GREETER])
 
 
 def host(service: tuple[str, str]) -> ResolvedServiceName:
@@ -73,7 +83,7 @@ def test__several_services_have_one_name__the_first_in_alphabetical_order_gets_i
     name: str, services: list[tuple[str, str]], first: tuple[str, str]
 ) -> None:
     for order in (services, services[::-1]):
-        assert resolve_name(name, order) == host(first)
+        assert resolve_name(name, index(order)) == host(first)
 
 
 @pytest.mark.parametrize(
@@ -87,7 +97,7 @@ def test__an_address__has_a_name(address: str, name: str) -> None:
 @given(st.ip_addresses())
 def test__the_names_of_an_address_and_of_a_server__mean_the_address(address: IPv6Address) -> None:
     for name in (format_dns_name_for_ip(address), format_srv_target(address, 8080)):
-        assert resolve_name(name, [("addr", "Greeter")]) == address
+        assert resolve_name(name, index([("addr", "Greeter")])) == address
 
 
 @pytest.mark.parametrize("name", ["1.addr", "256-0-0-1.addr", "0-0-0-0-0-0-0-1.addr", "-1.addr", "x.10-0-0-7.addr"])
@@ -97,5 +107,11 @@ def test__something_else_among_the_addresses__does_not_exist(name: str) -> None:
 
 @given(st.text(min_size=1), st.lists(st.tuples(st.text(max_size=4), st.text(min_size=1, max_size=4))))
 def test__any_name_and_services__there_is_a_meaning(name: str, services: list[tuple[str, str]]) -> None:
-    found = resolve_name(name, services)
+    found = resolve_name(name, index(services))
     assert not isinstance(found, ResolvedServiceName) or found.service in services
+
+
+@given(st.lists(st.lists(st.sampled_from([GREETER, PROD, ORDERS, ("", "greeter"), ("prod", "Orders")])), min_size=1))
+def test__earlier_services__leave_nothing_in_the_index(versions: list[list[tuple[str, str]]]) -> None:
+    used, fresh = index(*versions), index(versions[0])
+    assert (used.services_by_name, dict(used.parent_names)) == (fresh.services_by_name, dict(fresh.parent_names))

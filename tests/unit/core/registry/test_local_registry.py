@@ -57,7 +57,7 @@ def test__deregister__by_another_owner__changes_nothing() -> None:
 
 
 def test__registry__is_complete_when_every_awaited_owner_announced() -> None:
-    state = LocalRegistry(awaited_owners=frozenset({"a", "b"}))
+    state = LocalRegistry(awaited_owners=dict.fromkeys(("a", "b")))
     state = local_registry.replace_registrations(state, "a", [])
     assert not state.has_all_registrations
     assert local_registry.replace_registrations(state, "b", []).has_all_registrations
