@@ -9,6 +9,7 @@ import argparse
 import json
 import os
 import resource
+import shutil
 import signal
 import statistics
 import subprocess
@@ -17,6 +18,8 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from balancing.goals import Goal, is_broken
@@ -26,7 +29,7 @@ from measure.deployment import Deployment
 from measure.follower import DeadlineError, Follower, following
 from measure.memory import BYTES_PER_MB
 from peers import ours
-from peers.peer import Workload, among, different_sleepers, sleepers
+from peers.peer import Launch, Workload, among, different_sleepers, sleepers
 
 from quaestor_actors.cli import handover
 
@@ -52,14 +55,38 @@ START_MB, STATUS_MB, CRASH_MB, STOP_MB = (
 )
 LINEAR_FIGURES = (START, STATUS, CRASH, STOP, START_MB, STATUS_MB, CRASH_MB, STOP_MB)
 
+SERVER_SCRIPT = r"""
+socket(SERVER, 2, 1, 0) && bind(SERVER, pack("S n C4 x8", 2, $ENV{PORT}, 127, 0, 0, 1)) && listen(SERVER, 8) or die $!;
+$SIG{PIPE} = "IGNORE";
+while (accept(CLIENT, SERVER)) {
+    syswrite(CLIENT, "HTTP/1.1 400 Bad Request\r\n\r\n");
+    1 while sysread(CLIENT, $request, 4096);
+    close(CLIENT);
+}
+"""
+"""The member of `--services`, in Perl, because thousands of gRPC servers do not fit into a machine's memory.
+
+It answers like a web server, so the balancer checks it once and then rests.
+"""
+
 Samples = dict[str, list[float]]
+Configure = Callable[..., Launch]
+"""Writes the configuration of some workloads into a directory."""
 
 
 class Cluster:
     """A running cluster whose agents have one idle member each."""
 
-    def __init__(self, deployment: Deployment, follower: Follower, directory: Path, workloads: list[Workload]) -> None:
+    def __init__(
+        self,
+        deployment: Deployment,
+        follower: Follower,
+        directory: Path,
+        workloads: list[Workload],
+        configure: Configure,
+    ) -> None:
         """Start the cluster, and wait until it rests."""
+        self._configure = configure
         self._deployment, self._follower, self._directory, self._workloads = deployment, follower, directory, workloads
         deployment.start()
         self._wait_for(lambda: len(follower.members) == len(workloads))
@@ -104,7 +131,7 @@ class Cluster:
     def change_one_line(self, number: int, workload: Workload) -> None:
         """Give the first agent other arguments, and wait until configuration `number` is good."""
         with tempfile.TemporaryDirectory(dir=self._directory) as draft:
-            ours.Ours().configure(Path(draft), workload, *self._workloads[1:])
+            self._configure(Path(draft), workload, *self._workloads[1:])
             Path(draft, ours.CLUSTER_FILE).replace(self._directory / ours.CLUSTER_FILE)
         self._wait_for_verdict(number)
 
@@ -146,14 +173,24 @@ def _read_children_cpu_s() -> float:
 
 
 @contextmanager
-def _start_cluster(top: Path, workloads: list[Workload], later: list[Workload]) -> Iterator[Cluster]:
+def _start_cluster(
+    top: Path, workloads: list[Workload], later: list[Workload], configure: Configure
+) -> Iterator[Cluster]:
     directory, is_member = Path(tempfile.mkdtemp(dir=top)), among([*workloads, *later])
-    launch = ours.Ours().configure(directory, *workloads)
+    launch = configure(directory, *workloads)
     with following(is_member) as follower, Deployment(launch, directory=directory, is_member=is_member) as deployment:
-        yield Cluster(deployment, follower, directory, workloads)
+        yield Cluster(deployment, follower, directory, workloads, configure)
 
 
-def measure_cluster(top: Path, agents: int, samples: Samples) -> None:
+def _replace_with_servers(top: Path, workloads: list[Workload]) -> list[Workload]:
+    if (perl := shutil.which("perl")) is None:
+        raise OSError("--services needs perl")
+    script = top / "server.pl"
+    script.write_text(SERVER_SCRIPT, encoding="utf-8")
+    return [replace(each, command=(perl, str(script), *each.command[1:])) for each in workloads]
+
+
+def measure_cluster(top: Path, agents: int, samples: Samples, *, has_services: bool) -> None:
     """Take one cluster from its start to its stop, and add its figures to the samples."""
 
     def add(name: str, value: float) -> None:
@@ -161,7 +198,11 @@ def measure_cluster(top: Path, agents: int, samples: Samples) -> None:
 
     workloads = different_sleepers(agents)
     changed = [sleepers(1, name=workloads[0].name, immediate=True) for _ in range(CHANGES)]
-    with _start_cluster(top, workloads, changed) as cluster:
+    configure: Configure = ours.Ours().configure
+    if has_services:
+        workloads, changed = _replace_with_servers(top, workloads), _replace_with_servers(top, changed)
+        configure = partial(ours.Ours().configure_registered, balancer_port=ours.find_free_ports(1)[0])
+    with _start_cluster(top, workloads, changed, configure) as cluster:
         add(START, cluster.read_cpu_s() + cluster.read_readers_cpu_s())
         add(START_MB, cluster.read_memory_mb())
         for number, workload in enumerate(changed, 2):
@@ -192,14 +233,14 @@ def list_goals(medians: dict[int, dict[str, float]]) -> list[Goal]:
     return [*(build_goal(name, USUAL, GROWTH_LIMIT) for name in LINEAR_FIGURES), build_goal(CHANGE, FEW, CHANGE_LIMIT)]
 
 
-def measure(top: Path, sizes: list[int], rounds: int) -> int:
+def measure(top: Path, sizes: list[int], rounds: int, *, has_services: bool) -> int:
     """Print the table and the targets, and return the exit code."""
     heading = conditions()
     samples: dict[int, Samples] = {agents: {} for agents in sizes}
     for number in range(1, rounds + 1):
         for agents in sizes:
             say(f"{agents} agents, round {number}")
-            measure_cluster(top, agents, samples[agents])
+            measure_cluster(top, agents, samples[agents], has_services=has_services)
     medians = {
         agents: {name: statistics.median(values) for name, values in found.items()} for agents, found in samples.items()
     }
@@ -217,8 +258,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--agents", type=int, nargs="+", default=[FEW, USUAL, MANY], help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=3, help="clusters of each size (default: %(default)s)")
+    parser.add_argument("--services", action="store_true", help="give each agent a service name, and run a balancer")
     arguments = parser.parse_args()
-    return run(lambda directory: measure(directory, arguments.agents, arguments.rounds), in_memory=True)
+    return run(
+        lambda directory: measure(directory, arguments.agents, arguments.rounds, has_services=arguments.services),
+        in_memory=True,
+    )
 
 
 if __name__ == "__main__":

@@ -50,9 +50,22 @@ class Ours:
         ]
         agents = [*(_agent(workload) for workload in workloads), *workers, {"agentType": "LoadBalancer"}]
         _write(directory / CLUSTER_FILE, {"clusterConfig": {"name": "benchmark"}, "agents": agents})
-        (door,) = _free_ports(1)
+        (door,) = find_free_ports(1)
         _write(directory / BALANCER_FILE, {"loadBalancerConfig": {"hostName": "127.0.0.1", "port": door}})
         return _launch(directory), door
+
+    def configure_registered(self, directory: Path, *workloads: Workload, balancer_port: int) -> Launch:
+        """Write one agent for each workload, with a service of its name and a port in `PORT`, and a balancer."""
+        agents = [
+            {**_agent(each), "serviceNames": [each.name], "environmentVariables": {"PORT": "{Port}"}}
+            for each in workloads
+        ]
+        _write(
+            directory / CLUSTER_FILE,
+            {"clusterConfig": {"name": "benchmark"}, "agents": [*agents, {"agentType": "LoadBalancer"}]},
+        )
+        _write(directory / BALANCER_FILE, {"loadBalancerConfig": {"hostName": "127.0.0.1", "port": balancer_port}})
+        return _launch(directory)
 
     def configure_sample(self, directory: Path) -> Launch:
         """Copy the project's sample, with free ports instead of its own, which may be in use."""
@@ -60,7 +73,7 @@ class Ours:
         balancer = yaml.safe_load((SAMPLE / BALANCER_FILE).read_text(encoding="utf-8"))
         worker = cluster["agents"][0]
         worker["executablePath"] = str((SAMPLE / worker["executablePath"]).resolve())
-        door, *ports = _free_ports(1 + worker["processCount"])
+        door, *ports = find_free_ports(1 + worker["processCount"])
         worker["ports"] = ports
         balancer["loadBalancerConfig"]["port"] = door
         balancer["agents"][0]["ports"] = ports
@@ -101,7 +114,8 @@ def _write(path: Path, content: object) -> None:
     path.write_text(yaml.safe_dump(content, sort_keys=False), encoding="utf-8")
 
 
-def _free_ports(count: int) -> list[int]:
+def find_free_ports(count: int) -> list[int]:
+    """Return different ports of the loopback address on which nobody listens now."""
     with ExitStack() as held:
         sockets = [held.enter_context(socket.socket()) for _ in range(count)]
         for one in sockets:
