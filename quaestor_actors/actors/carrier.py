@@ -7,8 +7,9 @@ actor. The carrier does not supervise these actors: its parent creates them, and
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Mapping
 from functools import partial
+from types import MappingProxyType
 from typing import Any, TypeVar
 
 from thespian.actors import ActorAddress, ThespianWatch
@@ -142,9 +143,9 @@ class Carrier(ProcessActor):
         self._singletons_by_factory: dict[Callable[[Carrier], Any], Any] = {}
 
     @property
-    def carried_actors(self) -> dict[str, CarriedActor]:
+    def carried_actors(self) -> Mapping[str, CarriedActor]:
         """The actors that run in this carrier, by name."""
-        return dict(self._carried_actors)
+        return MappingProxyType(self._carried_actors)
 
     def is_running_actor(self, actor: CarriedActor) -> bool:
         """Return whether an actor runs in this carrier."""

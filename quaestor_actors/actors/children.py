@@ -7,6 +7,7 @@ process has ended, twice, or for an address that is in use again.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from operator import attrgetter
 from types import MappingProxyType
 from typing import assert_never
 
@@ -125,7 +126,7 @@ class ChildActors:
         plans = list(plans)
         # The plan of a removed child stays: a new incarnation may still have to stop its processes.
         self._plans.update({plan.spec.name: plan for plan in plans})
-        self._apply_event(child_actors.ChildrenReconfigured(specs=tuple(plan.spec for plan in plans)))
+        self._apply_event(child_actors.ChildrenReconfigured(specs=tuple(map(attrgetter("spec"), plans))))
 
     def replace_child(self, name: str, reason: str) -> None:
         """Stop a child gracefully, and create its next incarnation with a new first message."""

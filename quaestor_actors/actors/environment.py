@@ -79,6 +79,9 @@ class ProcessOperations(Protocol):
     def forget(self, watched: WatchedProcess) -> None:
         """Close the pidfd of a watched process."""
 
+    def start_ticks(self, pid: int) -> int | None:
+        """Return the start time of a live process, or None."""
+
     def find_tagged(self, prefix: str) -> dict[ProcessId, str]:
         """Return the member processes whose environment tag has this prefix, each with the rest of its tag."""
 

@@ -7,6 +7,7 @@ only by a change.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from dataclasses import field
 from functools import partial
@@ -46,7 +47,10 @@ class _WatchedDirectory:
 
     state: tuple[int, ...]
     """The directory's device, inode and optionally modification time, or empty if it does not exist."""
-    change_callbacks: dict[CarriedActor, Callable[[], None]] = field(default_factory=dict)
+    followers: dict[CarriedActor, tuple[str | None, Callable[[], None]]] = field(default_factory=dict)
+    """For each supervisor, the name of its file in the directory, if any, and its callback."""
+    inodes: dict[str, int] = field(default_factory=dict)
+    """The inodes of the directory's files at its last change, by name."""
 
 
 class SharedHostMonitor:
@@ -108,20 +112,20 @@ class SharedHostMonitor:
             self._file_watch.remove_watch(number)
 
     def follow_directory(
-        self, actor: CarriedActor, path: Path, on_change: Callable[[], None], *, with_names: bool = False
+        self, actor: CarriedActor, path: Path, on_change: Callable[[], None], *, file_name: str | None = None
     ) -> None:
         """Notify a supervisor when a directory is missing or has been replaced.
 
-        With `with_names` it is also notified when files were added, removed or renamed there.
+        With `file_name` it is also notified when that file in the directory is missing or has been replaced.
         """
-        key = path, with_names
+        key = path, file_name is not None
         if key not in self._directories:
             self._directories[key] = _WatchedDirectory(_read_directory_state(*key))
-        self._directories[key].change_callbacks[actor] = on_change
+        self._directories[key].followers[actor] = file_name, on_change
         actor.hold((_WatchedDirectory, key), partial(self._stop_following_directory, actor, key))
 
     def _stop_following_directory(self, actor: CarriedActor, key: tuple[Path, bool]) -> None:
-        followers = self._directories[key].change_callbacks
+        followers = self._directories[key].followers
         del followers[actor]
         if not followers:
             del self._directories[key]
@@ -142,8 +146,10 @@ class SharedHostMonitor:
             groups.remove_empty_cgroups()
         for key, directory in list(self._directories.items()):
             before, directory.state = directory.state, _read_directory_state(*key)
-            if not directory.state or directory.state != before:
-                self._report_directory_change(directory)
+            if not directory.state or directory.state[:2] != before[:2]:
+                self._report_directory_change(directory, {})
+            elif directory.state != before:
+                self._report_directory_change(directory, _list_inodes(key[0]))
         self._poll_count += 1
         if self._poll_count % CHECK_FILE_SIZES_EVERY_N_POLLS == 0 and not all(
             _reports_all_changes(path) for path, _ in self._directories
@@ -154,9 +160,11 @@ class SharedHostMonitor:
                 self._report_file_change(number)
         self._schedule_poll()
 
-    def _report_directory_change(self, directory: _WatchedDirectory) -> None:
-        for actor, on_change in list(directory.change_callbacks.items()):
-            self._carrier.run_descriptor_handler(actor, on_change)
+    def _report_directory_change(self, directory: _WatchedDirectory, inodes: dict[str, int]) -> None:
+        before, directory.inodes = directory.inodes, inodes
+        for actor, (name, on_change) in list(directory.followers.items()):
+            if name not in inodes or inodes[name] != before.get(name):
+                self._carrier.run_descriptor_handler(actor, on_change)
 
     def _schedule_poll(self) -> None:
         self._carrier.wake_at(self._poll_host, self._carrier.env.clock() + POLL_INTERVAL_S)
@@ -168,6 +176,15 @@ def _read_directory_state(path: Path, with_names: bool) -> tuple[int, ...]:  # n
     except OSError:
         return ()
     return found.st_dev, found.st_ino, found.st_mtime_ns if with_names else 0
+
+
+def _list_inodes(directory: Path) -> dict[str, int]:
+    try:
+        with os.scandir(directory) as entries:
+            return {entry.name: entry.inode() for entry in entries}
+    except OSError:
+        # Each supervisor then checks its file, and reports the error.
+        return {}
 
 
 def _reports_all_changes(directory: Path) -> bool:

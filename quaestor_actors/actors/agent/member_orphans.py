@@ -22,6 +22,9 @@ from quaestor_actors.core.process_id import ProcessId
 ORPHAN_SIGKILL_WAKE_KEY = "orphans"
 SCAN_WAKE_KEY = "orphan scan"
 SCAN_INTERVAL_S = 0.1
+MAX_SCAN_INTERVAL_S = 1.0
+MAX_SHARE_OF_TIME_FOR_SCANS = 0.1
+"""The share of the carrier's time that scans may take. With thousands of processes, they become rarer."""
 ORPHAN_SIGKILL_DELAY_S = 3.0
 """The seconds between an orphan's stop signal and SIGKILL.
 
@@ -149,8 +152,10 @@ class OrphanCleaner:
         now, schedule = self._supervisor.env.clock(), self._supervisor.get_shared_part(_OrphanScanRateLimit)
         if now < schedule.next_at:
             return None
-        schedule.next_at = now + SCAN_INTERVAL_S
-        return self._processes.list_orphans()
+        found = self._processes.list_orphans()
+        interval_s = (self._supervisor.env.clock() - now) / MAX_SHARE_OF_TIME_FOR_SCANS
+        schedule.next_at = now + min(max(interval_s, SCAN_INTERVAL_S), MAX_SCAN_INTERVAL_S)
+        return found
 
     def _schedule_next_kill(self) -> None:
         times = (each.kill_at for each in self._orphans.values() if each.kill_at is not None)

@@ -14,6 +14,7 @@ from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.agent.member_outputs import EndedProcessOutput, MemberLogFiles
 from quaestor_actors.actors.agent.port_pool import MemberPortPool
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
+from quaestor_actors.actors.agent.tagged_members import TaggedMemberScan
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.members.launching import look_up_account
@@ -309,15 +310,11 @@ class MemberProcesses:
         """Return every live process with an environment tag of this agent."""
         found = []
         directory = f"{Path(self._agent_tag).parent}/"
-        tagged = self._supervisor.cache_result_during_message(
-            directory, lambda: self._env.processes.find_tagged(directory)
-        )
         start = f"{self._agent_tag.removeprefix(directory)} "
-        for process, tag in tagged.items():
-            if not tag.startswith(start):
-                continue
+        scan = self._supervisor.get_shared_part(TaggedMemberScan)
+        for process, tag in scan.find_members(self._supervisor, directory, start).items():
             # The agent's name may hold spaces. Any program can put nonsense into an environment.
-            numbers = re.fullmatch(r"(.+/[0-9]+) ([0-9]+) ([0-9]+)", tag.removeprefix(start))
+            numbers = re.fullmatch(r"(.+/[0-9]+) ([0-9]+) ([0-9]+)", tag)
             if numbers:
                 member_id, incarnation, port = numbers.groups()
                 found.append(

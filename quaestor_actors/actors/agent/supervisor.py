@@ -135,7 +135,7 @@ class AgentSupervisor(CarriedActor):
         self._apply_events(reconfiguration, start, *gate_events, effects=effects)
         self._run_periodic_check()
         monitor = self.get_shared_part(SharedHostMonitor)
-        monitor.follow_directory(self, state_path.parent, self._run_periodic_check, with_names=True)
+        monitor.follow_directory(self, state_path.parent, self._run_periodic_check, file_name=state_path.name)
         self.send(self.parent, ActorReady(identity=self.identity, pid=os.getpid()))
         self._offer_poller.enable(self._agent_state)
 

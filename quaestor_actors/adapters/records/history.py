@@ -284,7 +284,7 @@ class ConfigurationHistoryStore:
 
     def _remove_old_entries(self) -> None:
         files = self._list_files()
-        last_good = self._find_last_good_entry(files)
+        last_good = self._find_last_good_entry(files) if len(files) > MAX_HISTORY_ENTRIES else None
         needed = set() if last_good is None else {last_good.number, last_good.former}
         for number in sorted(files)[:-MAX_HISTORY_ENTRIES]:
             if number not in needed:

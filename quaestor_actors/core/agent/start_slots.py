@@ -66,10 +66,13 @@ def record_starting_members(
     if slots.start_times.get(agent, ()) != start_times:
         others = {name: each for name, each in slots.start_times.items() if name != agent}
         slots = replace(slots, start_times=MappingProxyType({**others, agent: start_times} if start_times else others))
-    if has_waiting_members != (agent in slots.waiting_agents):
-        others_waiting = tuple(name for name in slots.waiting_agents if name != agent)
-        slots = replace(slots, waiting_agents=(*others_waiting, agent) if has_waiting_members else others_waiting)
-    return slots
+    waiting = slots.waiting_agents
+    if has_waiting_members == (agent in waiting):
+        return slots
+    if has_waiting_members:
+        return replace(slots, waiting_agents=(*waiting, agent))
+    at = waiting.index(agent)
+    return replace(slots, waiting_agents=waiting[:at] + waiting[at + 1 :])
 
 
 def select_next_agents_for_start_slots(slots: StartSlots, now: float) -> tuple[tuple[str, ...], float]:

@@ -20,7 +20,7 @@ def list_certificates(spec: ClusterSpec) -> tuple[CertificateFiles, ...]:
 
     They are those of the balancer, of the API, and of the cluster as a client of services and of etcd.
     """
-    tls = [*(agent.tls for agent in spec.agents), *(store.tls for store in spec.stores)]
+    tls = [each.tls for each in spec.agents if each.tls.client_certificate] + [store.tls for store in spec.stores]
     pairs = {(each.client_certificate, each.client_private_key_file) for each in tls}
     pairs |= {(each.certificate, each.private_key_file) for each in (spec.balancer, spec.api) if each is not None}
     return tuple(sorted(CertificateFiles(chain, key or chain) for chain, key in pairs if chain is not None))

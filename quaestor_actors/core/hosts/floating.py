@@ -22,11 +22,12 @@ def list_placeable_agents(spec: ClusterSpec) -> tuple[Floating, ...]:
 
 def limit_spec_to_granted_members(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
     """Return the specification with the floating members that may run here, and their fencing tokens."""
-    return replace(spec, agents=tuple(_limit_agent_to_granted_members(agent, slots) for agent in spec.agents))
+    agents = [each if each.floating is None else _limit_agent_to_granted_members(each, slots) for each in spec.agents]
+    return replace(spec, agents=tuple(agents))
 
 
 def _limit_agent_to_granted_members(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
-    if agent.floating is None or agent.step_digest:
+    if agent.step_digest:
         return agent
     mine = sorted(slot for slot in slots if slot.agent == agent.agent_type and slot.number <= agent.process_count)
     return replace(agent, numbers=tuple(slot.number for slot in mine), tokens=tuple(slots[slot] for slot in mine))

@@ -54,10 +54,10 @@ PING_ANSWER_DEADLINE_S = 5.0
 If it has not, and hangs, it is killed and replaced.
 """
 
-STOP_MARGIN_PER_MEMBER_S = 0.02
-"""The extra seconds that a carried actor may take to stop, for each member of its carrier.
+MARGIN_PER_MEMBER_S = 0.02
+"""The extra seconds that a carried actor may take to start or stop, for each member of its carrier.
 
-All members that end at the same time share the machine's CPUs.
+All its actors start and stop together, one after the other. A hung carrier is found by its own heartbeat.
 """
 
 ACTOR_MOVED_REASON = "moved to another process"
@@ -521,6 +521,10 @@ def _count_members_of_carrier(state: SupervisorState, child: ChildActor) -> int:
     return 0 if carrier is None else carrier.spec.member_count
 
 
+def _compute_margin_s(state: SupervisorState, child: ChildActor) -> float:
+    return MARGIN_PER_MEMBER_S * _count_members_of_carrier(state, child)
+
+
 def _list_children_awaiting_creation(state: SupervisorState) -> list[ChildActor]:
     """Return the child actors that are queued to be created.
 
@@ -601,7 +605,7 @@ def _create_children(
             created_at=now,
             missed_deadline=None,
             state_reason=reason,
-            deadline=now + READY_DEADLINE_S,
+            deadline=now + READY_DEADLINE_S + _compute_margin_s(state, child),
             is_being_replaced=False,
             has_finished=False,
             has_unanswered_ping=False,
@@ -848,7 +852,7 @@ def _stop_next_rank_of_children(state: SupervisorState, now: float) -> Superviso
 
 
 def _mark_stopping(state: SupervisorState, child: ChildActor, reason: str, now: float) -> ChildActor:
-    deadline = now + child.spec.stop_deadline_s + STOP_MARGIN_PER_MEMBER_S * _count_members_of_carrier(state, child)
+    deadline = now + child.spec.stop_deadline_s + _compute_margin_s(state, child)
     # An actor that was removed, configured again and removed again counts only once.
     stops = (
         max(child.unconfirmed_stop_count, 1) if child.state is ActorState.STOPPING else child.unconfirmed_stop_count + 1

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -48,7 +48,7 @@ from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction, Slot
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.actor_settings import collect_registry_tls, list_static_registrations
-from quaestor_actors.core.tree.child_actors import STOP_MARGIN_PER_MEMBER_S, ChildSpec, RestartRule
+from quaestor_actors.core.tree.child_actors import MARGIN_PER_MEMBER_S, ChildSpec, RestartRule
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.daemon.root.changes import ConfigurationChangeRunner
 
@@ -136,6 +136,10 @@ class ChildActorPlanner:
         self._agents_in_last_change: Iterable[str] = ()
         self._one_off_steps: frozenset[str] = frozenset()
         self._xds_control_plane_for_members: ControlPlaneTarget | None = None
+        self._has_ever_had_health_checks = has_health_checks(start.removed_agents_to_stop)
+        """Whether any agent of this root has ever had a health check, so that the prober is needed."""
+        self._stop_ranks: Mapping[str, int] | None = None
+        """The agents' places in the stop order, or None if agents or dependencies have changed since."""
         self._set_spec(self.changes.running_spec)
         self._affected_agents.clear()
         self._are_agent_dependencies_met = may_agent_start
@@ -156,8 +160,6 @@ class ChildActorPlanner:
 
         Removed agents count, too, because their members may still have to be stopped.
         """
-        self._has_ever_had_health_checks = has_health_checks(start.removed_agents_to_stop)
-        """Whether any agent of this root has ever had a health check, so that the prober is needed."""
 
     @property
     def spec(self) -> ClusterSpec:
@@ -198,7 +200,10 @@ class ChildActorPlanner:
         )
         self._one_off_steps, self._agents_in_last_change = steps, self.changes.agents_in_change
 
-    def _update_agents(self, previous: Iterable[AgentSpec], current: Iterable[AgentSpec]) -> None:
+    def _update_agents(self, previous: Sequence[AgentSpec], current: Sequence[AgentSpec]) -> None:
+        before, after = ({agent.agent_type: agent.depends_on for agent in each} for each in (previous, current))
+        if before != after:
+            self._stop_ranks = None
         for agent in previous:
             if self.agents.pop(name := format_supervisor_name(agent.agent_type), None) is not None:
                 self._supervisor_plans.pop(name, None)
@@ -208,6 +213,7 @@ class ChildActorPlanner:
                 self.agents[format_supervisor_name(agent.agent_type)] = agent
                 self._member_count += agent.process_count
                 self._affected_agents.add(agent.agent_type)
+                self._has_ever_had_health_checks |= has_health_checks([agent])
 
     def take_agents_affected_by_spec(self) -> set[str]:
         """Return the agents whose plans may have changed with the specifications since the last call."""
@@ -234,12 +240,11 @@ class ChildActorPlanner:
         """Return a plan for each child actor of the root, in the order in which they are created."""
         # An agent stops before the agents that it depends on. The registry stops last, as every stop deregisters
         # members.
-        ranks = cluster_agents.compute_stop_ranks(self.spec.agents)
+        ranks = self._stop_ranks = self._stop_ranks or cluster_agents.compute_stop_ranks(self.spec.agents)
         last = max(ranks.values(), default=-1) + 2
         self._has_ever_had_agents = self._has_ever_had_agents or bool(self.agents)
         # The members start as soon as the carrier exists, so it comes first. It stops after those that it carries.
         plans = [self._plan_carrier(rank=last + 1)] if self._has_ever_had_agents else []
-        self._has_ever_had_health_checks = self._has_ever_had_health_checks or has_health_checks(self.agents.values())
         if self._has_ever_had_health_checks:
             plans.append(self._plan_prober(rank=last))
         plans.append(self._plan_registry(rank=last))
@@ -273,7 +278,7 @@ class ChildActorPlanner:
         """
         left = {format_supervisor_name(each.agent_type): each for each in self._removed_agents}
         return [
-            self._plan_agent_supervisor(name, agent, rank=0, margin_s=STOP_MARGIN_PER_MEMBER_S * agent.process_count)
+            self._plan_agent_supervisor(name, agent, rank=0, margin_s=MARGIN_PER_MEMBER_S * agent.process_count)
             for name, agent in left.items()
         ]
 
