@@ -17,7 +17,7 @@ _HandlerFields = namedtuple(  # noqa: PYI024 - gRPC's interface has the types
 )
 
 
-class _MethodHandler(_HandlerFields, grpc.RpcMethodHandler):  # type: ignore[misc,type-arg] # generic only in the stubs
+class _MethodHandler(_HandlerFields, grpc.RpcMethodHandler):  # type: ignore[type-arg] # generic only in the stubs
     """A handler like those of `grpc.unary_unary_rpc_method_handler`, which runs an import statement at each call."""
 
 
