@@ -57,6 +57,13 @@ def pytest_collection_finish() -> None:
     gc.enable()
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _freeze_what_earlier_files_have_left() -> None:
+    """Keep their caches out of later collections, of which the end of each event loop waits for one."""
+    gc.collect()
+    gc.freeze()
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Have long files begin first; pytest-xdist hands files out in this order (`--no-loadscope-reorder`)."""
     items.sort(key=lambda item: _rank(item.path.as_posix()))

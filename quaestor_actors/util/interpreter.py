@@ -88,9 +88,10 @@ def suggest_interpreter_remedy(problem: str) -> str:
 
 
 def loads_only_from_root_disk(program: str) -> bool:
-    """Return whether a program, its interpreters and their loader are all known to be on the root file system."""
-    if mounts.are_all_paths_on_root_disk():
-        return True
+    """Return whether a program, its interpreters and their loader are all known to be on the root file system.
+
+    Each is opened, because another process's lease on it would block the start, too.
+    """
     for _ in range(_MAX_INTERPRETER_DEPTH):
         if not mounts.is_on_root_disk(program):
             return False
@@ -109,7 +110,7 @@ def _read_interpreter(path: str) -> str:
     Raises:
         ValueError: the file has another format.
     """
-    with paths.open_regular_file(path) as file:
+    with open(path, "rb", buffering=0, opener=_open_without_waiting) as file:
         start = os.pread(file.fileno(), _PAGE_BYTES, 0)
         if not start.startswith(_ELF_START):
             if found := _SHEBANG_PATTERN.fullmatch(os.fsdecode(start[:_MAX_SHEBANG_BYTES].partition(b"\n")[0])):
@@ -121,6 +122,10 @@ def _read_interpreter(path: str) -> str:
             if kind == _PT_INTERP:
                 return os.fsdecode(os.pread(file.fileno(), min(size, _PAGE_BYTES), offset).rstrip(b"\0"))
     return ""
+
+
+def _open_without_waiting(path: str, flags: int) -> int:
+    return os.open(path, flags | os.O_NONBLOCK | os.O_NOCTTY)
 
 
 def _read_first_line(path: str) -> bytes:

@@ -138,12 +138,6 @@ def is_on_root_disk(path: str) -> bool:
     )
 
 
-def are_all_paths_on_root_disk() -> bool:
-    """Return whether nothing is mounted but the root file system and those in memory."""
-    table = _table_cache.read()
-    return table is not None and not table.non_root_mount_points
-
-
 def is_on_same_mount(pid: int, descriptor: int, path: Path) -> bool:
     """Return whether an open file of a process is on the same mount as a path. It touches only the path.
 

@@ -493,6 +493,5 @@ def listings() -> dict[str, OutputListing[Any]]:
             [HostEvent(host=f"a{number}", event=event) for number, event in enumerate(EVENTS, start=1)],
             cluster="demo",
             zone=UTC,
-            remarks=["there are older events on a3 itself"],
         ),
     }

@@ -523,7 +523,7 @@ class World:
             LoopThread: FakeLoop,
             HealthWatch: lambda timing, on_report, **_: WorldProbe(self, timing, on_report),
             IdlenessPoller: lambda loop, on_idle: WorldIdleness(self, on_idle),  # noqa: ARG005 - by name
-            MemoryStore: lambda: MemoryStore(self.clock.now),
+            MemoryStore: lambda **limits: MemoryStore(self.clock.now, **limits),
             StoreThread: partial(DirectLink, self),
             InlineStoreRunner: lambda store, **others: DirectLink(self, [store], owner=None, **others),
             BalancerServer: partial(RecordingBalancer, self),

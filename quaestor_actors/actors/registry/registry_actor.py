@@ -81,6 +81,8 @@ Hundreds of supervisors share the CPUs.
 LATE_MESSAGE_TIMEOUT_S = 30.0
 """The least seconds for which the last messages of a replaced supervisor are recognised, and ignored."""
 
+MEMORY_STORE_HISTORY_EVENTS = 500
+"""The past changes that the store in memory keeps, with their removed keys. Its only watcher is a few writes behind."""
 MAX_LOGGED_MISSING_AGENTS = 3
 """The maximum number of agents that the warning about missing registrations names."""
 
@@ -254,7 +256,7 @@ class _RegistryActorBase(TreeActor):
     def _make_store(self, message: StartRegistry) -> StoreThread | InlineStoreRunner:
         post = self._store_events.post
         if not message.stores:
-            memory = self.env.create_adapter(MemoryStore)
+            memory = self.env.create_adapter(MemoryStore, max_history_events=MEMORY_STORE_HISTORY_EVENTS)
             return self.env.create_adapter(
                 InlineStoreRunner, memory, prefix=location_key.LOCATION_KEY_PREFIX, on_event=post, on_crash=post
             )

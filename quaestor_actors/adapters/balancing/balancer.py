@@ -645,6 +645,8 @@ class _BalancerEngine:
         for effect in effects:
             self._perform_effect(effect)
         if isinstance(event, LocationListReplaced | LocationsAddedOrRemoved):
+            if self._dns_server is not None:
+                self._dns_server.update_service_names()
             self._notify_clients_of_changed_services(_list_affected_services(event, before, self.view))
         elif effects or _affects_offered_locations(event, before, self.view):
             self._track_or_forget_member_traffic(event.registration)

@@ -129,6 +129,10 @@ class DnsResponder:
         """Answer the waiting DNS queries and all new ones, now that all locations have been checked once."""
         self._initial_checks_done_event.set()
 
+    def update_service_names(self) -> None:
+        """Index the registered services, and let go of the removed ones."""
+        self._service_names.update(self._discovery.view.services)
+
     def has_address(self, location: Location) -> bool:
         """Return whether a location's IP address is known, and start a lookup if it is not."""
         return self._get_cached_address(location) is not None
@@ -174,7 +178,7 @@ class DnsResponder:
                 _set_server_failure(response, dns.edns.EDECode.NOT_READY, "the balancer has just started")
                 return
             name = ".".join(label.decode("latin-1") for label in labels)
-            self._service_names.update(self._discovery.view.services)
+            self.update_service_names()
             match resolve_name(name, self._service_names):
                 case NoDnsRecordsReason.NAME:
                     response.set_rcode(dns.rcode.NXDOMAIN)

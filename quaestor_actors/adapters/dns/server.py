@@ -98,6 +98,11 @@ class DnsServer:
         if self._responder is not None:
             self._responder.start_serving()
 
+    def update_service_names(self) -> None:
+        """Index the registered services, and let go of the removed ones."""
+        if self._responder is not None:
+            self._responder.update_service_names()
+
     def has_address(self, registration: Registration) -> bool:
         """Return whether a location's IP address is known, so that DNS answers can include it."""
         return self._responder is not None and self._responder.has_address(registration.location)

@@ -35,11 +35,8 @@ from quaestor_actors.core.store import (
     WatchBatch,
 )
 
-MAX_HISTORY_EVENTS = 500
-"""The number of past changes that can be watched; older ones are compacted.
-
-They keep removed keys in memory, and a watcher in the same process is at most a few writes behind.
-"""
+MAX_HISTORY_EVENTS = 10_000
+"""The number of past changes that can be watched by default; older ones are compacted."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -55,13 +52,17 @@ class MemoryStore:
     After `close`, everything raises `StoreUnavailableError`.
     """
 
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, clock: Callable[[], float] = time.monotonic, *, max_history_events: int = MAX_HISTORY_EVENTS
+    ) -> None:
         """Create an empty store.
 
         Args:
             clock: Monotonic seconds, by which leases end. Every call checks it, and a timer of the loop when a lease
                 is due to end.
+            max_history_events: The number of past changes that can be watched.
         """
+        self._max_history_events = max_history_events
         self._clock = clock
         self._revision = 1
         self._entries: dict[str, KeyValue] = {}
@@ -285,7 +286,7 @@ class MemoryStore:
     def _record_batch(self, batch: WatchBatch) -> None:
         self._history.append(batch)
         self._history_event_count += len(batch.events)
-        while self._history_event_count > MAX_HISTORY_EVENTS:
+        while self._history_event_count > self._max_history_events:
             self.compact(self._history[0].revision + 1)
         changed, self._change_event = self._change_event, asyncio.Event()
         changed.set()
