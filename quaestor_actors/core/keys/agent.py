@@ -219,7 +219,8 @@ class AgentKeys(SectionKeys):
         {},
         "the agents that must be ready first: `{Db: serving}`. `serving`: every member serves. `started`: every "
         "member has a process or has completed. `completed`: every member has exited normally, which makes that agent"
-        " a one-off step. A list means `serving`. Agents stop in reverse order",
+        " a one-off step. A list means `serving`. With the cluster, agents stop in reverse order;"
+        " those that one change removes stop together",
         fills={AgentSpec: "depends_on"},
         display=ValueDisplayStyle.BY_NAME,
     )
