@@ -6,8 +6,7 @@ process has ended, twice, or for an address that is in use again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from operator import attrgetter
+from collections.abc import Callable, Container, Iterable, Sequence
 from types import MappingProxyType
 from typing import assert_never
 
@@ -121,12 +120,13 @@ class ChildActors:
         # An actor whose deadline has passed only since `now` was not checked, and must not be judged.
         self._apply_event(event, now)
 
-    def reconfigure(self, plans: Iterable[ChildActorPlan]) -> None:
-        """Replace the set of child actors, leaving those that stay configured running."""
-        plans = list(plans)
+    def reconfigure(self, plans: Sequence[ChildActorPlan], unchanged_names: Container[str]) -> None:
+        """Replace the set of child actors by these and the unchanged ones, leaving those that stay running."""
         # The plan of a removed child stays: a new incarnation may still have to stop its processes.
         self._plans.update({plan.spec.name: plan for plan in plans})
-        self._apply_event(child_actors.ChildrenReconfigured(specs=tuple(map(attrgetter("spec"), plans))))
+        self._apply_event(
+            child_actors.ChildrenReconfigured(specs=tuple(plan.spec for plan in plans), unchanged_names=unchanged_names)
+        )
 
     def replace_child(self, name: str, reason: str) -> None:
         """Stop a child gracefully, and create its next incarnation with a new first message."""

@@ -788,8 +788,9 @@ class ClusterSpec:
 
         A floating agent is included even if the agent that waits for it runs on another host.
         """
-        floating = {agent.agent_type for agent in self.agents if agent.step_digest}
-        awaited = (each for agent in self.agents for each in agent.depends_on)
+        agents = [agent for agent in self.agents if agent.depends_on or agent.step_digest]
+        floating = {agent.agent_type for agent in agents if agent.step_digest}
+        awaited = (each for agent in agents for each in agent.depends_on)
         return frozenset(name for name, condition in awaited if condition is Condition.COMPLETED) | floating
 
     @property

@@ -25,7 +25,9 @@ def build_spec_to_run_during_change(new: ClusterSpec, change: ConfigurationChang
     before, after = map(index_agents_by_type_name, list_unshared_agents(old.agents, new.agents))
     interim = {name: _build_interim_agent_spec(before.get(name), after.get(name)) for name in after | before}
     removed = (agent for name, agent in before.items() if name not in after)
-    agents = [interim.get(agent.agent_type, agent) for agent in (*new.agents, *removed)]
+    # Most agents stay as they are, and a lookup by identity does not even touch them.
+    changed = {id(agent): interim[name] for name, agent in after.items()}
+    agents = [*map(changed.get, map(id, new.agents), new.agents), *(interim[agent.agent_type] for agent in removed)]
     actors = {actor.name: actor for actor in (*new.actors, *old.actors)}
     return replace(
         new,

@@ -174,9 +174,8 @@ def _limit_floating_members_to_this_host(spec: ClusterSpec, members: Mapping[str
         )
         return replace(agent, numbers=numbers, tokens=numbers)
 
-    return replace(
-        spec, agents=tuple(each if each.floating is None else with_local_members(each) for each in spec.agents)
-    )
+    agents = [each if each.floating is None else with_local_members(each) for each in spec.agents]
+    return replace(spec, agents=tuple(agents))
 
 
 def _add_actions_to_undo_unfinished_change(

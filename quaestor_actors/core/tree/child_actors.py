@@ -21,8 +21,9 @@ the intensity then.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import field, replace
+from itertools import filterfalse
 from types import MappingProxyType
 from typing import assert_never
 
@@ -263,12 +264,13 @@ class StopChildren:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildrenReconfigured:
-    """The supervisor's list of child actors has changed to `specs`.
+    """The supervisor's list of child actors has changed to `specs`, and those that are named as unchanged.
 
     It creates the new actors, and stops and removes those that are no longer listed.
     """
 
     specs: tuple[ChildSpec, ...]
+    unchanged_names: Container[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -907,9 +909,9 @@ def _on_children_reconfigured(
         return state, ()
     specs = {spec.name: spec for spec in event.specs}
     effects: list[Effect] = []
-    for name, child in state.children.items():
-        if child.spec is specs.get(name) and not child.is_removed_from_config:
-            continue
+    known = state.children
+    for name in filterfalse(event.unchanged_names.__contains__, known):
+        child = known[name]
         if name in specs:
             moves = child.spec.carrier_name != specs[name].carrier_name and child.state not in STATES_WITHOUT_PROCESS
             replacing = child.is_being_replaced or child.is_removed_from_config or moves
@@ -936,8 +938,7 @@ def _on_children_reconfigured(
             )
             effects.append(StopChild(name=name, is_removed_from_config=True))
     added = "added to the configuration"
-    unknown = specs.keys() - state.children
-    new = [ChildActor(spec=spec, creation_reason=added) for name, spec in specs.items() if name in unknown]
+    new = [ChildActor(spec=spec, creation_reason=added) for name, spec in specs.items() if name not in known]
     return _with_children(state, *new), tuple(effects)
 
 

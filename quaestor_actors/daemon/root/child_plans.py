@@ -12,6 +12,7 @@ import os
 import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import filterfalse
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -127,8 +128,8 @@ class ChildActorPlanner:
         self._spec = replace(start.spec, agents=())
         self.agents: dict[str, AgentSpec] = {}
         """The agents by the names of their supervisors."""
-        self._supervisor_plans: dict[str, ChildActorPlan] = {}
-        """The plans of the agents' supervisors, without those that a new specification has made outdated."""
+        self._planned_supervisors: set[str] = set()
+        """The supervisors whose last plans still hold."""
         self._member_count = 0
         """The number of members on this host, all of which share one carrier, one prober and the CPUs."""
         self._affected_agents: set[str] = set()
@@ -138,8 +139,8 @@ class ChildActorPlanner:
         self._xds_control_plane_for_members: ControlPlaneTarget | None = None
         self._has_ever_had_health_checks = has_health_checks(start.removed_agents_to_stop)
         """Whether any agent of this root has ever had a health check, so that the prober is needed."""
-        self._stop_ranks: Mapping[str, int] | None = None
-        """The agents' places in the stop order, or None if agents or dependencies have changed since."""
+        self._stop_ranks: Mapping[str, int] = {}
+        self._are_stop_ranks_outdated = True
         self._set_spec(self.changes.running_spec)
         self._affected_agents.clear()
         self._are_agent_dependencies_met = may_agent_start
@@ -202,11 +203,10 @@ class ChildActorPlanner:
 
     def _update_agents(self, previous: Sequence[AgentSpec], current: Sequence[AgentSpec]) -> None:
         before, after = ({agent.agent_type: agent.depends_on for agent in each} for each in (previous, current))
-        if before != after:
-            self._stop_ranks = None
+        self._are_stop_ranks_outdated |= before != after
         for agent in previous:
             if self.agents.pop(name := format_supervisor_name(agent.agent_type), None) is not None:
-                self._supervisor_plans.pop(name, None)
+                self._planned_supervisors.discard(name)
                 self._member_count -= agent.process_count
         for agent in current:
             if not agent.is_builtin_balancer:
@@ -236,11 +236,15 @@ class ChildActorPlanner:
             BALANCER_ACTOR_NAME if number == 1 else f"{BALANCER_ACTOR_NAME}/{number}" for number in range(1, count + 1)
         ]
 
-    def build_all_plans(self) -> list[ChildActorPlan]:
-        """Return a plan for each child actor of the root, in the order in which they are created."""
+    def take_changed_plans(self) -> tuple[list[ChildActorPlan], frozenset[str]]:
+        """Return the plans of the root's child actors, in the order in which they are created.
+
+        Supervisors whose plans from an earlier call still hold are left out, and their names are returned.
+        """
         # An agent stops before the agents that it depends on. The registry stops last, as every stop deregisters
         # members.
-        ranks = self._stop_ranks = self._stop_ranks or cluster_agents.compute_stop_ranks(self.spec.agents)
+        ranks = self._update_stop_ranks()
+        unchanged = frozenset(self._planned_supervisors)
         last = max(ranks.values(), default=-1) + 2
         self._has_ever_had_agents = self._has_ever_had_agents or bool(self.agents)
         # The members start as soon as the carrier exists, so it comes first. It stops after those that it carries.
@@ -254,11 +258,10 @@ class ChildActorPlanner:
             plans.append(self._plan_keeper())
         if self.spec.has_other_hosts:
             plans.append(self._plan_hosts_actor(rank=last))
-        for name, agent in self.agents.items():
-            plan, rank = self._supervisor_plans.get(name), ranks[agent.agent_type] + 1
-            if plan is None or plan.spec.stop_rank != rank:
-                plan = self._supervisor_plans[name] = self._plan_agent_supervisor(name, agent, rank=rank)
-            plans.append(plan)
+        for name in filterfalse(unchanged.__contains__, self.agents):
+            agent = self.agents[name]
+            plans.append(self._plan_agent_supervisor(name, agent, rank=ranks[agent.agent_type] + 1))
+            self._planned_supervisors.add(name)
         awaited = (name for agent in self.spec.agents if agent.depends_on for name, _ in agent.depends_on)
         rank = ranks[LOAD_BALANCER] + 1 if self.balancers and LOAD_BALANCER in awaited else 0
         plans += [self._plan_balancer(name, number, rank=rank) for number, name in enumerate(self.balancers, start=1)]
@@ -269,7 +272,16 @@ class ChildActorPlanner:
             plans.append(self._plan_api())
         if self.spec.notify:
             plans.append(self._plan_notifier(rank=last))
-        return plans
+        return plans, unchanged
+
+    def _update_stop_ranks(self) -> Mapping[str, int]:
+        if self._are_stop_ranks_outdated:
+            before, self._stop_ranks = self._stop_ranks, cluster_agents.compute_stop_ranks(self.spec.agents)
+            self._are_stop_ranks_outdated = False
+            self._planned_supervisors -= {
+                format_supervisor_name(name) for name, _ in self._stop_ranks.items() - before.items()
+            }
+        return self._stop_ranks
 
     def plan_removed_agent_supervisors(self) -> list[ChildActorPlan]:
         """Return plans for supervisors whose only task is to stop the members of agents that were removed.

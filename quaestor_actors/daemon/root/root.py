@@ -217,7 +217,7 @@ class RootSupervisor(ProcessActor):
             remove_counter_files(start.state_directory)
         self._event_recorder.record_start(start.identity.incarnation)
         plans = self._create_components(start)
-        self._child_actors.start(plans.build_all_plans(), previous=plans.plan_removed_agent_supervisors())
+        self._child_actors.start(plans.take_changed_plans()[0], previous=plans.plan_removed_agent_supervisors())
         if start.spec.has_other_hosts:
             self.updateCapability(ROOT_ADDRESS_CAPABILITY, self.myAddress)
         self.send(launcher, ActorReady(identity=self.identity, pid=os.getpid()))

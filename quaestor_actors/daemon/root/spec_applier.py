@@ -80,7 +80,7 @@ class ClusterSpecApplier:
         self._agent_start_order.apply_event(ClusterReconfigured(spec=spec))
         with_new_waits = self.update_agent_wait_reasons()
         self._pending_member_commands.drop_commands_of_removed_supervisors(self._child_actor_planner.agents)
-        self._child_actors.reconfigure(self._child_actor_planner.build_all_plans())
+        self._child_actors.reconfigure(*self._child_actor_planner.take_changed_plans())
         affected = self._child_actor_planner.take_agents_affected_by_spec()
         self._floating_agent_manager.send_agent_plans(sorted(affected | with_new_waits), scaled_by=by)
         self._user_actor_manager.replace_changed_actors(actors_before)

@@ -105,7 +105,7 @@ FAULTS_OF_HOSTS = (
         name="turns: the hosts after one that has failed change, too",
         file="core/hosts/rollout_order.py",
         old="if any(errors.values()):",
-        new="if build_all_plans(errors.values()) and errors:",
+        new="if all(errors.values()) and errors:",
         tests=_TURNS,
     ),
     Fault(

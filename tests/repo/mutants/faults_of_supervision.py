@@ -179,7 +179,7 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="actors: no deadline for the start",
         file="core/tree/child_actors.py",
-        old="            deadline=now + READY_DEADLINE_S,\n",
+        old="            deadline=now + READY_DEADLINE_S + _compute_margin_s(state, child),\n",
         new="            deadline=None,\n",
         tests=_TREE,
     ),

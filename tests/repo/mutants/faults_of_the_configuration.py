@@ -41,7 +41,7 @@ FAULTS_OF_THE_CONFIGURATION = (
         name="configuration: a lost backslash is not reported",
         file="config/keys/unintended_values.py",
         old="if any(_BACKSLASH_LOST_IN_SPLIT_PATTERN.fullmatch(piece) for piece in pieces):",
-        new="if build_all_plans(_BACKSLASH_LOST_IN_SPLIT_PATTERN.fullmatch(piece) for piece in pieces):",
+        new="if all(_BACKSLASH_LOST_IN_SPLIT_PATTERN.fullmatch(piece) for piece in pieces):",
         tests=_SLIPS,
     ),
     Fault(
