@@ -18,6 +18,15 @@ def normalize_file_name(file_name: str) -> str:
     return re.sub(r"\.yaml$", ".yml", file_name.lower())
 
 
+def build_spelling_patterns(file_name: str) -> tuple[str, ...]:
+    """Return the glob patterns of all names that `normalize_file_name` makes equal to a configuration file's."""
+    usual = normalize_file_name(file_name)
+    return tuple(
+        re.sub("[a-z]", lambda match: f"[{match[0]}{match[0].upper()}]", name)
+        for name in (usual, usual.replace(".yml", ".yaml"))
+    )
+
+
 def matches_glob(path: str, pattern: str) -> bool:
     """Return whether an absolute path matches an absolute glob(7) pattern."""
     names, parts = path.split("/"), pattern.split("/")

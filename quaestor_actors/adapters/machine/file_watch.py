@@ -36,9 +36,15 @@ class FileChangeDetector:
     A file that does not answer counts as unchanged.
     """
 
-    def __init__(self, paths: Iterable[Path]) -> None:
-        """Record the current state of the files; missing ones may be created later."""
+    def __init__(self, paths: Iterable[Path], *, other_names: Iterable[str] = ()) -> None:
+        """Record the current state of the files; missing ones may be created later.
+
+        Args:
+            paths: the files.
+            other_names: the absolute glob patterns of further names that these files may have.
+        """
         self._paths = tuple(paths)
+        self._other_names = tuple(dict.fromkeys(other_names))
         self._patterns: frozenset[str] = frozenset()
         self._matches_by_pattern: dict[str, tuple[GlobMatch, ...]] = {}
         """The files that matched each pattern the last time that its file system answered."""
@@ -49,7 +55,7 @@ class FileChangeDetector:
     @property
     def watched_patterns(self) -> tuple[str, ...]:
         """The glob patterns of all files that are compared."""
-        return (*escape_paths(self._paths), *self._patterns)
+        return (*escape_paths(self._paths), *self._other_names, *self._patterns)
 
     def watch_patterns(self, patterns: Iterable[str], *, read_at_ns: int) -> None:
         """Also watch the files that match these glob patterns, which replace any earlier patterns.
@@ -94,14 +100,16 @@ class FileChangeDetector:
             return self._stat_all_files(self._patterns)
 
     def _stat_all_files(self, patterns: frozenset[str]) -> tuple[tuple[FileSignature, ...], frozenset[GlobMatch]]:
-        matches = {pattern: self._matches_by_pattern.get(pattern, ()) for pattern in patterns}
-        for pattern in patterns:
+        matches = {pattern: self._matches_by_pattern.get(pattern, ()) for pattern in (*self._other_names, *patterns)}
+        for pattern in matches:
             with suppress(UnresponsiveError):
                 matches[pattern] = bounded.read_with_timeout(
                     paths.build_timeout_label_for_glob(pattern), _stat_glob_matches, pattern
                 )
         self._matches_by_pattern = matches
-        return tuple(map(read_file_signature, self._paths)), frozenset(chain.from_iterable(matches.values()))
+        others = sorted(Path(name) for pattern in self._other_names for name, _, _ in matches[pattern])
+        signatures = tuple(map(read_file_signature, dict.fromkeys((*self._paths, *others))))
+        return signatures, frozenset(chain.from_iterable(matches[pattern] for pattern in patterns))
 
 
 def _stat_glob_matches(pattern: str) -> tuple[GlobMatch, ...]:

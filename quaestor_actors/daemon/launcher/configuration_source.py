@@ -11,9 +11,10 @@ from typing import Protocol
 
 from quaestor_actors.adapters.machine.file_watch import FileChangeDetector
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
+from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.changes.plan import are_added_prerequisites_available
-from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.configuration import Configuration, build_spelling_patterns
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.listening_ports import check_new_admin_port, check_new_balancer_ports
@@ -120,7 +121,8 @@ class ConfigurationWatcher(EventSource):
         """
         self._source = source
         self._print_line = print_line
-        self._file_change_detector = FileChangeDetector(source.files if source else ())
+        files = source.files if source else ()
+        self._file_change_detector = FileChangeDetector(files, other_names=_list_spelling_patterns(files))
         self._patterns_in_force: tuple[str, ...] = ()
         """The patterns of the additional files that the last usable configuration wants watched."""
         self._last_read_started_at_ns = source.read_at_ns if source else 0
@@ -376,6 +378,15 @@ class ConfigurationWatcher(EventSource):
     def _report_refusal(self, why: str, error: Exception) -> None:
         self.refusal = str(error)
         self._print_line(f"{why}, and cannot be used; everything continues as before:\n{error}")
+
+
+def _list_spelling_patterns(files: tuple[Path, ...]) -> list[str]:
+    """Return the glob patterns of all names under which the loader accepts these files."""
+    return [
+        f"{directory}/{pattern}"
+        for file, directory in zip(files, escape_paths(file.parent for file in files), strict=True)
+        for pattern in build_spelling_patterns(file.name)
+    ]
 
 
 def _select_readable(fds: tuple[int, ...]) -> list[int]:

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from testbed.ports import free_port
 
+from quaestor_actors.core.configuration import matches_glob
 from quaestor_actors.core.spec import BalancerSpec, ClusterSpec, XdsSpec
 from quaestor_actors.daemon.launcher import configuration_source
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
@@ -146,6 +147,19 @@ def test__files_change_and_are_read_on_request__are_not_read_a_second_time(tmp_p
     watch.poll_files()
     assert (watch.have_files_changed(), watch.needs_polling) == (True, False)
     watch.cancel()
+
+
+@pytest.mark.parametrize("name", ["Quaestor.Cluster.config.yaml", "QUAESTOR.cluster.config.YML"])
+def test__file_in_another_spelling__its_creation_and_saves_are_noticed(tmp_path: Path, name: str) -> None:
+    (directory := tmp_path / "[conf]").mkdir()
+    source = ConfigurationSource(files=(directory / "quaestor.cluster.config.yml",), begin_reading=lambda _: Reading())
+    watch = ConfigurationWatcher(source, lambda _: None)
+    assert any(matches_glob(str(directory / name), pattern) for pattern in watch.watched_patterns)
+    for saved, text, is_change in ((name, "new", True), (name, "changed", True), (f"{name}~", "backup", False)):
+        (directory / saved).write_text(text)
+        watch.poll_files()
+        watch.poll_files()
+        assert watch.have_files_changed() == is_change
 
 
 @pytest.mark.parametrize("error", [ConfigError((FAULT,)), OperationError("no answer")])
