@@ -37,6 +37,8 @@ MAX_EVENT_WRITE_DELAY_S = 10.0
 """The maximum seconds by which an event may reach its log late or out of order."""
 _BLOCK_BYTES = 120_000
 """The bytes of one read. The allocator would ask the kernel for each larger buffer."""
+_HEAD_BYTES = 64
+"""The bytes by which a reader recognises a file. They include the time of its first event."""
 _TIME_PREFIX = b'{"at":'
 _STAMP_PREFIX = b'"boot":'
 """The beginning of a line's last part, its *stamp*. The stamp changes with each boot, and each step of the clock."""
@@ -102,7 +104,7 @@ class EventLog:
 class EventLogReader:
     """Reads the new lines of one event log, across rotations of its two files.
 
-    It misses none unless a file is dropped twice between two reads.
+    It misses none unless a file is dropped twice between two reads. A file that was emptied is read from its start.
     """
 
     def __init__(self, path: Path | str) -> None:
@@ -111,6 +113,8 @@ class EventLogReader:
         self._path = os.fspath(path)
         self._inode: int | None = None
         self._offset = 0
+        self._head = b""
+        """The first bytes of the lines that were read from the current file."""
         self.has_missed_lines = False
         """Whether `read_again` has come too late."""
 
@@ -142,13 +146,17 @@ class EventLogReader:
             os.close(descriptor)
 
     def _iter_rest_of_file(self, descriptor: int, status: os.stat_result) -> Iterator[tuple[FileRange, bytes]]:
-        if status.st_ino != self._inode:
-            self._inode, self._offset = status.st_ino, 0
+        # An emptied file may have grown beyond the offset again, so its size does not tell.
+        if status.st_ino != self._inode or os.pread(descriptor, len(self._head), 0) != self._head:
+            self._inode, self._offset, self._head = status.st_ino, 0, b""
+        self._offset = min(self._offset, status.st_size)
         size = _BLOCK_BYTES
         while self._offset < status.st_size:
             data = os.pread(descriptor, size, self._offset)
             if end := data.rfind(b"\n") + 1:
                 start, self._offset, size = self._offset, self._offset + end, _BLOCK_BYTES
+                if not start:
+                    self._head = data[: min(end, _HEAD_BYTES)]
                 yield (status.st_ino, start, self._offset), data[:end]
             elif len(data) == size:
                 size *= 2

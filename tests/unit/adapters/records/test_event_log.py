@@ -96,6 +96,17 @@ def test__link_in_place_of_the_ring__is_not_followed(path: Path, tmp_path: Path)
     assert victim.read_text() == "precious"
 
 
+@pytest.mark.parametrize(("kept", "last"), [(0, 3), (0, 4), (0, 6), (1, 2)])
+def test__follower__sees_each_event_once_after_a_truncation(path: Path, kept: int, last: int) -> None:
+    log, follower = EventLog(path), EventLogReader(path)
+    log.append(numbered(1, 2))
+    assert added_events(follower) == numbered(1, 2)
+    os.truncate(path, kept * LINE_BYTES)
+    for events in (numbered(3, last), numbered(7, 7)):
+        log.append(events)
+        assert added_events(follower) == events
+
+
 def test__follower__sees_each_event_once_through_rotations(path: Path) -> None:
     log, follower = EventLog(path, max_bytes=3 * LINE_BYTES), EventLogReader(path)
     assert added_events(follower) == []
