@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.base import TreeActor
@@ -19,6 +20,7 @@ Older ones are dropped, and an event records how many.
 """
 
 WRITE_RETRY_INTERVAL_S = 1.0
+_MIN_CLOCK_STEP_S = 1.0
 EVENT_WRITE_RETRY_WAKE_KEY = "events"
 
 
@@ -34,6 +36,8 @@ class EventRecorder:
         self._owning_actor = owner
         self._log = EventLog(path)
         self._pending_events: deque[Event] = deque(maxlen=MAX_PENDING_EVENTS)
+        self._booted_at = 0.0
+        """The time of the machine's boot, by the wall clock that the times of the pending events refer to."""
         self._dropped_event_count = 0
         self._events_of_timed_out_write: tuple[Event, ...] = ()
         """The events whose write to the file timed out, but may still succeed in the background.
@@ -53,6 +57,7 @@ class EventRecorder:
         If writing fails, the events stay buffered for a retry. Of consecutive failures, only the first is logged.
         """
         had_failed = bool(self._pending_events or self._events_of_timed_out_write)
+        self._correct_pending_times()
         for event in events:
             self._dropped_event_count += len(self._pending_events) == MAX_PENDING_EVENTS
             self._pending_events.append(event)
@@ -67,6 +72,13 @@ class EventRecorder:
             self._owning_actor.wake_at(EVENT_WRITE_RETRY_WAKE_KEY, self._retry_at)
             if not had_failed:
                 self._owning_actor.log.error("cannot write events to %s: %s", self._log.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+
+    def _correct_pending_times(self) -> None:
+        """Move the pending events by any step of the wall clock, because their lines will claim the current clock."""
+        booted_at = self.now - self._owning_actor.env.boot_clock()
+        if abs(step_s := booted_at - self._booted_at) >= _MIN_CLOCK_STEP_S:
+            moved = (replace(event, at=event.at + step_s) for event in self._pending_events)
+            self._pending_events, self._booted_at = deque(moved, maxlen=MAX_PENDING_EVENTS), booted_at
 
     def _write_next_batch(self) -> None:
         if self._events_of_timed_out_write:

@@ -16,6 +16,7 @@ from testbed.event_rings import events_in
 from quaestor_actors.actors.event_ring import MAX_PENDING_EVENTS, EventRecorder
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.view import ActorView
+from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.spec import RestartSpec
 from quaestor_actors.daemon.root.events import derive_actor_events
@@ -123,7 +124,7 @@ def test__rings_can_be_written_again__no_event_is_missing(start: Start) -> None:
 
 def test__too_many_events_wait__their_number_is_recorded(start: Start, tmp_path: Path) -> None:
     tree = start(agent(count=1))
-    outside = SimpleNamespace(clock=tree.clock.now)
+    outside = SimpleNamespace(clock=tree.clock.now, boot_clock=tree.clock.now, wall_clock=tree.clock.wall_clock)
     owner = SimpleNamespace(
         log=logging.getLogger("test"),
         identity=SimpleNamespace(name="agent/W"),
@@ -142,6 +143,22 @@ def test__too_many_events_wait__their_number_is_recorded(start: Start, tmp_path:
     assert loss.reason.startswith("7 events before this could not be written")
     ring.write([])
     assert len(events_in(tmp_path / "later" / "W.events")) == MAX_PENDING_EVENTS + 1
+
+
+def test__clock_is_set_while_events_wait__they_are_written_by_the_new_clock(tmp_path: Path) -> None:
+    uptime_s, booted_at = 0.0, 0.0
+    clocks = SimpleNamespace(
+        clock=lambda: uptime_s, boot_clock=lambda: uptime_s, wall_clock=lambda: booted_at + uptime_s
+    )
+    owner = SimpleNamespace(log=logging.getLogger("test"), env=clocks, wake_at=lambda *_: None)
+    ring = EventRecorder(owner, tmp_path / "later" / "W.events")
+    for step_s in (1000, 9e7, -9e7 - 500, 500):
+        uptime_s, booted_at = uptime_s + 10, booted_at + step_s
+        ring.write([Event(at=ring.now, kind=EventKind.MEMBER, subject="W/1", before=None, after="failed", reason="")])
+    (tmp_path / "later").mkdir()
+    uptime_s, booted_at = uptime_s + 10, booted_at + 1000
+    ring.write([])
+    assert [event.at for event in events_in(tmp_path / "later" / "W.events")] == [2010, 2020, 2030, 2040]
 
 
 def test__status__shows_the_recent_restarts_and_their_limit(start: Start) -> None:
