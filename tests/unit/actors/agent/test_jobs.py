@@ -285,6 +285,17 @@ def test__commands__pause_resume_and_run_the_job(start):
     assert outcomes(tree) == ["stopped", "succeeded", "succeeded"]
 
 
+def test__job_that_is_removed_and_added_again__keeps_its_runs_and_its_pause(start):
+    tree = start(job(), other := agent("Other", count=1))
+    tree.command(MemberCommand.RUN_NOW, "Backup")
+    tree.command(MemberCommand.STOP, "Backup")
+    for agents in ((other,), (job(), other)):
+        tree.reload(replace(tree.spec, agents=agents))
+        tree.pass_time(5)
+        assert len(tree.status().agents) == len(agents)
+    assert (outcomes(tree), tree.shown(JOB).display_state) == (["stopped"], "paused")
+
+
 def test__changed_job__lets_its_run_go_on_and_misses_nothing(start):
     tree = start(job("15 22 * * *"))
     tree.pass_time(1000)
