@@ -54,6 +54,7 @@ def run_launcher(
         callbacks=LauncherProgressCallbacks(
             on_tree_changed=narrator.changed,
             print_line=narrator.say,
+            on_start_spec_chosen=narrator.expect_members,
             on_reload=narrator.reloaded,
             on_shutdown_wait=narrator.waiting,
             on_ready=ready,

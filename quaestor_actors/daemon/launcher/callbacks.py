@@ -20,6 +20,8 @@ class LauncherProgressCallbacks:
     on_tree_changed: Callable[[TreeChanged], None]
     print_line: Callable[[str], None]
     """The function that prints one line of the launcher's log."""
+    on_start_spec_chosen: Callable[[ClusterSpec], None]
+    """The function that gets the specification with which the cluster starts, which may not be that of the files."""
     on_reload: Callable[[ClusterSpec, ChangePlan], None]
     on_shutdown_wait: Callable[[float], None]
     """The function that is called periodically during shutdown with the seconds left until the timeout."""

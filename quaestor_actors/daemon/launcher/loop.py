@@ -138,6 +138,8 @@ class LauncherLoop:
             # A signal that stops this process from now on must also end the members of a killed launcher.
             with SignalPipe() as pipe:
                 self._host_setup.prepare_launch(self._deploys)
+                self._service_manager.begin_startup(self._deploys.spec)
+                self._callbacks.on_start_spec_chosen(self._deploys.spec)
                 self._signals.handle_pending_signals(pipe)
                 while self._run_tree(pipe) is TreeEndReason.LOST and not self._stop_state.is_overdue:
                     self._signals.sleep(pipe, self._tree_runner.record_tree_failure())

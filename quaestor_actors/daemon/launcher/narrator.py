@@ -88,8 +88,8 @@ class Narrator:
             self._print_host(host)
         self._print_once_all_members_serve()
 
-    def reloaded(self, spec: ClusterSpec, plan: ChangePlan) -> None:
-        """Print what a newly loaded configuration changes, or why it was refused."""
+    def expect_members(self, spec: ClusterSpec) -> None:
+        """Make the members of a specification those that must serve before the cluster counts as complete."""
         gone, come = list_unshared_agents(self._configured_agents, spec.agents)
         self._configured_agents = spec.agents
         for name in _list_member_names(gone):
@@ -98,6 +98,10 @@ class Narrator:
         for name in _list_member_names(come):
             self._expected_members.add(name)
             self._count_member(name, 1)
+
+    def reloaded(self, spec: ClusterSpec, plan: ChangePlan) -> None:
+        """Print what a newly loaded configuration changes, or why it was refused."""
+        self.expect_members(spec)
         if plan.refusal is not None:
             refused = f"{plan.refusal}; everything continues as before"
             self._print(EventKind.CONFIGURATION, spec.name, "refused", refused)

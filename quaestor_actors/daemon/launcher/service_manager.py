@@ -45,6 +45,10 @@ class ServiceManagerNotifier(EventSource):
         self._send_ping_to_root_actor = ping_root
         self._on_cluster_ready = on_ready
         self._is_enabled = "NOTIFY_SOCKET" in environ or on_ready is not None
+        self.begin_startup(spec)
+
+    def begin_startup(self, spec: ClusterSpec) -> None:
+        """Begin to wait for the members of the specification with which the cluster starts."""
         self._readiness_state = readiness.create_readiness(
             spec, now=time.monotonic(), watchdog_interval_s=self._notifier.watchdog_interval_s
         )

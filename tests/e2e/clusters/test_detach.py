@@ -136,3 +136,19 @@ def test__detach__with_unreadable_files__starts_the_configuration_in_force_and_w
     detached.write(agents.replace("Web", "Shop"))
     detached.wait_for_member("Shop/1", "serving")
     assert detached.status()["refused"] == []
+
+
+@pytest.mark.long
+def test__detach__with_a_failed_change_in_the_files__waits_only_for_the_members_in_force(detached: Cluster) -> None:
+    web = '- {agentType: Web, executablePath: /bin/sleep, commandLineArguments: "1000", probe: none}\n'
+    detached.write(web, cluster_extra="applyChanges: manual")
+    assert detach(detached)[0] == 0
+    detached.write(
+        web + "- {agentType: Bad, executablePath: /bin/false, probe: tcp}", cluster_extra="applyChanges: manual"
+    )
+    assert detached.run("apply", "--yes").returncode == 1
+    assert detached.run("down", "--members").returncode == 0
+    earlier = log(detached)
+    code, told = detach(detached)
+    assert (code, "1/1 members serving" in told) == (0, True), told
+    assert "all 1 members serve" in log(detached).removeprefix(earlier)

@@ -64,6 +64,7 @@ class SimpleLauncher:
         self._report = LauncherProgressCallbacks(
             on_tree_changed=lambda _: None,
             print_line=say,
+            on_start_spec_chosen=lambda _: None,
             on_reload=lambda _spec, _plan: None,
             on_shutdown_wait=lambda _: None,
         )
