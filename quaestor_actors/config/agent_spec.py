@@ -124,7 +124,8 @@ def with_resolved_release_directory(
 ) -> AgentSpec:
     """Return an agent's specification with `release` set to the directory of the deployed version.
 
-    That directory is the target of the symbolic link in the path of the agent's program or files.
+    That directory is the target of the symbolic link in the path of the agent's program or files. If only the
+    command of its health check lies behind the link, the health check records the target.
 
     Args:
         spec: the specification of the agent.
@@ -140,7 +141,11 @@ def with_resolved_release_directory(
     release = find_release_directory(
         directory, spec.executable, spec.working_directory, *files, str(directory) if is_one_off else None, links=links
     )
-    return replace(spec, release=release, links=() if release is None else tuple(links.items()))
+    if release is not None:
+        return replace(spec, release=release, links=tuple(links.items()))
+    if replace_symlinks_with_targets(spec.probe.command, links) != spec.probe.command:
+        return replace(spec, probe=replace(spec.probe, links=tuple(links.items())))
+    return spec
 
 
 def _list_argument_files(spec: AgentSpec, directory: Path, links: Mapping[str, str]) -> Iterator[str]:

@@ -59,6 +59,11 @@ class ProbeSpec:
     """The seconds for which a busy member may leave `grpc` checks unanswered before it is unhealthy."""
     watchdog_s: float = 0.0
     """The longest time between two `WATCHDOG=1` of a member with a `notify` check, or 0 if it need not send any."""
+    links: tuple[tuple[str, str], ...] = ()
+    """The symbolic links to a release, as in `AgentSpec`, if `command` lies behind one and the members do not.
+
+    A new release then changes the health check, and replaces no member.
+    """
 
 
 def can_distinguish_processes(probe: ProbeSpec, environment: Iterable[tuple[str, str]]) -> bool:

@@ -165,5 +165,5 @@ def build_probe_plan(plan: AgentPlan) -> ProbePlan:
         host_name=plan.spec.host_name,
         environment=(*plan.spec.secrets, *plan.spec.environment),
         working_directory=plan.spec.working_directory,
-        release_symlink_targets=plan.spec.links,
+        release_symlink_targets=plan.spec.links or plan.spec.probe.links,
     )

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from quaestor_actors.core.keys.declaration import ConfigKey, ValueDisplayStyle
 from quaestor_actors.core.keys.sections import KEY_SECTIONS
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.secrets.configuration_masking import (
     NEW_SECRET_MASK,
     SECRET_MASK,
@@ -160,6 +161,7 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _FieldLabel | None]] = {
     (ClusterSpec, "stores"): _FieldLabel("", _index_store_specs_by_name),
     (BalancerSpec, "agents"): _FieldLabel("", _index_static_agents),
     (AgentSpec, "release"): _FieldLabel("release"),
+    (ProbeSpec, "links"): _FieldLabel("release of probeCommand", lambda links: links[0][1] if links else None),
     (AgentSpec, "missing_env_file"): _FieldLabel("missing envFile"),
     (ActorSpec, "release"): _FieldLabel("release"),
     (ActorSpec, "folder"): _FieldLabel("folder"),

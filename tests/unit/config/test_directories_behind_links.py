@@ -10,6 +10,7 @@ from support.directories import point_at
 
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
+from quaestor_actors.core.changes.differences import diff_specs
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.util.directory_names import (
     find_current_directory,
@@ -59,6 +60,22 @@ def test__next_release__changes_agents__although_the_file_is_the_same(releases: 
         name for name in before if compute_launch_fingerprints(before[name]) != compute_launch_fingerprints(after[name])
     ]
     assert changed == ["Own", "Inside", "Script", "Option"]
+
+
+def test__probe_command_alone_behind_the_link__keeps_its_release_and_replaces_no_member(releases: Path) -> None:
+    current = releases / "current"
+    (current / CLUSTER_FILE).write_text(
+        "clusterConfig: {name: shop}\nagents:\n"
+        f"  Web: {{executablePath: /bin/sh, workingDirectory: /, probe: exec, probeCommand: sh {current}/run.py}}\n"
+    )
+    (releases / "releases" / "2" / CLUSTER_FILE).write_text((current / CLUSTER_FILE).read_text())
+    before = agents(current)["Web"]
+    point_at(current, "releases/2")
+    after = agents(current)["Web"]
+    first, second = (str(releases / "releases" / number) for number in "12")
+    assert before.probe.links == ((str(current), first),)
+    assert diff_specs(before, after) == (("release of probeCommand", first, second),)
+    assert compute_launch_fingerprints(before) == compute_launch_fingerprints(after)
 
 
 def test__one_off_step__belongs_to_the_release__although_it_names_nothing_in_it(releases: Path) -> None:
