@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import logging
+from collections.abc import Iterable
 from functools import lru_cache
 
 from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
@@ -67,6 +68,8 @@ class AddressResolver:
         self._lookup_results: dict[_HostAndPort, _HostNameLookupResult] = {}
         """The result of the last lookup of each server, oldest first."""
         self._lookup_tasks: dict[_HostAndPort, asyncio.Task[_HostNameLookupResult]] = {}
+        self._first_lookup_started_at: dict[_HostAndPort, float] = {}
+        """When each running lookup began, for the servers that have no result yet."""
         self._lookup_semaphore = asyncio.Semaphore(MAX_CONCURRENT_LOOKUPS)
 
     async def resolve(self, host_name: str, port: int) -> str:
@@ -100,7 +103,17 @@ class AddressResolver:
         result = self._lookup_results.get(server)
         if server not in self._lookup_tasks and (result is None or result.is_stale(asyncio.get_running_loop().time())):
             self._lookup_tasks[server] = asyncio.create_task(self._look_up(server, result))
+            if result is None:
+                self._first_lookup_started_at[server] = asyncio.get_running_loop().time()
         return None if result is None else result.address or None
+
+    async def wait_for_first_lookups(self, servers: Iterable[_HostAndPort], *, max_age_s: float) -> None:
+        """Wait for the servers' first lookups that are running, until they end or are all `max_age_s` old."""
+        now, started_at = asyncio.get_running_loop().time(), self._first_lookup_started_at
+        young = [each for each in servers if each in started_at and now < started_at[each] + max_age_s]
+        if young:
+            timeout_s = max(started_at[each] for each in young) + max_age_s - now
+            await asyncio.wait([self._lookup_tasks[each] for each in young], timeout=timeout_s)
 
     def forget(self, host_name: str, port: int) -> None:
         """Drop a server's cached address, so that the next request waits for a new lookup.
@@ -109,6 +122,7 @@ class AddressResolver:
         """
         self._lookup_results.pop((host_name, port), None)
         self._lookup_tasks.pop((host_name, port), None)
+        self._first_lookup_started_at.pop((host_name, port), None)
 
     async def _look_up(self, server: _HostAndPort, previous: _HostNameLookupResult | None) -> _HostNameLookupResult:
         loop, (host_name, port) = asyncio.get_running_loop(), server
@@ -132,6 +146,7 @@ class AddressResolver:
                 )
         if self._lookup_tasks.get(server) is asyncio.current_task():
             del self._lookup_tasks[server]
+            self._first_lookup_started_at.pop(server, None)
             self._lookup_results.pop(server, None)
             self._lookup_results[server] = result
             self._forget_unused_addresses(result.lookup_finished_at)

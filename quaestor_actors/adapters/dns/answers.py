@@ -63,6 +63,9 @@ Resolvers ask again after 5 s.
 LOOKUP_TIMEOUT_S = 2.0
 """The longest time that an answer waits for the addresses of host names."""
 
+NEW_LOCATION_LOOKUP_TIMEOUT_S = 0.25
+"""How long after its start the first lookup of a location delays answers that already have other locations."""
+
 _HEADER_BYTES = 12
 
 _log = logging.getLogger(__name__)
@@ -236,12 +239,16 @@ class DnsResponder:
     async def _resolve_locations(self, choices: Sequence[WeightedLocation]) -> tuple[list[_ResolvedLocation], str]:
         """Return the locations whose IP address is known, and an error message if none is.
 
-        Only the first queries about a service wait for the name service, and a single bad name delays no other.
+        Only the first queries about a location wait for the name service, and a bad name delays the others only once.
         """
-        places = self._resolve_locations_from_cache(choices)
-        if places or not choices:
-            return places, ""
-        failure = await self._wait_for_addresses([choice.location for choice in choices])
+        places, failure = self._resolve_locations_from_cache(choices), ""
+        if len(places) == len(choices):
+            return places, failure
+        if places:
+            servers = ((choice.location.host_name, choice.location.port) for choice in choices)
+            await self._address_resolver.wait_for_first_lookups(servers, max_age_s=NEW_LOCATION_LOOKUP_TIMEOUT_S)
+        else:
+            failure = await self._wait_for_addresses([choice.location for choice in choices])
         return self._resolve_locations_from_cache(choices), failure
 
     def _resolve_locations_from_cache(self, choices: Iterable[WeightedLocation]) -> list[_ResolvedLocation]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from ipaddress import ip_address
 from typing import Any
 
@@ -17,6 +18,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.live_view_story import Story
 
+from quaestor_actors.adapters.connections import addresses
 from quaestor_actors.adapters.dns import answers
 from quaestor_actors.adapters.dns.answers import MAX_UDP_BYTES, DnsResponder
 from quaestor_actors.core.balancing.live_view import LiveView
@@ -178,6 +180,20 @@ def test__the_target_of_srv__is_not_compressed() -> None:
 def test__a_host_name_without_address__is_left_out() -> None:
     answered = Answered(("Worker", "10.0.0.1", 80), ("Worker", "no-such-host.invalid", 80))
     assert texts(answered.ask("Worker.quaestor").answer) == ["Worker.quaestor. A 10.0.0.1"]
+
+
+@pytest.mark.parametrize(("wait_s", "expected"), [(20.0, [80, 81]), (0.01, [80])])
+def test__a_new_location_beside_a_known_one__is_in_the_first_answer_unless_its_lookup_hangs(
+    monkeypatch: pytest.MonkeyPatch, wait_s: float, expected: list[int]
+) -> None:
+    async def resolve_slowly(_: str) -> list[tuple[int, str]]:
+        await asyncio.sleep(0.01 if wait_s > 1 else 1000)
+        return [(socket.AF_INET, "10.0.0.2")]
+
+    monkeypatch.setattr(addresses, "resolve_host_name", resolve_slowly)
+    monkeypatch.setattr(answers, "NEW_LOCATION_LOOKUP_TIMEOUT_S", wait_s)
+    found = Answered(("Worker", "10.0.0.1", 80), ("Worker", "new.example", 81)).ask("Worker.quaestor", "SRV")
+    assert sorted(record.port for record in found.answer[0]) == expected
 
 
 def test__no_host_name_has_an_address__the_client_hears_why_and_may_ask_again() -> None:
