@@ -1,7 +1,8 @@
 """Pure functions that write a document as indented JSON or as YAML.
 
 The text is that of `json.dumps` and `yaml.safe_dump`. For the status of 3,000 agents, these take three and a hundred
-times as long, because they run Python code for every token.
+times as long, because they run Python code for every token. Unlike `yaml.safe_dump`, this also quotes the texts that
+only YAML 1.2 reads as numbers.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ _PLAIN_YAML_PATTERN = re.compile(r"(?!(?i:yes|no|true|false|on|off|null)\Z)[A-Za
 """Most texts that YAML needs no quotes for: they begin with a letter, and have neither `#` nor `:`."""
 _TIMESTAMP_PATTERN = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d+\+00:00", re.ASCII)
 _DECIMAL_PATTERN = re.compile(r"-?\d+(\.\d+)?")
+_NUMBER_PATTERN = re.compile(r"[-+]?(0o[0-7_]+|([0-9_]+\.?[0-9_]*|\.[0-9_]+)([eE][-+]?[0-9]+)?)")
+"""The octal and decimal numbers of YAML 1.2, with the signs and underscores that its readers also accept."""
 _YAML_LINE_WIDTH = 1_000_000
 
 
@@ -93,7 +96,7 @@ class _YamlWriter:
 def _format_yaml_text(text: str) -> str:
     if _PLAIN_YAML_PATTERN.fullmatch(text):
         return text
-    if not text or _TIMESTAMP_PATTERN.fullmatch(text):
+    if not text or _TIMESTAMP_PATTERN.fullmatch(text) or _NUMBER_PATTERN.fullmatch(text):
         return f"'{text}'"
     return _format_with_pyyaml(text, style=None if text.isprintable() else '"')
 
