@@ -12,7 +12,7 @@ from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
 from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import ORCA_SERVICE_NAME, OrcaTrailer
-from quaestor_actors.worker.results import CallOutcomeRecorder
+from quaestor_actors.worker.results import CallOutcomeRecorder, CountingSerializer
 
 GRPC_BUILTIN_PACKAGE_PREFIXES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
 """The package prefixes of gRPC's own services."""
@@ -82,15 +82,24 @@ class CountRequests(grpc.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Count a request until its method returns."""
-        handler = continuation(handler_call_details)
         if not self._counted_method_filter.includes(handler_call_details.method):
-            return handler
+            return continuation(handler_call_details)
+        try:
+            handler = continuation(handler_call_details)
+        except Exception:
+            # A later interceptor has raised, and gRPC answers with UNKNOWN.
+            self._service_load.add_failure()
+            raise
         if handler is None:
             # gRPC answers with UNIMPLEMENTED.
             self._service_load.add_failure()
             return None
-        request = _CountedRequest(get_handler_function(handler), self._service_load, self._orca_trailer_provider)
-        return with_handler_function(handler, request.stream if handler.response_streaming else request.answer)
+        serializer = CountingSerializer(handler, (bytes,))
+        request = _CountedRequest(
+            get_handler_function(handler), self._service_load, self._orca_trailer_provider, serializer
+        )
+        function = request.stream if handler.response_streaming else request.answer
+        return with_handler_function(handler, function, serializer.serialize)
 
 
 class _CountedRequest:
@@ -100,12 +109,15 @@ class _CountedRequest:
     needed for a call that ends before it gets a thread: gRPC does not report that, but only drops the handler.
     """
 
-    __slots__ = ("_function", "_is_running", "_load", "_trailer")
+    __slots__ = ("_function", "_is_running", "_load", "_serializer", "_trailer")
 
-    def __init__(self, function: Callable[..., Any], load: ServiceLoad, trailer: OrcaTrailer) -> None:
+    def __init__(
+        self, function: Callable[..., Any], load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
+    ) -> None:
         self._function = function
         self._load = load
         self._trailer = trailer
+        self._serializer = serializer
         self._is_running = True
         load.start_request()
 
@@ -114,41 +126,45 @@ class _CountedRequest:
             self._load.end_request()
 
     def answer(self, request: Any, context: grpc.ServicerContext) -> Any:
-        outcome, default_code = self._begin(context), None
+        self._begin(context)
+        default_code = None
         try:
             return self._function(request, context)
         except Exception:
             default_code = grpc.StatusCode.UNKNOWN
             raise
         finally:
-            self._end(context, outcome, default_code)
+            self._end(context, default_code)
 
     def stream(self, request: Any, context: grpc.ServicerContext) -> Iterator[Any]:
         # gRPC drops the generator of a cancelled stream, which closes it and runs `finally`.
-        outcome, default_code = self._begin(context), None
+        self._begin(context)
+        default_code = None
         try:
             yield from self._function(request, context)
         except Exception:
             default_code = grpc.StatusCode.UNKNOWN
             raise
         finally:
-            self._end(context, outcome, default_code)
+            self._end(context, default_code)
 
-    def _begin(self, context: grpc.ServicerContext) -> CallOutcomeRecorder:
-        outcome = CallOutcomeRecorder(self._load, context.time_remaining())
+    def _begin(self, context: grpc.ServicerContext) -> None:
+        outcome = self._serializer.outcome = CallOutcomeRecorder(self._load, context.time_remaining())
         # A method that hangs never ends its call.
         if outcome.has_deadline and not context.add_callback(outcome.count_client_disconnect):
             outcome.count_client_disconnect()
-        return outcome
 
-    def _end(self, context: Any, outcome: CallOutcomeRecorder, default_code: grpc.StatusCode | None) -> None:
+    def _end(self, context: Any, default_code: grpc.StatusCode | None) -> None:
         self._is_running = False
         try:
             code, metadata = context.code(), context.trailing_metadata()
             if context.is_active():
-                outcome.count_status(code or default_code)
+                self._serializer.count_method_end(code or default_code)
+            else:
+                self._serializer.outcome = None
         except NotImplementedError:
             # An interceptor of the service has brought a context of its own, and these methods are experimental.
+            self._serializer.outcome = None
             return
         finally:
             self._load.end_request()

@@ -29,14 +29,18 @@ def get_handler_function(handler: grpc.RpcMethodHandler[Any, Any]) -> Any:
 
 
 def with_handler_function(
-    handler: grpc.RpcMethodHandler[Any, Any], function: Callable[..., Any]
+    handler: grpc.RpcMethodHandler[Any, Any],
+    function: Callable[..., Any],
+    serializer: Callable[[Any], Any] | None = None,
 ) -> grpc.RpcMethodHandler[Any, Any]:
-    """Return a copy of a gRPC method handler with another function, on the same thread pool."""
+    """Return a copy of a gRPC method handler with another function, on the same thread pool.
+
+    `serializer` replaces that of the responses.
+    """
     if (threads := get_dedicated_pool(get_handler_function(handler))) is not None:
         function = HandlerFunctionWithPool(function, threads)
     streams_requests, streams_responses = bool(handler.request_streaming), bool(handler.response_streaming)
     functions: list[Callable[..., Any] | None] = [None] * 4
     functions[2 * streams_requests + streams_responses] = function
-    return _MethodHandler(
-        streams_requests, streams_responses, handler.request_deserializer, handler.response_serializer, *functions
-    )
+    serializer = serializer or handler.response_serializer
+    return _MethodHandler(streams_requests, streams_responses, handler.request_deserializer, serializer, *functions)

@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from quaestor_actors.worker.aio.orca import wrap_with_load_report
+from quaestor_actors.worker.aio.orca import prepare_load_report
 from quaestor_actors.worker.counting import MAX_CACHED_METHODS, CountedMethodFilter
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer
@@ -32,8 +32,8 @@ class CountRequests(grpc.aio.ServerInterceptor):
         self._service_load = load
         self._orca_trailer_provider = OrcaTrailer(load)
         self._counted_method_filter = CountedMethodFilter(methods)
-        self._wrapped_handlers: dict[str, tuple[object, grpc.RpcMethodHandler[Any, Any]]] = {}
-        """The last handler of each method and its wrapped form. Most methods have the same handler for all calls."""
+        self._handler_wrappers: dict[str, tuple[object, Callable[[], grpc.RpcMethodHandler[Any, Any]]]] = {}
+        """The last handler of each method and its wrapper. Most methods have the same handler for all calls."""
 
     async def intercept_service(
         self,
@@ -41,22 +41,27 @@ class CountRequests(grpc.aio.ServerInterceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Count a request until its call ends."""
-        handler = await continuation(handler_call_details)
         if not self._counted_method_filter.includes(handler_call_details.method):
-            return handler
+            return await continuation(handler_call_details)
+        try:
+            handler = await continuation(handler_call_details)
+        except Exception:
+            # A later interceptor has raised, and gRPC answers with UNKNOWN.
+            self._service_load.add_failure()
+            raise
         if handler is None:
             # gRPC answers with UNIMPLEMENTED.
             self._service_load.add_failure()
             return None
         self._service_load.start_request()
         get_call_task().add_done_callback(lambda _: self._service_load.end_request())
-        known = self._wrapped_handlers.get(handler_call_details.method)
+        known = self._handler_wrappers.get(handler_call_details.method)
         if known is None or known[0] is not handler:
-            if len(self._wrapped_handlers) >= MAX_CACHED_METHODS:
-                self._wrapped_handlers.clear()
-            known = handler, wrap_with_load_report(handler, self._service_load, self._orca_trailer_provider)
-            self._wrapped_handlers[handler_call_details.method] = known
-        return known[1]
+            if len(self._handler_wrappers) >= MAX_CACHED_METHODS:
+                self._handler_wrappers.clear()
+            known = handler, prepare_load_report(handler, self._service_load, self._orca_trailer_provider)
+            self._handler_wrappers[handler_call_details.method] = known
+        return known[1]()
 
 
 def get_call_task() -> asyncio.Task[Any]:

@@ -16,7 +16,10 @@ from quaestor_actors.rpc import orca_pb2
 from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer, build_orca_report, parse_report_interval
-from quaestor_actors.worker.results import CallOutcomeRecorder
+from quaestor_actors.worker.results import CallOutcomeRecorder, CountingSerializer
+
+_SENDABLE_TYPES = (bytes, type(None))
+"""The results of a serializer that an asyncio server sends. None becomes an empty message."""
 
 
 class _LoadReportingContext:
@@ -27,9 +30,10 @@ class _LoadReportingContext:
     thread.
     """
 
-    def __init__(self, context: Any, load: ServiceLoad, trailer: OrcaTrailer) -> None:
+    def __init__(self, context: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer) -> None:
         self._wrapped_grpc_context = context
-        self._outcome_recorder = CallOutcomeRecorder(load, context.time_remaining())
+        self._serializer = serializer
+        self._outcome_recorder = serializer.outcome = CallOutcomeRecorder(load, context.time_remaining())
         self._orca_trailer_provider = trailer
         self._code: Any = None
         self._metadata: tuple[Any, ...] = ()
@@ -65,17 +69,17 @@ class _LoadReportingContext:
         if self._is_aborted:
             return
         if error is None or isinstance(error, Exception):
-            self._outcome_recorder.count_status(self._code if error is None else self._code or grpc.StatusCode.UNKNOWN)
+            self._serializer.count_method_end(self._code if error is None else self._code or grpc.StatusCode.UNKNOWN)
         else:
             self._outcome_recorder.count_client_disconnect()
         if report := self._orca_trailer_provider():
             self._wrapped_grpc_context.set_trailing_metadata((*self._metadata, *report))
 
 
-def wrap_with_load_report(
+def prepare_load_report(
     handler: grpc.RpcMethodHandler[Any, Any], load: ServiceLoad, trailer: OrcaTrailer
-) -> grpc.RpcMethodHandler[Any, Any]:
-    """Wrap a gRPC method handler so that its responses have the ORCA load report in their trailers."""
+) -> Callable[[], grpc.RpcMethodHandler[Any, Any]]:
+    """Return a function that wraps a handler for one call, to count its outcome and add the load to its trailers."""
     behaviour = get_handler_function(handler)
     # gRPC uses the same checks to decide how to run a method.
     wrapper: Callable[..., Any]
@@ -85,20 +89,29 @@ def wrap_with_load_report(
         wrapper = _wrap_async_generator
     else:
         wrapper = _wrap_generator if handler.response_streaming else _wrap_function
-    return with_handler_function(handler, wrapper(behaviour, load, trailer))
+
+    def wrap_handler() -> grpc.RpcMethodHandler[Any, Any]:
+        serializer = CountingSerializer(handler, _SENDABLE_TYPES)
+        return with_handler_function(handler, wrapper(behaviour, load, trailer, serializer), serializer.serialize)
+
+    return wrap_handler
 
 
-def _wrap_coroutine(behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer) -> Callable[..., Any]:
+def _wrap_coroutine(
+    behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
+) -> Callable[..., Any]:
     async def answer(request: Any, context: Any) -> Any:
-        with _LoadReportingContext(context, load, trailer) as call:
+        with _LoadReportingContext(context, load, trailer, serializer) as call:
             return await behaviour(request, call)
 
     return answer
 
 
-def _wrap_async_generator(behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer) -> Callable[..., Any]:
+def _wrap_async_generator(
+    behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
+) -> Callable[..., Any]:
     async def stream(request: Any, context: Any) -> AsyncIterator[Any]:
-        with _LoadReportingContext(context, load, trailer) as call:
+        with _LoadReportingContext(context, load, trailer, serializer) as call:
             async with aclosing(behaviour(request, call)) as responses:
                 async for response in responses:
                     yield response
@@ -106,17 +119,21 @@ def _wrap_async_generator(behaviour: Any, load: ServiceLoad, trailer: OrcaTraile
     return stream
 
 
-def _wrap_function(behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer) -> Callable[..., Any]:
+def _wrap_function(
+    behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
+) -> Callable[..., Any]:
     def answer_on_thread(request: Any, context: Any) -> Any:
-        with _LoadReportingContext(context, load, trailer) as call:
+        with _LoadReportingContext(context, load, trailer, serializer) as call:
             return behaviour(request, call)
 
     return answer_on_thread
 
 
-def _wrap_generator(behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer) -> Callable[..., Any]:
+def _wrap_generator(
+    behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
+) -> Callable[..., Any]:
     def stream_on_thread(request: Any, context: Any) -> Iterator[Any]:
-        with _LoadReportingContext(context, load, trailer) as call:
+        with _LoadReportingContext(context, load, trailer, serializer) as call:
             yield from behaviour(request, call)
 
     return stream_on_thread

@@ -10,8 +10,8 @@ FAULTS_OF_ORCA = (
     Fault(
         name="orca: a member that fails at once looks like a fast one",
         file="worker/results.py",
-        old="if is_late or code in SERVER_ERROR_CODES:",
-        new="if is_late:",
+        old="if self.is_late() or code in SERVER_ERROR_CODES:",
+        new="if self.is_late():",
         tests=_REPORTS,
     ),
     Fault(

@@ -84,3 +84,87 @@ def test__asyncio_server__counts_the_same():
             await server.stop(None)
 
     asyncio.run(serve())
+
+
+def respond(request, context):
+    if request in {b"NOT_FOUND", b"INTERNAL"}:
+        context.set_code(grpc.StatusCode[request.decode()])
+    return {b"OK": b"", b"number": 7}.get(request)
+
+
+def respond_twice(request, _context):
+    yield b""
+    yield b"" if request == b"OK" else 7
+
+
+async def respond_on_the_loop(request, context):
+    return respond(request, context)
+
+
+async def respond_twice_on_the_loop(request, context):
+    for response in respond_twice(request, context):
+        yield response
+
+
+def serializing_service(unary, stream):
+    methods = {
+        "Work": grpc.unary_unary_rpc_method_handler(unary, response_serializer=lambda data: data + b""),
+        "Raw": grpc.unary_unary_rpc_method_handler(unary),
+        "Stream": grpc.unary_stream_rpc_method_handler(stream, response_serializer=lambda data: data + b""),
+    }
+    return (grpc.method_handlers_generic_handler("Test", methods),)
+
+
+class Raising(grpc.ServerInterceptor):
+    def intercept_service(self, continuation, handler_call_details):
+        if handler_call_details.method == "/Test/Raise":
+            raise RuntimeError
+        return continuation(handler_call_details)
+
+
+class RaisingOnTheLoop(grpc.aio.ServerInterceptor):
+    async def intercept_service(self, continuation, handler_call_details):
+        return await Raising().intercept_service(continuation, handler_call_details)
+
+
+def check_counts_against_the_client(port, load):
+    calls = [("Work", each) for each in (b"OK", b"none", b"number", b"NOT_FOUND", b"INTERNAL")]
+    calls += [("Raw", b"OK"), ("Raw", b"none"), ("Stream", b"OK"), ("Stream", b"number"), ("Raise", b"")]
+    seen = [0, 0]
+    with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
+        for method, request in calls:
+            call = channel.unary_stream(f"/Test/{method}")(request, timeout=DEADLINE_S)
+            with suppress(grpc.RpcError):
+                list(call)
+            seen[call.code() not in {grpc.StatusCode.OK, grpc.StatusCode.NOT_FOUND}] += 1
+            wait_until(lambda: [load.report().answered_requests, load.report().failed_requests] == seen)
+    assert seen[1] >= 5
+
+
+def test__synchronous_server__counts_responses_that_cannot_be_serialized_and_interceptors_that_raise():
+    load = ServiceLoad()
+    handlers = serializing_service(respond, respond_twice)
+    server = grpc.server(ThreadPoolExecutor(2), handlers, interceptors=[CountRequests(load), Raising()])
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    try:
+        check_counts_against_the_client(port, load)
+    finally:
+        server.stop(None).wait()
+
+
+@pytest.mark.parametrize("methods", [(respond, respond_twice), (respond_on_the_loop, respond_twice_on_the_loop)])
+def test__asyncio_server__counts_responses_that_cannot_be_serialized_and_interceptors_that_raise(methods):
+    load = ServiceLoad()
+
+    async def serve():
+        interceptors = [aio.CountRequests(load), RaisingOnTheLoop()]
+        server = grpc.aio.server(handlers=serializing_service(*methods), interceptors=interceptors)
+        port = server.add_insecure_port("127.0.0.1:0")
+        await server.start()
+        try:
+            await asyncio.to_thread(check_counts_against_the_client, port, load)
+        finally:
+            await server.stop(None)
+
+    asyncio.run(serve())
