@@ -569,7 +569,7 @@ def _check_and_build_agent_spec(
         report.warn(agent.parsed_section.locate_key("executablePath"), "; ".join(risk))
     if etcd is not None and agent is etcd.agent:
         # Its library for certificates is slow to load.
-        from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates  # noqa: PLC0415
+        from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates  # noqa: PLC0415 - loads cryptography
 
         spec = with_generated_etcd_arguments(etcd, spec, cluster=context.cluster, report=report)
         check_etcd_certificates(spec, agent.parsed_section.locate_key("commandLineArguments"), report)

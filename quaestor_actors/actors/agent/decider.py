@@ -71,7 +71,7 @@ class AgentDecider:
         if self.job is None:
             # Few clusters have jobs, and the libraries for them take memory.
             from quaestor_actors.actors.agent.job_runs import JobRunManager  # noqa: PLC0415
-            from quaestor_actors.adapters.records.job_file import JobHistoryFile  # noqa: PLC0415
+            from quaestor_actors.adapters.records.job_file import JobHistoryFile  # noqa: PLC0415 - only jobs need it
 
             file = JobHistoryFile(
                 self._log_directory, plan.spec.agent_type, runtime=self._agent_specs.runtime_directory

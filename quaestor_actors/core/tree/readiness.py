@@ -178,7 +178,7 @@ ReadinessTransition = tuple[ReadinessState, tuple[Effect, ...]]
 def create_readiness(spec: ClusterSpec, *, now: float, watchdog_interval_s: float | None) -> ReadinessState:
     """Return the initial readiness state, for the start of the launcher."""
     return ReadinessState(
-        member_states=ChunkedMap(dict.fromkeys(_list_service_members(spec.agents), MemberState.PENDING)),
+        member_states=ChunkedMap(dict.fromkeys(list_service_members(spec.agents), MemberState.PENDING)),
         agents=spec.agents,
         has_jobs=_has_jobs(spec),
         is_waiting_for_balancer=spec.balancer is not None,
@@ -382,18 +382,19 @@ def _has_jobs(spec: ClusterSpec) -> bool:
     return any(agent.job is not None for agent in spec.agents)
 
 
-def _list_service_members(agents: Iterable[AgentSpec]) -> list[str]:
+def list_service_members(agents: Iterable[AgentSpec]) -> list[str]:
+    """Return the names of the members that are meant to serve: all but those of jobs."""
     return [name for agent in agents if not agent.is_builtin_balancer and agent.job is None for name in agent.members]
 
 
 def _apply_spec(state: ReadinessState, spec: ClusterSpec) -> ReadinessState:
     """Return the state with the members of a new specification, of which the new ones are pending."""
     gone, come = list_unshared_agents(state.agents, spec.agents)
-    names = _list_service_members(come)
+    names = list_service_members(come)
     members = state.member_states.with_entries(
         {name: MemberState.PENDING for name in names if name not in state.member_states}
     )
-    removed = set(_list_service_members(gone)).difference(names)
+    removed = set(list_service_members(gone)).difference(names)
     for name in removed:
         members = members.remove_entry(name)
     return replace(state, member_states=members, agents=spec.agents, has_jobs=_has_jobs(spec))

@@ -70,7 +70,7 @@ class EtcdAccessServer(EventSource):
         """Return the certificate, key and CAs that are handed out. They stay the same until the cookies change."""
         if not self._tls_identity:
             # Only a cluster with its own etcd needs it.
-            from quaestor_actors.adapters.connections.cookie_identity import make_identity_for_cookies  # noqa: PLC0415
+            from quaestor_actors.adapters.connections.cookie_identity import make_identity_for_cookies  # noqa: PLC0415 - loads X.509
 
             self._tls_identity = json.dumps(make_identity_for_cookies(self._cookies, ())._asdict()).encode()
         return self._tls_identity

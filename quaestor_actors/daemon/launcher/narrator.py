@@ -7,7 +7,6 @@ import os
 import shutil
 import time
 from collections import Counter
-from collections.abc import Iterable
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import (
@@ -23,13 +22,14 @@ from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.shared_agents import list_unshared_agents
-from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
     MemberState,
     StoreConnectionState,
 )
+from quaestor_actors.core.tree.readiness import list_service_members
 from quaestor_actors.daemon.launcher.console import Console, ConsoleLine, TextConsole
 from quaestor_actors.transport.running_clusters import format_command
 
@@ -48,7 +48,7 @@ class Narrator:
         """The last printed state and incarnation of each member."""
         self._registry_state = ""
         self._configured_agents = spec.agents
-        self._expected_members = set(_list_member_names(spec.agents))
+        self._expected_members = set(list_service_members(spec.agents))
         self._expected_counts_by_state: Counter[str] = Counter()
         """The number of expected members in each printed state."""
         self._are_all_serving = False
@@ -92,10 +92,10 @@ class Narrator:
         """Make the members of a specification those that must serve before the cluster counts as complete."""
         gone, come = list_unshared_agents(self._configured_agents, spec.agents)
         self._configured_agents = spec.agents
-        for name in _list_member_names(gone):
+        for name in list_service_members(gone):
             self._count_member(name, -1)
             self._expected_members.remove(name)
-        for name in _list_member_names(come):
+        for name in list_service_members(come):
             self._expected_members.add(name)
             self._count_member(name, 1)
 
@@ -257,7 +257,3 @@ class Narrator:
         self._replace_progress_line("")
         facts = {"cluster": self._cluster_name, "kind": kind.value, **facts}
         self._console(ConsoleLine(subject=who, state=state, text=text, json_fields=facts))
-
-
-def _list_member_names(agents: Iterable[AgentSpec]) -> list[str]:
-    return [name for agent in agents if not agent.is_builtin_balancer and agent.job is None for name in agent.members]

@@ -91,12 +91,14 @@ class StopFileSerializer:
 
 def _build_record(agent: AgentSpec, shutdown_deadline_s: float, rank: int) -> dict[str, object]:
     """Return the fields of an agent's `StopRecord`."""
+    from quaestor_actors.core.spec import ShutdownAction  # noqa: PLC0415 - a command that only reads does not load it
+
     stop = agent.stop
     record: dict[str, object] = {
         "signal": stop.signal,
         "within_s": shutdown_deadline_s if stop.deadline_s is None else stop.deadline_s,
         "rank": rank,
-        "ends_with_cluster": agent.shutdown_action.value == "kill",
+        "ends_with_cluster": agent.shutdown_action is ShutdownAction.KILL,
     }
     # Version 0.2.0 reads no file with the other keys, so they appear only where they differ from their defaults.
     if stop.signal_target != _DEFAULT_RECORD.signal_target:
