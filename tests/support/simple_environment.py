@@ -316,6 +316,7 @@ class RecordingBalancer:
         **_: Any,
     ) -> None:
         self.known: dict[Location, Registration] = {}
+        self._has_registrations = False
         self.clients: tuple[XdsClient, ...] = ()
         self._withholds: Callable[[Registration], bool] = lambda each: world.withholds(number, each)
         self.traffic = world.make_traffic()
@@ -362,6 +363,7 @@ class RecordingBalancer:
         self.change_registrations(added=registrations, removed=())
 
     def change_registrations(self, *, added: Iterable[Registration], removed: Iterable[Location]) -> None:
+        self._has_registrations = True
         for location in removed:
             del self.known[location]
         for registration in added:
@@ -383,9 +385,11 @@ class RecordingBalancer:
         )
 
     def find_objections(self, questions: Iterable[IsSuccessorOfferedQuery]) -> tuple[str, ...]:
-        """Every location is offered, unless `World.withholds` says otherwise."""
+        """Every location is offered, unless `World.withholds` says otherwise, or the registry has not spoken yet."""
         return tuple(
             explain_unsafe_replacement(self._view(self._withholds), question, PublishedLocations())
+            if self._has_registrations
+            else "has not checked all locations since its start"
             for question in questions
         )
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from math import inf
 
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.prober import (
     HealthUpdate,
+    PingProber,
     ProberAvailable,
     UnwatchAgent,
     UnwatchMember,
@@ -15,10 +17,12 @@ from quaestor_actors.actors.messages.prober import (
     WatchIdleness,
     WatchMember,
 )
+from quaestor_actors.core.agent.member_map import get_deadline, is_starting
 from quaestor_actors.core.agent.state import AgentState, MemberEventReported
 from quaestor_actors.core.member.state import (
     HEALTH_CHECKED_STATES,
     Health,
+    HealthChecksMissed,
     HealthReported,
     ProcessBecameIdle,
     SupervisedMember,
@@ -27,6 +31,12 @@ from quaestor_actors.core.member.state import (
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.states import MemberState
+
+PROBER_PING_WAKE_KEY = "ping the prober"
+PING_BEFORE_DEADLINE_S = 1.0
+"""The seconds before a starting member's deadline at which its supervisor pings the prober."""
+PING_TIMEOUT_S = 0.5
+"""The seconds for which a ping must be unanswered at a member's deadline for the prober to count as silent."""
 
 
 class MemberProbes:
@@ -53,11 +63,56 @@ class MemberProbes:
         """
         self._uses_pre_trial_health_check = False
         """Whether members still used the health check from before the trial when this was last checked."""
+        self._pinged_at = -inf
+        self._unanswered_since = inf
+        """The time of the oldest ping that the prober has not answered, or infinity."""
 
-    def attach_prober(self, prober: ProberAvailable, group: AgentState) -> None:
-        """Start using a new prober actor, and tell it all members to watch."""
+    def attach_prober(self, prober: ProberAvailable, group: AgentState) -> list[MemberEventReported]:
+        """Tell a new prober all members to watch, and return the events that give it time to check starting ones."""
+        self._unanswered_since = inf
         self._prober = prober
         self.sync_watches(group)
+        return self._report_missed_checks(group)
+
+    def schedule_ping(self, group: AgentState) -> None:
+        """Schedule a ping of the prober shortly before the next start would fail for lack of a good health check."""
+        times = (get_deadline(member) - PING_BEFORE_DEADLINE_S for member in self._select_awaiting_check(group))
+        self._supervisor.wake_at(
+            PROBER_PING_WAKE_KEY, min((at for at in times if self._pinged_at < at < inf), default=None)
+        )
+
+    def ping_prober(self, group: AgentState) -> None:
+        """Ask the prober for a sign of life."""
+        self._pinged_at = self._supervisor.env.clock()
+        self._unanswered_since = min(self._unanswered_since, self._pinged_at)
+        self._send_to_prober(PingProber(supervisor=self._supervisor.identity.name))
+        self.schedule_ping(group)
+
+    def report_prober_silence(self, group: AgentState) -> list[MemberEventReported]:
+        """Return the events that extend the deadlines of starting members if the prober has not answered a ping."""
+        is_silent = self._supervisor.env.clock() - self._unanswered_since >= PING_TIMEOUT_S
+        return self._report_missed_checks(group) if is_silent else []
+
+    def record_answer(self, group: AgentState) -> list[MemberEventReported]:
+        """Record that the prober works. If it was late, return the events that give it time to catch up."""
+        is_late = self._supervisor.env.clock() - self._unanswered_since >= PING_BEFORE_DEADLINE_S
+        self._unanswered_since = inf
+        return self._report_missed_checks(group) if is_late else []
+
+    def _report_missed_checks(self, group: AgentState) -> list[MemberEventReported]:
+        return [
+            MemberEventReported(member_id=member.member_id, fact=HealthChecksMissed())
+            for member in self._select_awaiting_check(group)
+        ]
+
+    def _select_awaiting_check(self, group: AgentState) -> Iterator[SupervisedMember]:
+        """Iterate over the starting members that serve only when the prober says so."""
+        return (
+            member
+            for member in group.select_processes(is_starting)
+            if member.port is not None
+            and self._agent_specs.select_running_member_spec(member, group).probe.kind.is_run_by_prober
+        )
 
     def is_from_current_prober(self, update: HealthUpdate) -> bool:
         """Return whether a health update comes from the prober's current incarnation.
@@ -187,7 +242,9 @@ class MemberProbes:
             member_value=self._agent_specs.select_running_member_spec(member, group).find_member_value(number),
         )
 
-    def _send_to_prober(self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember | UnwatchAgent) -> None:
+    def _send_to_prober(
+        self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember | UnwatchAgent | PingProber
+    ) -> None:
         if self._prober is not None:
             self._supervisor.send(self._prober.prober, request)
 

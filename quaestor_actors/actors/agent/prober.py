@@ -21,6 +21,7 @@ from quaestor_actors.actors.messages.prober import (
     HealthUpdate,
     MemberHealthChanged,
     MemberIdle,
+    PingProber,
     ProbePlan,
     StartProber,
     UnwatchAgent,
@@ -100,7 +101,7 @@ class ProberActor(ProcessActor):
         """
         self._non_grpc_probes: NonGrpcHealthChecker[ProbeTarget] | None = None
 
-    def receive(self, message: Any, sender: ActorAddress) -> None:
+    def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901 - a table
         """Handle the messages of the root and of supervisors."""
         match message:
             case StartProber():
@@ -111,6 +112,9 @@ class ProberActor(ProcessActor):
                 self._watch_member(message)
             case WatchIdleness():
                 self._watch_idleness(message)
+            case PingProber():
+                supervisor = CarriedActorAddress(carrier_address=sender, name=message.supervisor)
+                self.send(supervisor, HealthUpdate(prober_incarnation=self.identity.incarnation))
             case CountRunningCalls():
                 self._event_loop_thread.post(partial(self._begin_counting_calls, message))
             case UnwatchMember(member_id=member_id, incarnation=incarnation):

@@ -19,6 +19,7 @@ from quaestor_actors.actors.agent import (
     member_notifications,
     member_orphans,
     member_outputs,
+    member_probes,
     offer_requests,
 )
 from quaestor_actors.actors.agent.adoption import adopt_members
@@ -169,10 +170,11 @@ class AgentSupervisor(CarriedActor):
                     message.registry, message.registry_connection_number, self._agent_state
                 )
             case ProberAvailable():
-                self._probes.attach_prober(message, self._agent_state)
+                self._apply_events(*self._probes.attach_prober(message, self._agent_state))
             case HealthUpdate():
                 if self._probes.is_from_current_prober(message):
-                    self._apply_events(*self._probes.convert_health_update_to_events(message))
+                    missed = self._probes.record_answer(self._agent_state)
+                    self._apply_events(*missed, *self._probes.convert_health_update_to_events(message))
             case OffersReply():
                 self._apply_events(*self._offer_poller.handle_reply(message, self._agent_state))
             case StopActor():
@@ -191,6 +193,8 @@ class AgentSupervisor(CarriedActor):
                 self._orphan_cleaner.kill_overdue_orphans()
             case member_notifications.NOTIFICATION_WAKE_KEY:
                 self._notifications.check_deadlines()
+            case member_probes.PROBER_PING_WAKE_KEY:
+                self._probes.ping_prober(self._agent_state)
             case member_outputs.LOG_POLL_WAKE_KEY:
                 self._processes.poll_logs()
             case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
@@ -204,7 +208,10 @@ class AgentSupervisor(CarriedActor):
                 may_restart = any(index_members(self._agent_state.members).select(_is_backing_off))
                 gate_events = self._start_gate.check_prerequisites() if may_restart else ()
                 self._apply_events(
-                    *gate_events, *self._processes.measure_cpu_waits(self._agent_state), DeadlineCheckDue()
+                    *gate_events,
+                    *self._processes.measure_cpu_waits(self._agent_state),
+                    *self._probes.report_prober_silence(self._agent_state),
+                    DeadlineCheckDue(),
                 )
 
     def on_descriptors_handled(self) -> None:
@@ -291,6 +298,7 @@ class AgentSupervisor(CarriedActor):
         self._last_member_count = len(self._agent_state.members)
         self._notifications.sync_listeners(self._agent_state)
         self._probes.refresh_outdated_watches(self._agent_state)
+        self._probes.schedule_ping(self._agent_state)
         self._registrations.refresh_outdated_registrations(self._agent_state)
         self._offer_poller.send_request_if_due(self._agent_state)
         self._reporter.report_changes(self._agent_state, self._decider.job)

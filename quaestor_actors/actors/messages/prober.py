@@ -90,6 +90,13 @@ class WatchIdleness:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PingProber:
+    """A supervisor's check that the prober works, which answers with an empty `HealthUpdate`."""
+
+    supervisor: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class CountRunningCalls:
     """The root's request that the prober ask members for their load once, and send a `RunningCallsReply`."""
 

@@ -36,6 +36,7 @@ from quaestor_actors.core.member.state import (
     EndOrphans,
     ForeignProcessFound,
     Health,
+    HealthChecksMissed,
     HealthReported,
     KillProcess,
     MemberEndedWithoutRestart,
@@ -76,7 +77,7 @@ KILL_RETRY_DELAY_S = 1.0
 Nothing else can be done about such a process.
 """
 FIRST_CHECK_AFTER_RESUME_S = 5.0
-"""The least time that a new supervisor gives a starting member to pass its health check."""
+"""The least time that a starting member gets to pass its health check after nobody has checked it."""
 RECYCLING_JITTER = 0.1
 """The fraction by which the recycling interval varies at random.
 
@@ -141,6 +142,8 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
             return _on_became_idle(member, fact, now, rules)
         case CpuWaitMeasured():
             return _on_cpu_wait_measured(member, fact, rules), ()
+        case HealthChecksMissed():
+            return _allow_time_for_health_check(member, now, rules), ()
         case MemoryMeasured():
             return _on_memory_measured(member, fact, rules), ()
         case DeadlinePassed():
@@ -305,6 +308,14 @@ def _on_cpu_wait_measured(member: SupervisedMember, fact: CpuWaitMeasured, rules
         return member
     fair = member.since + rules.startup_deadline_s + fact.waited_s
     return replace(member, state_deadline=max(member.state_deadline, fair))
+
+
+def _allow_time_for_health_check(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
+    """Extend the deadline of a starting member, which may have become ready while nobody checked."""
+    if member.state is not MemberState.STARTING or member.state_deadline is None:
+        return member
+    first_check_at = now + min(rules.startup_deadline_s, FIRST_CHECK_AFTER_RESUME_S)
+    return replace(member, state_deadline=max(member.state_deadline, first_check_at))
 
 
 def _on_startup_timeout(
@@ -946,10 +957,7 @@ def resume_member(
         return _enter_serving(member, member.reason, now, rules, random_draw)
     if member.state is MemberState.DRAINED:
         member = replace(member, idle_watched=True)
-    if member.state is MemberState.STARTING and member.state_deadline is not None:
-        # It may have become ready while nobody checked.
-        first_check_at = now + min(rules.startup_deadline_s, FIRST_CHECK_AFTER_RESUME_S)
-        member = replace(member, state_deadline=max(member.state_deadline, first_check_at))
+    member = _allow_time_for_health_check(member, now, rules)
     return member, _build_resume_effects(member, rules)
 
 

@@ -428,6 +428,11 @@ class CpuWaitMeasured:
 
 
 @dataclass(frozen=True, slots=True)
+class HealthChecksMissed:
+    """The event that reports that no prober has answered lately, so that a starting member may serve unnoticed."""
+
+
+@dataclass(frozen=True, slots=True)
 class DeadlinePassed:
     """The timer event that makes a member check its deadline; nothing happens if it has not passed."""
 
@@ -451,6 +456,7 @@ MemberEvent = (
     | ProcessBecameIdle
     | MemoryMeasured
     | CpuWaitMeasured
+    | HealthChecksMissed
     | DeadlinePassed
 )
 

@@ -81,6 +81,20 @@ def test__start_on_a_busy_machine__gets_the_time_back_that_others_have_taken(sta
     assert not process.is_alive
 
 
+@pytest.mark.parametrize("health", [Health.SERVING, Health.NOT_SERVING])
+def test__start_while_the_prober_hangs__is_judged_by_the_next_prober(start: Start, health: Health) -> None:
+    tree = start(agent(count=1, startup_deadline_s=3.0), first=Health.NOT_SERVING)
+    process = tree.member("Worker/1")
+    prober = tree.process_of_actor("prober")
+    tree.hang(prober)
+    tree.world.healths[process.start_ticks] = health
+    tree.pass_time(4.0)
+    assert process.is_alive
+    tree.pass_time(16.0)
+    assert not prober.is_alive
+    assert process.is_alive == (health is Health.SERVING)
+
+
 def test__many_agents_start__their_members_take_turns_but_a_failed_one_is_replaced_at_once(start: Start) -> None:
     most = CONCURRENT_STARTS_PER_CPU * (os.cpu_count() or 1)
     agents = [agent(f"Svc{n}", count=1, first_port=7000 + n, startup_deadline_s=60.0) for n in range(most + 3)]
