@@ -15,6 +15,8 @@ from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
+TICK_NS = 10_000_000
+
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory):
@@ -45,6 +47,9 @@ def say(shop, agent, *lines):
     shop.say(agent, "".join(f"{each}\n" for each in lines).encode())
     logs = [host.directory / "log" / "shop" / f"{agent}-1.log" for host in shop.hosts]
     wait_until(lambda: all(each.read_text().endswith(f"{lines[-1]}\n") for each in logs), what="the lines")
+    # The times of files advance only with the kernel's tick. Lines of the same tick have no order.
+    written_ns, clock = max(each.stat().st_mtime_ns for each in logs), shop.directory / "clock"
+    wait_until(lambda: clock.touch() or clock.stat().st_mtime_ns > written_ns + TICK_NS, what="the next tick")
 
 
 def test__tree__has_strategies_and_dependencies_and_follows_restarts(page, shop):

@@ -19,6 +19,7 @@ from testbed.etcd import EtcdCluster, program, run_etcd
 from testbed.etcd_programs import install, needs_packaged_etcd
 from testbed.waiting import wait_until
 
+from quaestor_actors.adapters.etcd.database import is_database_blank
 from quaestor_actors.adapters.etcd.wal import read_data_owner
 from quaestor_actors.adapters.members.etcd_start import EtcdStartOptions, EtcdUserAccount, build_etcd_start_command
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, build_etcd_arguments
@@ -140,6 +141,8 @@ def test__member_that_has_lost_its_data__waits_for_the_others_and_joins_as_a_new
     add(cluster, new)
     with new.run():
         wait_until(lambda: has_joined(cluster), 20, "the new member")
+        # etcd commits only every 100 ms, and a blank database would be removed.
+        wait_until(lambda: not is_database_blank(new.data / "member" / "snap" / "db"), 20, "the first commit")
     before = read_data_owner(new.data / "member" / "wal")
     # The database alone is no data.
     shutil.rmtree(new.data / "member" / "wal")
