@@ -23,7 +23,7 @@ from typing import Any
 
 from thespian.actors import ActorAddress
 from thespian.system.timing import ExpirationTimer
-from thespian.system.transport import ReceiveEnvelope, SendStatus
+from thespian.system.transport import ReceiveEnvelope, SendStatus, Thespian__UpdateWork
 from thespian.system.transport import TCPTransport as stock  # noqa: N813 - a module, not a class
 
 from quaestor_actors.adapters.machine.heartbeat import Heartbeat, take_inherited_heartbeats
@@ -186,6 +186,10 @@ class SealedTCPTransport(RoutedTCPTransport):
             unfinished.pop(oldest).close()
         known = set(unfinished)
         super()._acceptNewIncoming()
+        # Stock queues this in place of a message if the sender has left meanwhile, and an actor then crashes on it.
+        self._incomingEnvelopes[:] = [
+            each for each in self._incomingEnvelopes if not isinstance(each, Thespian__UpdateWork)
+        ]
         for fileno in set(unfinished) - known:
             if not self._is_from_allowed_network(unfinished[fileno].socket):
                 self._log_rejected_frame(unfinished[fileno].socket, RejectedFrameError("its network is not allowed"))

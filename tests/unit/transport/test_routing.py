@@ -5,16 +5,22 @@ from __future__ import annotations
 import os
 import select
 import socket
+import struct
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from datetime import timedelta
 
 import pytest
 from testbed.ports import free_port
 from testbed.waiting import PATIENCE_S, wait_until
+from thespian.system.transport import ExternalInterfaceTransportInit
+from unit.transport.tiny_system import COOKIE
 
-from quaestor_actors.transport.routing import NoListenerError, RoutedListener, open_routed_connection
+from quaestor_actors.transport import settings
+from quaestor_actors.transport.routing import ListenerPair, NoListenerError, RoutedListener, open_routed_connection
+from quaestor_actors.transport.transport import SealedTCPTransport
 from quaestor_actors.util import ports
 
 Admin = tuple[str, int]
@@ -58,6 +64,18 @@ def test__a_listener__gets_the_connection_itself(admin: Admin) -> None:
         with connection:
             connection.sendall(b"hello")
         assert (peer, client.recv(10), client.recv(1)) == (client.getsockname(), b"hello", b"")
+
+
+def test__a_connection_that_is_reset_before_it_is_accepted__is_no_message(admin: Admin) -> None:
+    settings.configure_transport(cookie=COOKIE)
+    with closing(SealedTCPTransport(ExternalInterfaceTransportInit(), {}, None, None)) as endpoint:
+        endpoint.socket = ListenerPair(endpoint.socket, RoutedListener(admin, "late"))
+        with open_routed_connection(admin, "late", timeout_s=PATIENCE_S) as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        assert select.select([endpoint.socket], [], [], PATIENCE_S)[0]
+        received = []
+        endpoint.run(received.append, timedelta(seconds=0.1))
+        assert received == []
 
 
 def test__a_listener__takes_nothing_from_another_user(admin: Admin) -> None:
