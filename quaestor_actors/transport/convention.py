@@ -24,6 +24,7 @@ from thespian.system.timing import ExpirationTimer, currentTime
 from thespian.system.transport import SendStatus, TransmitIntent
 from thespian.system.transport.TCPTransport import TCPTransport
 
+from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.core import wire_message
 from quaestor_actors.core.hosts.membership import (
     CLEAN_SHUTDOWN_CAPABILITY,
@@ -59,6 +60,12 @@ STALL_GRACE_PERIOD = 2 * HEARTBEAT_INTERVAL
 Whatever stalled this host may have delayed the other hosts, too.
 """
 
+EXCUSED_SHARE_OF_CPU_WAITS = 0.8
+"""The share of this process's waits for a CPU that does not count as the silence of other hosts.
+
+It can neither read nor acknowledge their heartbeats meanwhile. With less than 1, even a starved host notices a loss.
+"""
+
 REJECTED_HEARTBEATS_THRESHOLD = 3
 """The number of consecutive rejected heartbeats after which another host counts as refusing this host.
 
@@ -79,6 +86,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         # The administrator sleeps until this timer expires, and reads it again only then.
         self._conventionRegistration = ExpirationTimer(HEARTBEAT_INTERVAL)
         self._heartbeats_checked_at = currentTime()
+        self._waited_for_cpu_s = _read_own_cpu_wait_s()
         self._rejected_heartbeats_by_host: dict[str, int] = {}
         """The number of heartbeats in a row that each other host has rejected."""
         self._unsent_rejection_notifications: list[ActorSystemConventionUpdate] = []
@@ -137,6 +145,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
 
     def check_convention(self) -> list[Any]:
         """Drop silent hosts, and send heartbeats to the others when they are due."""
+        self._excuse_own_cpu_waits()
         now = currentTime()
         if now - self._heartbeats_checked_at > HEARTBEAT_INTERVAL.total_seconds() + STALL_THRESHOLD_S:
             self._extend_heartbeat_deadlines(now)
@@ -147,6 +156,12 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         refusals, self._unsent_rejection_notifications = self._unsent_rejection_notifications, []
         unknown = (each for each in refusals if self._conventionMembers.find(each.remoteAdminAddress) is None)
         return [*sends, *(intent for each in unknown for intent in self._notifications_of(each))]
+
+    def _excuse_own_cpu_waits(self) -> None:
+        before_s, self._waited_for_cpu_s = self._waited_for_cpu_s, _read_own_cpu_wait_s()
+        excused_s = EXCUSED_SHARE_OF_CPU_WAITS * (self._waited_for_cpu_s - before_s)
+        for member in self._conventionMembers.values():
+            member.registryValid._time_to_quit += excused_s  # noqa: SLF001 - no public way
 
     def _extend_heartbeat_deadlines(self, now: float) -> None:
         """Give each host with an overdue heartbeat more time, once, because this host itself has stalled."""
@@ -211,6 +226,10 @@ def build_capabilities(*, start_id: str, host: str) -> Capabilities:
 def install() -> None:
     """Make all actor systems that are started from now on use this convention."""
     stock.LocalConventionState = Convention
+
+
+def _read_own_cpu_wait_s() -> float:
+    return proc_stat.read_time_waiting_for_cpu_s("/proc/self")
 
 
 @lru_cache(maxsize=1)

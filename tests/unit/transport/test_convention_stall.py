@@ -22,6 +22,7 @@ HANDLER = TCPTransport.getAddressFromString("127.0.0.1:9")
 
 class Clock:
     now = 100.0
+    waited_for_cpu_s = 0.0
 
 
 @pytest.fixture
@@ -30,6 +31,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
     made = Clock()
     for module in (timing, convention):
         monkeypatch.setattr(module, "currentTime", lambda: made.now)
+    monkeypatch.setattr(convention, "_read_own_cpu_wait_s", lambda: made.waited_for_cpu_s)
     return made
 
 
@@ -101,6 +103,15 @@ def test__own_stall__is_a_loss_if_nothing_comes_after_it(alone: Convention, cloc
     assert not lost(alone.check_convention())
     clock.now += 0.51
     assert lost(alone.check_convention())
+
+
+@pytest.mark.parametrize(("waiting_share", "lost_after_s"), [(0.0, 1.6), (0.5, 2.67), (1.0, 8.0)])
+def test__own_waits_for_a_cpu__delay_a_loss_but_do_not_hide_it(alone, clock, waiting_share, lost_after_s) -> None:
+    began = clock.now
+    while not lost(alone.check_convention()):
+        clock.now += 0.01
+        clock.waited_for_cpu_s += 0.01 * waiting_share
+    assert clock.now - began == pytest.approx(lost_after_s, abs=0.02)
 
 
 def test__stall_after_stall__hides_no_loss(alone: Convention, clock: Clock) -> None:
