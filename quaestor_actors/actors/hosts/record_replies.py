@@ -1,7 +1,7 @@
 """Answers requests for a host's events and for the log output of its members.
 
 A request names members, agents and actors, but never a file, so only the cluster's own files can be read.
-`MAX_REPLY_PAGE_BYTES` limits how much is read of each event log, and how much output is returned.
+`MAX_REPLY_PAGE_BYTES` limits the events and the output in one reply.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ from quaestor_actors.adapters.output.log_parts import LogLineQuery, read_lines_i
 from quaestor_actors.adapters.output.member_output import LogTailReader, OutputPosition, TimedLine, find_log_paths
 from quaestor_actors.adapters.output.newest_output import OutputSelection, collect_newest_output, find_unread_files
 from quaestor_actors.adapters.output.search_process import SearchProcess
-from quaestor_actors.adapters.records import event_log
+from quaestor_actors.adapters.records.event_log import EventLogReader, list_logs_written_since
+from quaestor_actors.adapters.records.event_selection import select_new_events
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.member.log_pattern import LogPattern
 from quaestor_actors.core.member.newest_lines import GapCause, NewestLines, OutputGap, measure_lines
@@ -50,7 +51,7 @@ def answer_events_or_output_request(
     Args:
         directory: the log directory of this host.
         request: a request of any host or program with the cookie.
-        page_bytes: how much to read of each event ring, and how much output to return for all members together.
+        page_bytes: about how many bytes of events or output to return, for all members together.
     """
     if isinstance(request, EventsRequest):
         return _build_events_reply(directory, request, page_bytes)
@@ -119,20 +120,15 @@ def mask_output_secrets(reply: OutputReply, secrets: Iterable[str]) -> OutputRep
 
 def _build_events_reply(directory: Path, request: EventsRequest, page_bytes: int) -> EventsReply:
     clock_offset_s = _compute_clock_offset_s(request.asked_at)
-    found, complete_since = event_log.read_latest_events(
-        directory, max_bytes=page_bytes, since=request.since - clock_offset_s
-    )
-    if clock_offset_s:
-        found = [replace(event, at=event.at + clock_offset_s) for event in found]
-        complete_since += clock_offset_s
-    wanted = event_log.filter_events(found, request.selectors, since=request.since, until=request.until)
-    allowed = page_bytes // TYPICAL_EVENT_BYTES
-    most = allowed if request.count is None else min(request.count, allowed)
-    events = tuple(wanted[max(0, len(wanted) - most) :])
-    has_too_many = most != request.count and len(wanted) > most
-    # The request reaches further back than the events that were read.
-    is_incomplete = complete_since > request.since and sum(event.at >= complete_since for event in events) < most
-    return EventsReply(request_id=request.request_id, events=events, is_cut=has_too_many or is_incomplete)
+    since, allowed = request.since - clock_offset_s, page_bytes // TYPICAL_EVENT_BYTES
+    # One more than fits shows that there are more.
+    count = allowed + 1 if request.count is None else min(request.count, allowed + 1)
+    # A client that follows the events asks twice a second, and most logs have nothing new.
+    logs = [EventLogReader(path) for path in list_logs_written_since(directory, since)]
+    until = _shift_time(request.until, -clock_offset_s)
+    found = list(select_new_events(logs, request.selectors, since=since, until=until, count=count))
+    events = tuple(replace(event, at=event.at + clock_offset_s) for event in found[max(0, len(found) - allowed) :])
+    return EventsReply(request_id=request.request_id, events=events, is_cut=len(found) > allowed)
 
 
 def _build_output_reply(directory: Path, request: OutputRequest, page_bytes: int) -> OutputReply:

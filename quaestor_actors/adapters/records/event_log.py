@@ -311,71 +311,29 @@ def _compute_boot_time() -> float:
 # All rings of a cluster
 
 
-def read_latest_events(directory: Path, *, max_bytes: int, since: float = 0.0) -> tuple[list[Event], float]:
-    """Return the newest events of all logs in a directory, and the time from which that list is complete.
-
-    Args:
-        directory: the cluster's.
-        max_bytes: the number of bytes to read of each ring.
-        since: events from this time on are wanted. Some earlier ones are returned, too.
-    """
-    found: list[Event] = []
-    complete_since = 0.0
-    for path in sorted(directory.glob("*.events")):
-        events, is_cut = _read_latest_from_log(path, max_bytes, since - MAX_EVENT_WRITE_DELAY_S)
-        if is_cut and events:
-            complete_since = max(complete_since, events[0].at)
-        found += events
-    return sorted(found, key=lambda event: event.at), complete_since
+def list_logs_written_since(directory: Path, since: float) -> list[Path]:
+    """Return the event logs of a directory that may have events from a time on. It reads only their last lines."""
+    found, clock = [], EventClock()
+    for name in list_event_log_names(directory):
+        path = directory / name
+        with suppress(FileNotFoundError):
+            state = path.stat()
+            last = clock.parse_event(_read_last_line(path, state.st_ino, state.st_size)) if since > 0 else None
+            if last is not None and last.at < since - MAX_EVENT_WRITE_DELAY_S:
+                continue
+        found.append(path)
+    return found
 
 
-def _read_latest_from_log(path: Path, max_bytes: int, since: float) -> tuple[list[Event], bool]:
-    """Return the newest events of one event log, and whether some since `since` may be missing.
-
-    The oldest event comes first.
-    """
-    with suppress(FileNotFoundError):
-        state = path.stat()
-        last = parse_event(_read_last_line(path, state.st_ino, state.st_size))
-        if last is not None and last.at < since:
-            return [], False
-    data, is_cut = _read_last_whole_lines(path, max_bytes)
-    if not is_cut:
-        older, is_cut = _read_last_whole_lines(build_older_log_path(path), max_bytes - len(data))
-        data = older + data
-    found: list[Event] = []
-    # To parse a line takes most of the time, and a client that follows the events asks twice a second.
-    for line in reversed(data.splitlines()):
-        if (event := parse_event(line)) is not None:
-            if event.at < since:
-                is_cut = False
-                break
-            found.append(event)
-    return found[::-1], is_cut
-
-
-@lru_cache(maxsize=1024)
+@lru_cache(maxsize=4096)
 def _read_last_line(path: Path, _inode: int, _size: int) -> bytes:
     """Return the last line of a file, cached by the file's path, inode and size.
 
     The modification time is not part of the cache key, because the clock may have been wrong when the file was written.
     """
-    data, _ = _read_last_whole_lines(path, _MAX_EVENT_BYTES)
-    return data.rstrip(b"\n").rpartition(b"\n")[2]
-
-
-def _read_last_whole_lines(path: Path, max_bytes: int) -> tuple[bytes, bool]:
-    """Return the last whole lines of a file, and whether it has earlier ones."""
-    try:
-        with paths.open_regular_file(path) as file:
-            size = file.seek(0, os.SEEK_END)
-            file.seek(max(0, size - max_bytes))
-            data = file.read()
-    except FileNotFoundError:
-        return b"", False
-    if size <= max_bytes:
-        return data, False
-    return data[data.find(b"\n") + 1 :], True
+    with paths.open_regular_file(path) as file:
+        file.seek(max(0, file.seek(0, os.SEEK_END) - _MAX_EVENT_BYTES))
+        return file.read().rstrip(b"\n").rpartition(b"\n")[2]
 
 
 def filter_events(

@@ -97,8 +97,8 @@ FAULTS_OF_HOSTS = (
     Fault(
         name="records: unread events do not count as missing",
         file="actors/hosts/record_replies.py",
-        old="return EventsReply(request_id=request.request_id, events=events, is_cut=has_too_many or is_incomplete)",
-        new="return EventsReply(request_id=request.request_id, events=events, is_cut=has_too_many)",
+        old="return EventsReply(request_id=request.request_id, events=events, is_cut=len(found) > allowed)",
+        new="return EventsReply(request_id=request.request_id, events=events, is_cut=False)",
         tests=_RECORDS,
     ),
     Fault(

@@ -73,7 +73,7 @@ def test__events__of_one_page__are_marked_as_cut(busy: Path) -> None:
     assert reply.is_cut
     assert len(reply.events) < 20
     assert reply.events[-1].at == 99
-    assert events(busy, "V", page_bytes=20 * size).is_cut
+    assert not events(busy, "V", page_bytes=20 * size).is_cut
     assert not events(busy, page_bytes=20 * size, since=95.0).is_cut
     assert not events(busy, page_bytes=20 * size, count=2).is_cut
 

@@ -18,7 +18,7 @@ from quaestor_actors.adapters.records.event_log import (
     EventLog,
     EventLogReader,
     build_older_log_path,
-    read_latest_events,
+    list_logs_written_since,
 )
 from quaestor_actors.core.event import Event, EventKind, encode_event
 
@@ -158,9 +158,8 @@ def test__clock_was_wrong_when_a_file_was_written__its_events_still_count(
         wrong.setattr(time, "time", lambda: right() - 3600.0)
         EventLog(path).append([replace(EVENT, at=now - 3600.0)])
     os.utime(path, (now - 3600.0, now - 3600.0))
-    found, _ = read_latest_events(path.parent, max_bytes=10_000, since=now - 60.0)
-    assert [round(event.at - now) for event in found] == [0]
-    assert read_latest_events(path.parent, max_bytes=10_000, since=now + 60.0)[0] == []
+    assert list_logs_written_since(path.parent, now - 60.0) == [path]
+    assert list_logs_written_since(path.parent, now + 60.0) == []
 
 
 def test__event_of_another_boot_or_of_an_older_version__keeps_its_written_time(path: Path) -> None:
