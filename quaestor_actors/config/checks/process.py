@@ -244,7 +244,7 @@ def warn_of_missing_probe_program(
 
 
 def _get_member_search_path(spec: AgentSpec, environ: Mapping[str, str]) -> str:
-    return {**environ, **dict(spec.secrets), **dict(spec.environment)}.get("PATH", os.defpath)
+    return {**dict(spec.secrets), **dict(spec.environment)}.get("PATH", environ.get("PATH", os.defpath))
 
 
 def _describe_script_problem(path: str, spec: AgentSpec, search_path: str) -> str:

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 import yaml
 
 from quaestor_actors.config.yaml.report import PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.util.data_classes import dataclass
 
+_format_key = lru_cache(maxsize=256)(format_safe_excerpt)
+
 
 def join_key_path(path: str, key: str) -> str:
     """Append a key to a dotted key path, such as `agents.Worker`."""
-    return f"{path}.{format_safe_excerpt(key)}" if path else format_safe_excerpt(key)
+    return f"{path}.{_format_key(key)}" if path else _format_key(key)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
-from functools import cache
+from functools import cache, lru_cache
 
 from quaestor_actors.util.json_types import Json
 
@@ -56,41 +55,51 @@ def _get_json_encoder(indent: str) -> json.JSONEncoder:
 
 def format_yaml(document: object) -> str:
     """Return a JSON document as YAML in block style. A text with line breaks takes one line, in double quotes."""
-    return "\n".join(_YamlWriter().iter_lines(json.loads(json.dumps(document)), "", ""))
+    writer = _YamlWriter()
+    writer.write(json.loads(json.dumps(document)), "", "")
+    return "\n".join(writer.lines)
 
 
 class _YamlWriter:
-    """Writes one document, and formats each distinct text in it once."""
+    """Writes one document, and formats each distinct scalar in it once."""
 
     def __init__(self) -> None:
-        self._format_text = cache(_format_yaml_text)
+        self.lines: list[str] = []
+        # To a cache without types, 1 and True are the same key.
+        self._format_scalar = lru_cache(maxsize=None, typed=True)(_format_yaml_scalar)
 
-    def iter_lines(self, value: Json, first: str, indent: str) -> Iterator[str]:
-        """Yield the lines of a value. The first begins with `first`, and the others with `indent`."""
-        if not value or not isinstance(value, _CONTAINERS):
-            yield first + self._format_scalar(value)
+    def write(self, value: Json, first: str, indent: str) -> None:
+        """Add the lines of a value. The first begins with `first`, and the others with `indent`."""
+        add_line, format_scalar = self.lines.append, self._format_scalar
+        if not isinstance(value, _CONTAINERS):
+            add_line(first + format_scalar(value))
+        elif not value:
+            add_line(f"{first}{value}")
         elif isinstance(value, dict):
             for key, each in value.items():
-                if each and isinstance(each, _CONTAINERS):
-                    yield f"{first}{self._format_text(key)}:"
-                    inner = indent + _INDENT if isinstance(each, dict) else indent
-                    yield from self.iter_lines(each, inner, inner)
+                if not isinstance(each, _CONTAINERS):
+                    add_line(f"{first}{format_scalar(key)}: {format_scalar(each)}")
+                elif not each:
+                    add_line(f"{first}{format_scalar(key)}: {each}")
                 else:
-                    yield f"{first}{self._format_text(key)}: {self._format_scalar(each)}"
+                    add_line(f"{first}{format_scalar(key)}:")
+                    inner = indent + _INDENT if isinstance(each, dict) else indent
+                    self.write(each, inner, inner)
                 first = indent
         else:
             for each in value:
-                yield from self.iter_lines(each, f"{first}- ", indent + _INDENT)
+                self.write(each, f"{first}- ", indent + _INDENT)
                 first = indent
 
-    def _format_scalar(self, value: Json) -> str:
-        if isinstance(value, str):
-            return self._format_text(value)
-        if value is None:
-            return "null"
-        if isinstance(value, float) and not _DECIMAL_PATTERN.fullmatch(repr(value)):
-            return _format_with_pyyaml(value)
-        return repr(value).lower()
+
+def _format_yaml_scalar(value: str | float | None) -> str:
+    if isinstance(value, str):
+        return _format_yaml_text(value)
+    if value is None:
+        return "null"
+    if isinstance(value, float) and not _DECIMAL_PATTERN.fullmatch(repr(value)):
+        return _format_with_pyyaml(value)
+    return repr(value).lower()
 
 
 def _format_yaml_text(text: str) -> str:

@@ -294,14 +294,14 @@ def _render_document(document: Mapping[str, object], form: OutputFormat, *, is_c
 def render_line(pieces: Sequence[TextSpan], *, width: int | None, has_colours: bool) -> str:
     """Join coloured spans into one line, cut to the width."""
     texts = [escape_unprintable(text) for text, _ in pieces]
-    needed = sum(map(measure_display_width, texts))
-    is_cut = width is not None and needed > width
-    left = needed if width is None or not is_cut else width - 1
-    line = ""
-    for text, (_, colour) in zip(texts, pieces, strict=True):
-        line += _apply_colour(clip_to_width(text, left), colour if has_colours else None)
-        left = max(0, left - measure_display_width(text))
-    return line + ELLIPSIS if is_cut else line
+    is_cut = width is not None and sum(map(measure_display_width, texts)) > width
+    if width is not None and is_cut:
+        left = width - 1
+        for at, text in enumerate(texts):
+            texts[at], left = clip_to_width(text, left), max(0, left - measure_display_width(text))
+    if has_colours:
+        texts = [_apply_colour(text, colour) for text, (_, colour) in zip(texts, pieces, strict=True)]
+    return "".join(texts) + (ELLIPSIS if is_cut else "")
 
 
 def render_table(

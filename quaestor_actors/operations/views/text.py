@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime
+from functools import lru_cache
 
 MISSING_VALUE_TEXT = "-"
 """The placeholder for a missing value."""
@@ -60,6 +61,7 @@ def clip_to_width(text: str, width: int) -> str:
     return kept
 
 
+@lru_cache(maxsize=1024)
 def _measure_character_width(character: str) -> int:
     # Loading this module takes longer than everything else here, and most texts are ASCII.
     import unicodedata
