@@ -508,6 +508,8 @@ class HealthCheckConnection:
         self._health_by_service: dict[str, ServiceHealth] = {}
         self._current_connection_task_group: asyncio.TaskGroup | None = None
         self._stub: Any = None
+        self._has_connected = asyncio.Event()
+        """Set when the current channel has reached the server."""
         self._loss_reason: str | None = None
         self._lost_at: float | None = None
         self._health_while_unresponsive: tuple[Health, str] | None = None
@@ -617,6 +619,7 @@ class HealthCheckConnection:
             self._report_server_unreachable(str(error))
             return
         self.channel = channel
+        self._has_connected.clear()
         self._stub = health_pb2_grpc.HealthStub(channel)
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -645,6 +648,9 @@ class HealthCheckConnection:
 
     async def _watch_or_poll(self, stub: Any, name: str) -> None:
         loop, (delay_s, longest_s) = asyncio.get_running_loop(), WATCH_RETRY_DELAYS_S
+        # grpc.aio leaks 500 bytes for each stream that fails before its request is sent, and a lost server is tried
+        # many times a second.
+        await self._has_connected.wait()
         while not self.has_low_stream_limit:
             began = loop.time()
             has_answered, status = await self._read_watch_stream(stub, name)
@@ -708,6 +714,7 @@ class HealthCheckConnection:
         while True:
             # There are no names while the link is being dropped.
             await self._check_service_health(stub, next(iter(self._tasks_by_service), ""))
+            self._has_connected.set()
             self._record_answer()
             interval_s, phase = self._health_timing.heartbeat_interval_s, self._health_timing.heartbeat_phase
             await asyncio.sleep(interval_s - (time.monotonic() - phase * interval_s) % interval_s)
@@ -798,6 +805,7 @@ class HealthCheckConnection:
         while await wait_for_connection_state(channel) is not grpc.ChannelConnectivity.READY:
             # The calls that wait for a connection fail now and end the session.
             await channel.wait_for_state_change(grpc.ChannelConnectivity.TRANSIENT_FAILURE)
+        self._has_connected.set()
         if self._loss_reason is not None and self._current_connection_task_group is not None:
             self._current_connection_task_group.create_task(self._await_first_answer())
         while True:

@@ -170,3 +170,20 @@ def test__old_connection_is_silent_but_new_ones_are_answered__reconnects() -> No
         proxy.abandon()
         wait_until(lambda: heard.items[-1].health is Health.BUSY, 10, "the silence")
         wait_until(lambda: heard.items[-1].health is Health.SERVING, 10, "the new connection")
+
+
+def test__server_that_refuses_connections__gets_no_watch_because_grpc_would_leak_it(monkeypatch) -> None:
+    stubs, watches = [], []
+
+    class NotingStub(health_pb2_grpc.HealthStub):
+        def __init__(self, channel) -> None:
+            super().__init__(channel)
+            self.Watch = watches.append
+            stubs.append(self)
+
+    monkeypatch.setattr(health_pb2_grpc, "HealthStub", NotingStub)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        with watching(closed.getsockname()[1]):
+            wait_until(lambda: len(stubs) > 3 or watches, what="several reconnects")
+    assert watches == []
