@@ -7,7 +7,6 @@ machine.
 
 from __future__ import annotations
 
-import gc
 import logging
 import os
 import signal
@@ -22,6 +21,7 @@ from quaestor_actors.core.etcd.choice import NoSuitableEtcdError
 from quaestor_actors.peers.daemon_directory import DaemonDirectory, has_control_socket
 from quaestor_actors.peers.etcd_process import STANDALONE_ETCD_NAME, fork_etcd
 from quaestor_actors.util.backoff import grow_delay
+from quaestor_actors.util.garbage_collector import freeze_existing_objects
 
 FIRST_RESTART_DELAY_S = 0.02
 """The initial delay in seconds before the peers daemon is restarted.
@@ -65,7 +65,7 @@ def run_daemon_with_restarts(
     adopt_orphans()
     log = logging.getLogger("keeper")
     # The daemon shares this memory as long as neither process changes it.
-    gc.freeze()
+    freeze_existing_objects()
     delay_s = FIRST_RESTART_DELAY_S
     while True:
         began_at = time.monotonic()

@@ -27,6 +27,7 @@ from quaestor_actors.daemon.launcher.root_watch import TreeWatch
 from quaestor_actors.daemon.launcher.signals import reap_orphans
 from quaestor_actors.daemon.launcher.system_log import SystemLog
 from quaestor_actors.daemon.root.child_plans import preload_actor_modules
+from quaestor_actors.util.garbage_collector import freeze_existing_objects
 
 TREE_FAILURE_WINDOW_S = 60.0
 MAX_IMMEDIATE_TREE_RESTARTS = 5
@@ -41,7 +42,7 @@ TREE_RESTART_BACKOFF = Backoff(cap_s=5.0)
 def _share_objects_with_forks() -> None:
     """Keep forks from writing to the pages of objects that they do not use."""
     # The collector writes to each object that it checks.
-    gc.freeze()
+    freeze_existing_objects()
     # A lookup that displaces an entry of the type cache writes to that entry's name. Python 3.13 has a new function.
     (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()  # noqa: SLF001 - both are documented
 
