@@ -73,16 +73,16 @@ BASELINE, LARGE, WIDE = Size(3, 10), Size(3, 1000), Size(10, 100)
 
 
 @contextmanager
-def run_hosts(folder: Path, size: Size) -> Iterator[list[HostCluster]]:
+def run_hosts(directory: Path, size: Size) -> Iterator[list[HostCluster]]:
     """Start all hosts at once, and yield them when all members serve."""
     agents = sleepers(size.agents, [f"Sleeper{number}" for number in range(size.agents)]) + _FLOATING
     addresses, port = [f"127.0.0.{number + 1}" for number in range(size.hosts)], free_port()
     # The path of a Unix socket must be short.
-    with TemporaryDirectory() as etcd_folder, run_etcd(Path(etcd_folder)) as etcd:
+    with TemporaryDirectory() as etcd_directory, run_etcd(Path(etcd_directory)) as etcd:
         address, etcd_port = etcd.nodes[0].endpoint
         agents += f"- {{agentType: KeyValueStore, hostName: {address}, ports: [{etcd_port}], processCount: 0}}\n"
         keys = "notify: {nobody: {program: /bin/true}}"
-        hosts = make_hosts(folder, addresses=addresses, agents=agents, cluster_extra=keys)
+        hosts = make_hosts(directory, addresses=addresses, agents=agents, cluster_extra=keys)
         for host in hosts:
             # The installed command, so that launchers and commands have the same code.
             host.prefix = ("env",)
@@ -137,11 +137,11 @@ def _count_losses(hosts: Sequence[HostCluster]) -> int:
     return sum(event.after == "lost" for file in files for event in events_in(file))
 
 
-def _measure_sizes(folder: Path, sizes: Sequence[Size], rounds: int, rest_s: float) -> Iterator[Figure]:
+def _measure_sizes(directory: Path, sizes: Sequence[Size], rounds: int, rest_s: float) -> Iterator[Figure]:
     baseline = None
     for size in (BASELINE, *sizes):
         say(f"starting {size}")
-        (place := folder / str(size)).mkdir()
+        (place := directory / str(size)).mkdir()
         with run_hosts(place, size) as hosts:
             costs = _measure_rest(hosts, rest_s)
             baseline = baseline or costs
@@ -159,11 +159,11 @@ def _measure_sizes(folder: Path, sizes: Sequence[Size], rounds: int, rest_s: flo
             yield Figure(text=f"{size}: hosts taken for lost, since the start", value=_count_losses(hosts), goal=0)
 
 
-def measure(folder: Path, sizes: Sequence[Size], rounds: int, rest_s: float) -> int:
+def measure(directory: Path, sizes: Sequence[Size], rounds: int, rest_s: float) -> int:
     """Measure, show each figure, and return the exit code."""
     print(conditions())
     is_broken = False
-    for figure in _measure_sizes(folder, sizes, rounds, rest_s):
+    for figure in _measure_sizes(directory, sizes, rounds, rest_s):
         print(figure, flush=True)
         is_broken |= figure.goal is not None and figure.value > figure.goal
     return BROKEN_GOAL if is_broken else 0
@@ -180,7 +180,7 @@ def main() -> int:
     chosen = parser.parse_args()
     rounds, rest_s = (3, 10.0) if chosen.quick else (7, 30.0)
     wanted = [sizes[chosen.only]] if chosen.only else list(sizes.values())
-    return run(lambda folder: measure(folder, wanted, rounds, rest_s))
+    return run(lambda directory: measure(directory, wanted, rounds, rest_s))
 
 
 if __name__ == "__main__":

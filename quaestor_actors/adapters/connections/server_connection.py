@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from typing import TypeVar
 
 import grpc
@@ -64,6 +64,9 @@ Some versions add them.
 """
 
 MAX_ERROR_DETAIL_LENGTH = 200
+
+MAX_CONNECT_LIMIT_GROWTH = 4
+"""The factor by which slow servers may raise the limit of a `ConcurrentConnectLimiter`."""
 
 T = TypeVar("T")
 
@@ -153,19 +156,22 @@ def to_printable_line(details: str | None, *, max_length: int = MAX_ERROR_DETAIL
 
 
 class ConcurrentConnectLimiter:
-    """Limits how many services may connect at the same time, and queues the others.
+    """Limits the work of the connections that are opened at the same time, and queues the others.
+
+    The next one begins when another has finished, so a busy machine gets no more than it can handle. Only when none
+    finishes for a while, the servers must be slow, and their connections stop counting. Waiting costs little, so the
+    limit then doubles, until one finishes.
 
     It belongs to one asyncio loop.
     """
 
-    def __init__(self, limit: int) -> None:
-        """Set the number of services that may connect at the same time.
-
-        A caller with more services than this limit is admitted only when nobody else is connecting.
-        """
-        self._limit = limit
-        self._connecting_count = 0
-        self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()
+    def __init__(self, limit: int, *, stall_timeout_s: float) -> None:
+        """Set the total size of the connections that may be opened at once. A larger one is admitted alone."""
+        self._limit = self._usual_limit = limit
+        self._stall_timeout_s = stall_timeout_s
+        self._sizes_by_holder: dict[Hashable, int] = {}
+        self._waiters: deque[tuple[Hashable, int, asyncio.Future[None]]] = deque()
+        self._stall_timer: asyncio.TimerHandle | None = None
         self._pacing_lock = asyncio.Lock()
 
     async def throttle_to_one_per_loop_iteration(self) -> None:
@@ -173,35 +179,36 @@ class ConcurrentConnectLimiter:
         async with self._pacing_lock:
             await asyncio.sleep(0)
 
-    async def acquire(self, size: int) -> None:
-        """Wait until `size` more services may connect without exceeding the limit.
-
-        `release` must follow, unless this is cancelled.
-        """
-        if not self._waiters and self._fits_under_limit(size):
-            self._connecting_count += size
-            return
+    async def acquire(self, holder: Hashable, size: int) -> None:
+        """Wait until a connection of this size fits under the limit. `release` must follow, also if it is cancelled."""
         admission = asyncio.get_running_loop().create_future()
-        self._waiters.append((size, admission))
-        try:
-            await admission
-        except asyncio.CancelledError:
-            # Admitted and cancelled at the same moment.
-            if not admission.cancelled():
-                self.release(size)
-            raise
+        self._waiters.append((holder, size, admission))
+        self._admit_waiters()
+        await admission
 
-    def release(self, size: int) -> None:
-        """Record that `size` services have finished connecting, and admit the next waiting callers."""
-        self._connecting_count -= size
+    def release(self, holder: Hashable) -> None:
+        """Record that a connection has finished, if it still counts, and admit the next ones."""
+        if self._sizes_by_holder.pop(holder, None) is not None:
+            self._limit = self._usual_limit
+            if self._stall_timer is not None:
+                self._stall_timer.cancel()
+                self._stall_timer = None
+            self._admit_waiters()
+
+    def _admit_waiters(self) -> None:
         while self._waiters:
-            size, admission = self._waiters[0]
+            holder, size, admission = self._waiters[0]
             if not admission.cancelled():
-                if not self._fits_under_limit(size):
+                if self._sizes_by_holder and sum(self._sizes_by_holder.values()) + size > self._limit:
+                    if self._stall_timer is None:
+                        self._stall_timer = admission.get_loop().call_later(self._stall_timeout_s, self._on_stall)
                     return
-                self._connecting_count += size
+                self._sizes_by_holder[holder] = size
                 admission.set_result(None)
             self._waiters.popleft()
 
-    def _fits_under_limit(self, size: int) -> bool:
-        return self._connecting_count == 0 or self._connecting_count + size <= self._limit
+    def _on_stall(self) -> None:
+        self._stall_timer = None
+        self._sizes_by_holder.clear()
+        self._limit = min(2 * self._limit, MAX_CONNECT_LIMIT_GROWTH * self._usual_limit)
+        self._admit_waiters()

@@ -58,11 +58,11 @@ MAX_CONNECTING_SERVICES = 128
 If thousands of checks started at once, their answers would be read only after the timeout.
 """
 
-CONNECT_PERMIT_TIMEOUT_S = 0.5
-"""The seconds after which a slow server stops counting against the limit of concurrent connects.
+CONNECTION_COST_IN_SERVICES = 3
+"""How much opening a connection counts against that limit. It takes several times as long as a check."""
 
-A server counts until it has reported the health of all its services.
-"""
+CONNECT_STALL_TIMEOUT_S = 0.5
+"""The seconds without any finished first check after which the running ones stop counting against that limit."""
 
 MAX_SERVICES_PER_CONNECTION = 32
 """The maximum number of services whose health is watched over one connection.
@@ -277,7 +277,7 @@ class HealthWatch(Generic[Key]):
         self._on_health_report = on_report
         self._on_check_duration = on_check
         self._may_be_non_grpc_server = may_use_other_protocol
-        self._connect_limit = ConcurrentConnectLimiter(MAX_CONNECTING_SERVICES)
+        self._connect_limit = ConcurrentConnectLimiter(MAX_CONNECTING_SERVICES, stall_timeout_s=CONNECT_STALL_TIMEOUT_S)
         self._watched_targets: dict[Key, _WatchedTarget[Key]] = {}
         self._reusable_connections_by_server: dict[ServerTarget, _SharedConnection[Key]] = {}
         """The connections that new targets may share."""
@@ -495,8 +495,6 @@ class HealthCheckConnection:
         self._target_process = process
         self._health_timing = timing
         self._connect_limit = connect_limit
-        self._services_counted_as_connecting: int = 0
-        """The number of services that this link currently counts against the limit of concurrent connects."""
         self._compute_reconnect_delay = compute_reconnect_delay
         self._explain_unreachable_callback = explain_unreachable
         self._on_health_changed = on_change
@@ -582,11 +580,8 @@ class HealthCheckConnection:
 
     async def _stay_connected(self) -> None:
         loop = asyncio.get_running_loop()
-        size = len(self._tasks_by_service)
-        await self._connect_limit.acquire(size)
-        self._services_counted_as_connecting = size
-        limit_timer = loop.call_later(CONNECT_PERMIT_TIMEOUT_S, self._release_connect_permits)
         try:
+            await self._connect_limit.acquire(self, CONNECTION_COST_IN_SERVICES + len(self._tasks_by_service))
             # The flag is needed because a task group that is cancelled while one of its tasks fails loses the
             # cancellation.
             while not self._is_dropped:
@@ -601,14 +596,7 @@ class HealthCheckConnection:
                 failure = self._loss_reason if self._answered_at == -math.inf else None
                 await asyncio.sleep(self._compute_reconnect_delay(loop.time() - self._lost_at, failure))
         finally:
-            limit_timer.cancel()
-            self._release_connect_permits()
-
-    def _release_connect_permits(self) -> None:
-        """Stop counting against the limit of concurrent connects, so that other links can connect."""
-        size, self._services_counted_as_connecting = self._services_counted_as_connecting, 0
-        if size:
-            self._connect_limit.release(size)
+            self._connect_limit.release(self)
 
     async def _watch_until_connection_lost(self) -> None:
         self._health_by_service.clear()
@@ -830,8 +818,8 @@ class HealthCheckConnection:
     def _record_health(self, verdict: ServiceHealth) -> None:
         self._health_by_service[verdict.service_name] = verdict
         self._record_answer(verdict.service_name)
-        if self._services_counted_as_connecting and len(self._health_by_service) == len(self._tasks_by_service):
-            self._release_connect_permits()
+        if len(self._health_by_service) == len(self._tasks_by_service):
+            self._connect_limit.release(self)
 
     def _record_answer(self, *names: str) -> None:
         """Record that the server is responsive, and report a possible change in the named services' health."""
@@ -844,7 +832,7 @@ class HealthCheckConnection:
             self._on_health_changed(names if was_well else tuple(self._tasks_by_service))
 
     def _report_unresponsive_server(self, health: Health, detail: str) -> None:
-        self._release_connect_permits()
+        self._connect_limit.release(self)
         self._health_while_unresponsive = health, detail
         self._on_health_changed(tuple(self._tasks_by_service))
 
@@ -853,7 +841,7 @@ class HealthCheckConnection:
         return _HealthSessionEnded(cause)
 
     def _report_server_unreachable(self, cause: str) -> None:
-        self._release_connect_permits()
+        self._connect_limit.release(self)
         # The ending session takes no more tasks. Services that are added now are followed from the next session on.
         self._current_connection_task_group = None
         self._health_while_unresponsive = None

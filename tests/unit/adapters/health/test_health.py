@@ -248,7 +248,7 @@ def test__dropped_when_its_timeout_ends__starts_nothing_more() -> None:
             link = HealthCheckConnection(
                 server=(f"127.0.0.1:{mute.getsockname()[1]}", None),
                 timing=PATIENT,
-                connect_limit=ConcurrentConnectLimiter(10),
+                connect_limit=ConcurrentConnectLimiter(10, stall_timeout_s=1),
                 compute_reconnect_delay=lambda _away_s, _failure: 0.1,
                 explain_unreachable=no_obstacle,
                 on_change=lambda _names: None,
