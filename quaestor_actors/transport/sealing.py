@@ -8,7 +8,7 @@ ciphertext holds the frame's kind, the sender, the sender's frame counter, a tim
 
 destination is authenticated too, so a frame that an attacker records on its way to one actor is useless at another.
 
-Against replays, a receiver accepts each frame once, and refuses frames that are too old by its own clock, which never
+Against replays, a receiver accepts each message once, and refuses frames that are too old by its own clock, which never
 
 goes back. The sender's clock may differ, because it was set or is on another host. The receiver then answers with its
 
@@ -286,7 +286,9 @@ class FrameCipher:
             payload=payload,
             authentication_tag=tag,
             encrypted_at=sealed_at,
-            is_duplicate=not self._record_frame_counter_if_new(sender, counter, now),
+            # Answers overtake their sender's queued messages, and would push those out of the window. An answer names
+            # the frame that it is for, so its replay has no effect.
+            is_duplicate=kind == FrameKind.DATA and not self._record_frame_counter_if_new(sender, counter, now),
         )
 
     def _record_frame_counter_if_new(self, sender: bytes, counter: int, now: float) -> bool:

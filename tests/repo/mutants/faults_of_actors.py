@@ -170,8 +170,8 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="frames: the same frame counts twice",
         file="transport/sealing.py",
-        old="is_duplicate=not self._record_frame_counter_if_new(sender, counter, now),",
-        new="is_duplicate=self._record_frame_counter_if_new(sender, counter, now) and False,",
+        old="and not self._record_frame_counter_if_new(sender, counter, now),",
+        new="and self._record_frame_counter_if_new(sender, counter, now) and False,",
         tests=_FRAMES,
     ),
     Fault(

@@ -85,6 +85,15 @@ def test__frames_out_of_order__each_counts_once() -> None:
         assert receiver.open(frame, ME).is_duplicate
 
 
+def test__a_queued_message_that_answers_have_overtaken__is_delivered() -> None:
+    sender, receiver = FrameCipher(COOKIE), FrameCipher(COOKIE)
+    queued = sender.seal(FrameKind.DATA, b"news", ME)
+    for _ in range(sealing.REPLAY_DETECTION_WINDOW_FRAMES):
+        answer = sender.seal(FrameKind.ACK, b"tag", ME)
+    receiver.open(answer, ME)
+    assert not receiver.open(queued, ME).is_duplicate
+
+
 def test__a_frame_behind_the_window__counts_as_seen() -> None:
     sender, receiver = pair(Clock())
     first = sender.seal(FrameKind.DATA, b"", ME)
