@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
 from typing import TypeVar
@@ -67,6 +68,9 @@ MAX_ERROR_DETAIL_LENGTH = 200
 
 MAX_CONNECT_LIMIT_GROWTH = 4
 """The factor by which slow servers may raise the limit of a `ConcurrentConnectLimiter`."""
+
+MAX_IDLE_CPU_SHARE = 0.3
+"""The share of a CPU below which a process counts as waiting for slow servers."""
 
 T = TypeVar("T")
 
@@ -159,8 +163,8 @@ class ConcurrentConnectLimiter:
     """Limits the work of the connections that are opened at the same time, and queues the others.
 
     The next one begins when another has finished, so a busy machine gets no more than it can handle. Only when none
-    finishes for a while, the servers must be slow, and their connections stop counting. Waiting costs little, so the
-    limit then doubles, until one finishes.
+    finishes for a while, and this process is idle, the servers must be slow, and their connections stop counting.
+    Waiting costs little, so the limit then doubles, until one finishes.
 
     It belongs to one asyncio loop.
     """
@@ -201,14 +205,18 @@ class ConcurrentConnectLimiter:
             if not admission.cancelled():
                 if self._sizes_by_holder and sum(self._sizes_by_holder.values()) + size > self._limit:
                     if self._stall_timer is None:
-                        self._stall_timer = admission.get_loop().call_later(self._stall_timeout_s, self._on_stall)
+                        self._stall_timer = admission.get_loop().call_later(
+                            self._stall_timeout_s, self._on_stall, time.process_time()
+                        )
                     return
                 self._sizes_by_holder[holder] = size
                 admission.set_result(None)
             self._waiters.popleft()
 
-    def _on_stall(self) -> None:
+    def _on_stall(self, cpu_time_before_s: float) -> None:
         self._stall_timer = None
-        self._sizes_by_holder.clear()
-        self._limit = min(2 * self._limit, MAX_CONNECT_LIMIT_GROWTH * self._usual_limit)
+        # In a busy process, the answers may only be waiting to be read.
+        if time.process_time() - cpu_time_before_s < MAX_IDLE_CPU_SHARE * self._stall_timeout_s:
+            self._sizes_by_holder.clear()
+            self._limit = min(2 * self._limit, MAX_CONNECT_LIMIT_GROWTH * self._usual_limit)
         self._admit_waiters()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -108,3 +109,17 @@ def test__none_finishes__larger_batches_enter_until_one_does() -> None:
         assert [*counts, len(inside)] == [1, 3, 7, 11, 13]
 
     story(tell, limit=1, stall_timeout_s=0.02)
+
+
+def test__none_finishes_while_the_process_is_busy__no_more_enter() -> None:
+    async def tell(_connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
+        tasks = [enter(name, 1) for name in ("first", "second")]
+        await settle()
+        until = time.process_time() + 0.2
+        while time.process_time() < until:
+            pass
+        await settle()
+        assert inside == ["first"]
+        await asyncio.gather(*tasks)
+
+    story(tell, limit=1, stall_timeout_s=0.2)
