@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable
+from functools import lru_cache
 from pathlib import Path
 
 from quaestor_actors.errors import QuaestorError
@@ -170,6 +171,7 @@ def _truncate_oldest_rotated_file(path: Path, oldest: int) -> None:
         number += 1
 
 
+@lru_cache(maxsize=8)
 def build_rotated_path(path: Path, number: int) -> Path:
     """Return the path of a rotated file; 1 is the newest."""
     return path.with_name(f"{path.name}.{number}")

@@ -19,6 +19,9 @@ from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.hosts import explain_unreachable_host, send_requests_to_hosts
 from quaestor_actors.operations.remarks import emit_remark
 
+FIRST_OUTPUT_TIMEOUT_S = 3.0
+"""The seconds in which a host must send its members' last lines. A thousand logs take it half a second."""
+
 _MAX_BYTES_OF_ALL_REPLIES = 3 << 20
 """The size of the lines that all other hosts may send together. Their replies reach a command in one frame."""
 
@@ -100,9 +103,10 @@ class RemoteEventAndOutputReader(RemoteLogFetcher):
             )
             for host, names in selectors.items()
         }
+        timeout_s = None if any(known.values()) else FIRST_OUTPUT_TIMEOUT_S
         return {
             host: reply
-            for host, reply in self._send_requests_to_other_hosts(requests).items()
+            for host, reply in self._send_requests_to_other_hosts(requests, timeout_s).items()
             if isinstance(reply, OutputReply)
         }
 
