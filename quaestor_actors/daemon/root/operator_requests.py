@@ -171,8 +171,10 @@ class OperatorRequestRouter:
         # A balancer may know thousands of locations on other machines: ask only for those of this host.
         own = (join_address(each.host, each.port) for each in self._member_views_by_name.values() if each.port)
         request_id, addresses = request.request_id, request.addresses or tuple(own)
-        # With a shared store, the clients of this host's members may report to the balancer of any host.
-        needs_all_hosts = self._child_actor_planner.spec.stores and addresses and not request.addresses
+        # With a shared store, the clients of this host's services may report to the balancer of any host.
+        spec = self._child_actor_planner.spec
+        has_services = any(agent.service_names for agent in spec.agents)
+        needs_all_hosts = spec.stores and has_services and addresses and not request.addresses
         if needs_all_hosts and (hosts := self._child_actors.find_address(HOSTS_ACTOR_NAME)) is not None:
             self._root_actor.send(
                 hosts, ForwardedRequest(request=replace(request, addresses=addresses), reply_to=sender)
