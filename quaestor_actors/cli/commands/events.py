@@ -81,7 +81,7 @@ def events(
     if form.is_human_readable:
         for remark in (*(("no events",) if is_empty else ()), *source.warnings):
             click.echo(remark, err=True)
-    for remark in source.take_remarks_on_overwritten_logs():
+    for remark in source.take_remarks_on_missing_events():
         emit_remark(remark)
 
 
@@ -121,7 +121,7 @@ def _follow_events(
             listing = build_host_events_listing([one], cluster=cluster)
             _print_event(listing.rows[0], listing, output)
         sys.stdout.flush()
-        for remark in source.take_remarks_on_overwritten_logs():
+        for remark in source.take_remarks_on_missing_events():
             emit_remark(remark)
         time.sleep(source.poll_interval_s)
         found = source.read_new_events()

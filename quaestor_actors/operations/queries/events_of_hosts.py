@@ -81,6 +81,7 @@ class AllHostsEventReader:
         self._recent_remote_events: dict[HostEvent, None] = {}
         """The recent events of other hosts, kept to drop duplicates because successive requests overlap."""
         self.warnings: tuple[str, ...] = ()
+        self._remarks_on_cut_replies: set[str] = set()
         self.poll_interval_s = MULTI_HOST_FOLLOW_POLL_INTERVAL_S if records.has_other_hosts else POLL_INTERVAL_S
         self.has_other_hosts = records.has_other_hosts
 
@@ -106,21 +107,24 @@ class AllHostsEventReader:
         )
         self._remote_log_fetcher.warn_about_unresponsive_hosts(self._selectors_by_host, answers)
         self._last_answered_at_by_host = dict.fromkeys(self._selectors_by_host, time.monotonic())
-        warnings = [f"there are older events on {host} itself" for host, reply in answers.items() if reply.is_cut]
+        self._remarks_on_cut_replies = {
+            f"there are older events on {host} itself" for host, reply in answers.items() if reply.is_cut
+        }
         # A host of an earlier version does not know the end of the period.
         others = [host_event for host_event in _extract_events(answers) if period.contains(host_event.event.at)]
         self._recent_remote_events = dict.fromkeys(others)
         found = self._select_local_events(since=since, until=until, count=count, others=others)
         is_complete = self._selectors_by_host.keys() <= {self._remote_log_fetcher.own_host, *answers}
         suggestions = list(self._suggest_agents_for_unknown_names()) if is_complete else []
-        self.warnings = (*warnings, *(suggestions if suggestions and next(iter(found), None) is None else ()))
+        self.warnings = tuple(suggestions) if suggestions and next(iter(found), None) is None else ()
         return found
 
-    def take_remarks_on_overwritten_logs(self) -> list[str]:
-        """Return a remark for each log whose writer has dropped selected events before these were iterated."""
+    def take_remarks_on_missing_events(self) -> list[str]:
+        """Return, once, remarks on selected events that another host has not sent, or that were overwritten unread."""
+        cut, self._remarks_on_cut_replies = sorted(self._remarks_on_cut_replies), set()
         reader = self._local_cluster_event_reader
         names = () if reader is None else reader.take_overwritten_logs()
-        return [f"left out: the oldest events of {name}, which were overwritten meanwhile" for name in names]
+        return cut + [f"left out: the oldest events of {name}, which were overwritten meanwhile" for name in names]
 
     def _normalize_selectors(self, selectors: Sequence[str]) -> tuple[str, ...]:
         """Return the selectors plus the names of the agents that they match, without duplicates.
@@ -187,6 +191,14 @@ class AllHostsEventReader:
         with suppress(NotRunningError):
             answers = self._remote_log_fetcher.fetch_events(self._selectors_by_host, since)
         self._last_answered_at_by_host |= dict.fromkeys(answers, asked_at)
+        # Requests overlap, so a cut reply leaves a gap only if even its oldest event is new.
+        self._remarks_on_cut_replies |= {
+            f"left out: some events of a burst on {host}; that host itself has them"
+            for host, reply in answers.items()
+            if reply.is_cut
+            and reply.events
+            and HostEvent(host=host, event=reply.events[0]) not in self._recent_remote_events
+        }
         others = [host_event for host_event in _extract_events(answers) if host_event not in self._recent_remote_events]
         self._recent_remote_events = {
             host_event: None

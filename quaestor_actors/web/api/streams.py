@@ -173,7 +173,7 @@ def _open_event_reader(api_request: ApiRequest) -> AllHostsEventReader:
 
 def _read_newest_events(source: AllHostsEventReader, period: Period, count: int) -> list[HostEvent]:
     found = source.read_newest_events(period, count)
-    for warning in source.warnings:
+    for warning in (*source.take_remarks_on_missing_events(), *source.warnings):
         emit_remark(warning)
     return found
 
