@@ -199,6 +199,12 @@ class ConcurrentConnectLimiter:
                 self._stall_timer = None
             self._admit_waiters()
 
+    def reduce(self, holder: Hashable, size: int) -> None:
+        """Record that a connection, if it still counts, has only this much of its work left."""
+        if holder in self._sizes_by_holder:
+            self._sizes_by_holder[holder] = size
+            self._admit_waiters()
+
     def _admit_waiters(self) -> None:
         while self._waiters:
             holder, size, admission = self._waiters[0]

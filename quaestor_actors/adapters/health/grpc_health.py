@@ -794,6 +794,7 @@ class HealthCheckConnection:
             # The calls that wait for a connection fail now and end the session.
             await channel.wait_for_state_change(grpc.ChannelConnectivity.TRANSIENT_FAILURE)
         self._has_connected.set()
+        self._connect_limit.reduce(self, len(self._tasks_by_service))
         if self._loss_reason is not None and self._current_connection_task_group is not None:
             self._current_connection_task_group.create_task(self._await_first_answer())
         while True:

@@ -71,6 +71,17 @@ def test__larger_than_the_limit__enters_alone_and_is_not_overtaken() -> None:
     story(tell, limit=2)
 
 
+def test__reduced_size__makes_room_for_another() -> None:
+    async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
+        tasks = [enter("first", 2), enter("second", 2)]
+        await settle()
+        assert inside == ["first"]
+        connect_limit.reduce("first", 1)
+        await asyncio.gather(*tasks)
+
+    story(tell, limit=3)
+
+
 def test__cancelled_while_waiting__occupies_nothing() -> None:
     async def tell(connect_limit: ConcurrentConnectLimiter, enter: Enter, inside: list[str]) -> None:
         first, cancelled, last = enter("first", 1), enter("cancelled", 1), enter("last", 1)
