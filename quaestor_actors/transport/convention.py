@@ -145,7 +145,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
 
     def check_convention(self) -> list[Any]:
         """Drop silent hosts, and send heartbeats to the others when they are due."""
-        self._excuse_own_cpu_waits()
+        self._add_own_cpu_waits_to_deadlines()
         now = currentTime()
         if now - self._heartbeats_checked_at > HEARTBEAT_INTERVAL.total_seconds() + STALL_THRESHOLD_S:
             self._extend_heartbeat_deadlines(now)
@@ -157,7 +157,7 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         unknown = (each for each in refusals if self._conventionMembers.find(each.remoteAdminAddress) is None)
         return [*sends, *(intent for each in unknown for intent in self._notifications_of(each))]
 
-    def _excuse_own_cpu_waits(self) -> None:
+    def _add_own_cpu_waits_to_deadlines(self) -> None:
         before_s, self._waited_for_cpu_s = self._waited_for_cpu_s, _read_own_cpu_wait_s()
         excused_s = EXCUSED_SHARE_OF_CPU_WAITS * (self._waited_for_cpu_s - before_s)
         for member in self._conventionMembers.values():
