@@ -40,7 +40,8 @@ from quaestor_actors.operations.queries.configuration import ConfigurationReadRe
 from quaestor_actors.operations.queries.history import load_cluster_history, require_history_entry
 from quaestor_actors.util.atomic_file import write_atomically
 
-LAUNCHER_PID = 4711
+LAUNCHER_PID = 2**22 + 1
+"""No process can have it. Commands take on the environment and the directory of a launcher that exists."""
 
 
 class ReadHere:
