@@ -27,8 +27,12 @@ def _walk(root: object) -> Iterator[tuple[str, object]]:
         path, each = pending.popleft()
         yield path, each
         for step, child in _list_children(each):
-            is_outside = isinstance(child, type | ModuleType | logging.RootLogger) or type(child).__module__.startswith(
-                _OUTSIDE_PACKAGES
+            # The types of older Cythons have a descriptor there.
+            module = type(child).__module__
+            is_outside = (
+                isinstance(child, type | ModuleType | logging.RootLogger)
+                or not isinstance(module, str)
+                or module.startswith(_OUTSIDE_PACKAGES)
             )
             if id(child) not in seen and not is_outside:
                 seen[id(child)] = child
