@@ -159,6 +159,6 @@ def test__changed_endpoint__is_used_without_a_restart(
         pids = a.pids(a.ports)
         configure(a.cluster, other.spec().endpoints, lease_ttl_s=3)
         wanted = sorted(f"services//Worker/localhost/{port}/http" for port in a.ports)
-        wait_until(lambda: sorted(keys(other)) == wanted, 10, "the members in the other etcd")
+        wait_until(lambda: sorted(keys(other)) == wanted, what="the members in the other etcd")
         assert a.client.all() == a.ports
         assert a.pids(a.ports) == pids
