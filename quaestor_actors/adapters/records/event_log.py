@@ -17,7 +17,6 @@ import os
 import stat
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 from functools import cache, lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -313,16 +312,17 @@ def _compute_boot_time() -> float:
 
 def list_logs_written_since(directory: Path, since: float) -> list[Path]:
     """Return the event logs of a directory that may have events from a time on. It reads only their last lines."""
-    found, clock = [], EventClock()
-    for name in list_event_log_names(directory):
-        path = directory / name
-        with suppress(FileNotFoundError):
+    logs, clock = [directory / name for name in list_event_log_names(directory)], EventClock()
+
+    def has_ended_before(path: Path) -> bool:
+        try:
             state = path.stat()
-            last = clock.parse_event(_read_last_line(path, state.st_ino, state.st_size)) if since > 0 else None
-            if last is not None and last.at < since - MAX_EVENT_WRITE_DELAY_S:
-                continue
-        found.append(path)
-    return found
+            last = clock.parse_event(_read_last_line(path, state.st_ino, state.st_size))
+        except FileNotFoundError:
+            return False
+        return last is not None and last.at < since - MAX_EVENT_WRITE_DELAY_S
+
+    return [path for path in logs if since <= 0 or not has_ended_before(path)]
 
 
 @lru_cache(maxsize=4096)
@@ -334,27 +334,6 @@ def _read_last_line(path: Path, _inode: int, _size: int) -> bytes:
     with paths.open_regular_file(path) as file:
         file.seek(max(0, file.seek(0, os.SEEK_END) - _MAX_EVENT_BYTES))
         return file.read().rstrip(b"\n").rpartition(b"\n")[2]
-
-
-def filter_events(
-    events: Iterable[Event],
-    selectors: Sequence[str],
-    *,
-    since: float = 0.0,
-    until: float | None = None,
-    count: int | None = None,
-) -> list[Event]:
-    """Return the events that match the selectors and the period, limited to the newest `count`.
-
-    Args:
-        events: the oldest first.
-        selectors: members, agents or actors; none: all.
-        since: seconds since the epoch; earlier events are left out.
-        until: likewise; later events are left out.
-        count: the number of newest events to return; None: all.
-    """
-    found = [event for event in events if matches_event_filter(event, selectors, since, until)]
-    return found if count is None else found[max(0, len(found) - count) :]
 
 
 def matches_event_filter(event: Event, selectors: Sequence[str], since: float, until: float | None) -> bool:

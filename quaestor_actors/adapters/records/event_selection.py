@@ -165,7 +165,7 @@ def select_new_events(
     until: float | None = None,
     count: int | None = None,
 ) -> Iterable[Event]:
-    """Return the new events of logs that `filter_events` selects, the oldest first.
+    """Return the new events of logs that `matches_event_filter` accepts, the oldest first.
 
     Events with the same time keep the order of their logs and lines. The result can be iterated more than once. It
     takes little memory, however many events it has.

@@ -10,7 +10,7 @@ from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.adapters.records.event_log import filter_events, list_event_log_names
+from quaestor_actors.adapters.records.event_log import list_event_log_names, matches_event_filter
 from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.near_names import find_nearest_name, format_name_list
@@ -159,7 +159,7 @@ class AllHostsEventReader:
     def is_selected(self, host_event: HostEvent) -> bool:
         """Return whether an event is about one of the selected members, agents, actors or groups."""
         selectors = self._selectors_by_host.get(host_event.host)
-        return selectors is not None and bool(filter_events([host_event.event], selectors))
+        return selectors is not None and matches_event_filter(host_event.event, selectors, 0.0, None)
 
     def compute_read_up_to_times_by_host(self) -> dict[str, float]:
         """Return for each host the time up to which all its events have been read.

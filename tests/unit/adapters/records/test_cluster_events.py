@@ -8,9 +8,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support.event_filter import filter_events
 from testbed.command_line import quaestor
 
-from quaestor_actors.adapters.records.event_log import EventLog, filter_events
+from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.core.event import Event, EventKind
 

@@ -10,10 +10,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support.event_filter import filter_events
 from testbed.event_rings import events_in
 
 from quaestor_actors.adapters.records import event_log, event_selection
-from quaestor_actors.adapters.records.event_log import EventClock, EventLog, filter_events
+from quaestor_actors.adapters.records.event_log import EventClock, EventLog
 from quaestor_actors.adapters.records.event_selection import ClusterEventReader
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.operations.views import events as views
