@@ -100,7 +100,8 @@ class Deployment(AbstractContextManager["Deployment"]):
         try:
             if self._top is not None:
                 self._end(politely=kind is None)
-                self._top.poll()
+                # A killed process is a zombie when its first thread has ended, and can be reaped only after its last.
+                self._top.wait(_STOP_DEADLINE_S)
         finally:
             shutil.rmtree(self._directory, ignore_errors=True)
 
