@@ -117,7 +117,9 @@ def plan_restore(backup: Backup, target: RestoreDestination) -> RestorePlan:
         raise ConflictError(f"{space_problem}: {ETCD_FULL_REMEDY}; nothing was restored")
     # Each claim gets a new token, also that of a member which has ended, or whose host does not answer.
     jobs = {*stored.job_records, *(name.agent for name, each, _ in list_members(hosts) if each.job is not None)}
-    claimed = {slot.member_name for slot in stored.floating_members_held_by_hosts if slot.agent not in jobs}
+    # A one-off step is still claimed for a moment after its run, and does not run again for a new token.
+    not_started = jobs | stored.steps.keys()
+    claimed = {slot.member_name for slot in stored.floating_members_held_by_hosts if slot.agent not in not_started}
     return replace(
         plan,
         inactive_members_to_start=tuple(sorted(claimed - plan.pids_of_members_to_restart.keys())),

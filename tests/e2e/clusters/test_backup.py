@@ -20,6 +20,7 @@ JOBS = """
 - {agentType: Report, executablePath: echo, commandLineArguments: done, schedule: manual}
 """
 JOB_KEY = "quaestor/clusters/test/jobs/Bills/1"
+STEP_CLAIM_KEY = "quaestor/clusters/test/claims/Migrate/1"
 OF_HOSTS = (
     "- {agentType: Bills, executablePath: echo, schedule: manual, floating: {}}",
     "- {agentType: Sweep, executablePath: echo, schedule: manual}",
@@ -93,7 +94,11 @@ def test__total_loss_of_hosts__tokens_rise_and_records_return(tmp_path: Path):
         wait_until(lambda: len(list_jobs(hosts["a1"])) == 3 and "succeeded" in str(hosts.keys("steps/")), 60, "all")
         assert hosts.testimonies()[-1].token < token
 
+        # A step's claim outlives its run for a moment.
+        wait_until(lambda: "Migrate/1" not in hosts.keys("claims/"), what="the end of the step's claim")
+        etcd.ctl("put", STEP_CLAIM_KEY, "a9")
         plan = hosts["a1"].run("restore", str(file), "--yes").stdout
+        etcd.ctl("del", STEP_CLAIM_KEY)
         assert "restart Witness/1 with a new token" in plan
         assert ("start Import/1" in plan, "start Migrate/1" in plan, "start Bills/1" in plan) == (True, False, False)
 
