@@ -63,7 +63,8 @@ def test__thousand_hostile_frames_on_every_port__have_no_effect(running: Cluster
             attack(port, count=FRAMES_PER_PORT, seed=seed, canary=canary)
             assert client.all() == sorted(running.worker_ports)
         assert not canary.exists()
-    after = running.status()
+    # The root may still have a thousand connections to accept before that of the command.
+    after = wait_until(running.status_or_none, what="a status")
     # `since` comes from two clocks, and may differ by a millisecond.
     times = {"for_s": None, "since": None}
     assert [actor | times for actor in after["actors"]] == [actor | times for actor in before["actors"]]

@@ -61,9 +61,10 @@ def test__daemon_of_the_leader_ends_for_an_upgrade__the_term_goes_on(hosts: Peer
 
 def test__folder_of_a_daemon_is_removed__the_host_begins_anew_and_gets_all_data(hosts: PeerHosts) -> None:
     first, _, third = hosts.start(lease_s=2)
-    first.ask("cluster.state('stock').update({'apples': 5})")
+    wait_until(lambda: "answer" in first.ask("cluster.state('stock').update({'apples': 5})"), what="a confirmed write")
     daemon = hosts[2].groups.daemon()
-    shutil.rmtree(hosts[2].folder)
+    # The next daemon may create its files before the directory itself is removed.
+    shutil.rmtree(hosts[2].folder, ignore_errors=True)
     wait_until(lambda: (hosts[2].groups.show() or {"pid": daemon})["pid"] != daemon, what="the next daemon")
     wait_until(lambda: members(hosts[2]) == {"host1", "host2", "host3"}, what="all members")
     assert third.ask("cluster.state('stock').read('apples')")["answer"] == 5
