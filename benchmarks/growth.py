@@ -32,6 +32,7 @@ from peers import ours
 from peers.peer import Launch, Workload, among, different_sleepers, sleepers
 
 from quaestor_actors.cli import handover
+from quaestor_actors.core.restart import Backoff
 
 FEW, USUAL, MANY = 30, 300, 3_000
 GROWTH_LIMIT = 12.0
@@ -136,11 +137,13 @@ class Cluster:
         self._wait_for_verdict(number)
 
     def kill_all_members(self) -> None:
-        """Kill all members, and wait for their replacements."""
+        """Kill all members, and wait until their replacements count as stable."""
         killed = set(self._follower.members)
         for pid in killed:
             os.kill(pid, signal.SIGKILL)
         self._wait_for(lambda: len(self._follower.members.keys() - killed) == len(killed))
+        # The tree then records each member again. Without the wait, only a slow recovery would include that work.
+        time.sleep(Backoff().stable_s)
         self._wait_until_quiet()
 
     def run_status(self) -> tuple[float, float]:
