@@ -184,19 +184,21 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
     def send(self, target: ActorAddress | CarriedActorAddress, message: Any) -> None:
         """Send a message to an actor, which may run inside a carrier."""
         if isinstance(target, CarriedActorAddress):
-            self.queue_message_for_batch(target.carrier_address, CarriedActorMessage(name=target.name, message=message))
+            self.queue_message_for_batch(target, message)
         else:
             super().send(target, message)
 
-    def queue_message_for_batch(self, process: ActorAddress, message: Any) -> None:
+    def queue_message_for_batch(self, target: ActorAddress | CarriedActorAddress, message: Any) -> None:
         """Queue a message for another actor, to be sent in a batch after the current handler returns.
 
         Batching saves time: a carrier and its parent exchange hundreds of messages at once, and each separate
         transmission is costly.
         """
-        batch = next((messages for address, messages in self._outgoing_batches if address == process), None)
+        if isinstance(target, CarriedActorAddress):
+            target, message = target.carrier_address, CarriedActorMessage(name=target.name, message=message)
+        batch = next((messages for address, messages in self._outgoing_batches if address == target), None)
         if batch is None:
-            self._outgoing_batches.append((process, [message]))
+            self._outgoing_batches.append((target, [message]))
         else:
             batch.append(message)
 

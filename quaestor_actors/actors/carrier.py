@@ -54,10 +54,7 @@ class CarriedActor(TreeActor):
 
     def send(self, target: ActorAddress | CarriedActorAddress, message: Any) -> None:
         """Queue a message, which the carrier sends in a batch after the current handler returns."""
-        if isinstance(target, CarriedActorAddress):
-            self._carrier.send(target, message)
-        else:
-            self._carrier.queue_message_for_batch(target, message)
+        self._carrier.queue_message_for_batch(target, message)
 
     def flush_messages(self) -> None:
         """Send the queued messages now instead of at the end of the current handler."""

@@ -48,6 +48,8 @@ class SimpleSystem:
         self.steps = 0
         self.bystander = Bystander()
         self.disk = Disk(bystander=self.bystander, may_die=self._may_die)
+        self.splits_batches = True
+        """Whether each message of a batch travels alone. If not, the bystander and `fates` miss these messages."""
         self.fates: dict[type, str] = {}
         """The fate of the next message of a class: `lost`, `doubled` or `held`."""
         self.dies_after: tuple[str, int] | None = None
@@ -218,7 +220,7 @@ class SimpleSystem:
         return self._new_process(owner._myRef._yung[-1].actorAddressString)
 
     def _send(self, sender: Any, receiver: Any, message: Any) -> None:
-        if isinstance(message, MessageBatch):
+        if isinstance(message, MessageBatch) and self.splits_batches:
             # Each of them may be lost, late, or the last one before the end.
             for each in message.messages:
                 self._send(sender, receiver, each)

@@ -11,6 +11,7 @@ import resource
 import sys
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from thespian.actors import ActorAddress
@@ -74,6 +75,7 @@ class BalancerActor(ProcessActor):
         super().__init__()
         self._server_notices: PollableQueue[BalancerEvent | BaseException] = self.env.create_adapter(PollableQueue)
         self._partial_registry_changes: list[RegistryChanged] = []
+        self._offer_requests: list[tuple[OffersRequest, ActorAddress]] = []
         self._address = ""
         self._is_first_balancer = True
 
@@ -89,9 +91,7 @@ class BalancerActor(ProcessActor):
             case ListXdsClients():
                 self._list_xds_clients(message)
             case OffersRequest():
-                objections = self._balancer.find_objections(message.questions)
-                counted = self._balancer.count_calls(message.watched)
-                self.send(sender, OffersReply(request_id=message.request_id, objections=objections, counted=counted))
+                self._offer_requests.append((message, sender))
             case StopActor():
                 self._balancer.drain(DRAIN_GRACE_S)
                 self._balancer.stop()
@@ -99,6 +99,21 @@ class BalancerActor(ProcessActor):
                 self.end()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
+
+    def on_messages_handled(self) -> None:
+        """Answer the requests about offers together, because each call into the server waits for its busy loop."""
+        requests, self._offer_requests = self._offer_requests, []
+        if not requests:
+            return
+        objections = iter(self._balancer.find_objections([each for found, _ in requests for each in found.questions]))
+        counts = iter(self._balancer.count_calls([each for found, _ in requests for each in found.watched]))
+        for request, sender in requests:
+            reply = OffersReply(
+                request_id=request.request_id,
+                objections=tuple(islice(objections, len(request.questions))),
+                counted=tuple(islice(counts, len(request.watched))),
+            )
+            self.queue_message_for_batch(sender, reply)
 
     def on_wake(self, key: str) -> None:
         """Resume reporting changed locations to the root once the report interval has passed."""

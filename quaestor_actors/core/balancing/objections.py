@@ -75,6 +75,8 @@ def collect_call_counts_per_location(
 
 def explain_unsafe_replacement(view: LiveView, question: IsSuccessorOfferedQuery, protocols: PublishedLocations) -> str:
     """Return why a new location cannot yet replace the old ones for clients, or "" if it can."""
+    if not question.replaced:
+        return ""
     service = view.services.get(("", question.service))
     entries = {} if service is None else {each.registration.location.address: each for each in service.iter_entries()}
     usable = list_usable_entries(view, scope="", service_name=question.service)

@@ -184,12 +184,13 @@ class OfferRequestAggregator:
         running = {name: address for name in names if (address := self._child_actors.find_address(name)) is not None}
         for name, address in running.items():
             numbered = replace(request, request_id=f"{self._last_request_number} {name}")
-            self._root_actor.send(
-                address,
+            message = (
                 ForwardedRequest(request=numbered, reply_to=self._root_actor.myAddress)
                 if name == HOSTS_ACTOR_NAME
-                else numbered,
+                else numbered
             )
+            # Hundreds of supervisors may ask at once. One by one, their requests would time out in the queue.
+            self._root_actor.queue_message_for_batch(address, message)
         # Clients of a balancer that is being restarted still use what it has told them.
         timeout_objections = {
             name: f"does not answer within {timeout_s:g} s" if name in running else "does not run" for name in names

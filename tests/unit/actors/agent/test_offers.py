@@ -73,6 +73,20 @@ def test__rolling_restart__each_old_process_stays_until_all_frontends_offer_its_
     assert "not offered" not in tree.shown("Web/1").reason
 
 
+def test__many_agents_ask_at_once__a_balancer_answers_them_together_and_each_gets_its_own_answer(begin: Start) -> None:
+    names = [f"Web{number}" for number in range(20)]
+    tree = begin(*(agent(name, count=1, ports=(), recycling=FREE.recycling) for name in names))
+    withhold_new(tree)
+    tree.command(MemberCommand.RESTART_ROLLING, "all")
+    tree.pass_time(6.0)
+    tree.splits_batches = False
+    before = [each.looks for each in tree.world.balancers]
+    tree.pass_time(2.0)
+    assert all(0 < each.looks - looks < len(names) for each, looks in zip(tree.world.balancers, before, strict=True))
+    for name in names:
+        assert f"does not offer {name} at" in tree.shown(f"{name}/1").reason
+
+
 @pytest.mark.parametrize(("spec", "kept"), [(FREE, 2), (STOPS_FIRST, 1)], ids=["successor", "stops first"])
 def test__rolling_restart__fails_with_the_reason_of_the_balancer(begin: Start, spec: AgentSpec, kept: int) -> None:
     tree = begin(spec)
