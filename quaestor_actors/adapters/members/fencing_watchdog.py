@@ -93,9 +93,11 @@ def main() -> None:
         if _is_locked_by_other(lock):
             return
         lock.truncate(0)
+        # Whoever finds the pid relies on this watchdog, so it must know the term by then.
+        term = LeaseTermFile(directory).load()
         lock.write(f"{os.getpid()} {read_start_ticks(os.getpid())}\n")
         lock.flush()
-        run_watchdog(directory)
+        run_watchdog(directory, term)
 
 
 def _is_locked_by_other(lock: IO[str]) -> bool:
@@ -107,7 +109,7 @@ def _is_locked_by_other(lock: IO[str]) -> bool:
     return False
 
 
-def run_watchdog(directory: Path) -> None:
+def run_watchdog(directory: Path, term: SavedLeaseTerm | None) -> None:
     """Run the watchdog's loop, which kills this host's floating members when the host's lease expires.
 
     The loop ends when the host has no floating agents any more, or when no member was found for
@@ -116,7 +118,6 @@ def run_watchdog(directory: Path) -> None:
     file, floating = LeaseTermFile(directory), FloatingMemberKiller(directory)
     timer = Timer(clock=time.CLOCK_BOOTTIME)
     last_found_at = read_boot_clock()
-    term = file.load()
     while term is not None and term.agents:
         now = read_boot_clock()
         if now < term.floating_members_must_stop_at:

@@ -73,6 +73,11 @@ class Place:
             SavedLeaseTerm(lease_and_expiry=term, kill_margin_s=0.5, agents=frozenset(agents))
         )
 
+    def wait_for_watchdog(self) -> None:
+        """Wait for its pid. Trying the lock could keep a starting watchdog from taking it."""
+        lock = self.directory / fencing_watchdog.LOCK_FILE_NAME
+        wait_until(lambda: lock.exists() and lock.read_text(), WAIT_S, "it to be at work")
+
     def start_warden(self) -> WatchedProcess:
         started = fencing_watchdog.ensure_watchdog(self.directory)
         self.wardens.append(started)
@@ -143,7 +148,7 @@ def test__removed_term_file__its_last_term_still_counts(place: Place) -> None:
     place.remember("Cron", ends_in_s=3.0)
     ends_at = read_boot_clock() + 2.5
     place.start_warden()
-    wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
+    place.wait_for_watchdog()
     LeaseTermFile(place.directory).remove()
     assert copy.wait(WAIT_S) == -9
     assert read_boot_clock() >= ends_at - 0.1
@@ -168,7 +173,7 @@ def test__renewed_term__lets_members_run_on(place: Place) -> None:
 def test__warden__is_the_only_one_and_ends_when_nothing_floats(place: Place) -> None:
     place.remember("Cron", ends_in_s=3.0)
     first = place.start_warden()
-    wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
+    place.wait_for_watchdog()
     assert place.start_warden().process == first.process
     place.remember(ends_in_s=600.0)
     assert processes.wait(first, timeout_s=WAIT_S)
@@ -180,6 +185,6 @@ def test__warden__is_the_only_one_and_ends_when_nothing_floats(place: Place) -> 
 def test__warden_that_finds_another_running_warden__ends(place: Place) -> None:
     place.remember("Cron", ends_in_s=600.0)
     place.start_warden()
-    wait_until(lambda: fencing_watchdog._find_running_watchdog(place.directory), WAIT_S, "it to be at work")
+    place.wait_for_watchdog()
     (place.directory / fencing_watchdog.LOCK_FILE_NAME).write_text("")
     assert processes.wait(place.start_warden(), timeout_s=WAIT_S)
