@@ -20,6 +20,9 @@ T = TypeVar("T")
 STOP_DEADLINE_S = 5.0
 """The seconds that `stop` waits for the loop's tasks to end after they were cancelled."""
 
+_POLLER = "PollerCompletionQueue._handle_events"
+"""The function with which grpc.aio reads its events on a loop."""
+
 
 class LoopThread:
     """A daemon thread that runs an asyncio loop and reports every unhandled error.
@@ -146,15 +149,20 @@ class LoopThread:
 
     def _on_loop_exception(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
+        if error is None:
+            error = RuntimeError(context["message"])
+        functions = _list_functions(error)
         is_stopping = self._stop_event is not None and self._stop_event.is_set()
-        if isinstance(error, OSError) and error.errno == errno.EBADF and (is_stopping or _is_from_grpc_poller(error)):
+        if isinstance(error, OSError) and error.errno == errno.EBADF and (is_stopping or functions[-1:] == [_POLLER]):
             # grpc.aio closes its socket with its last channel, even if it is about to read from there. The garbage
             # collector may delete that channel at any time, and the next channel gets a new socket.
             return
-        self._on_crash(error if error is not None else RuntimeError(context["message"]))
+        if functions[-3:] == [_POLLER, "call_soon_threadsafe", "_check_closed"]:
+            # All loops of a process share gRPC's events, and this one was for a call of a loop that has ended.
+            return
+        self._on_crash(error)
 
 
-def _is_from_grpc_poller(error: OSError) -> bool:
-    """Return whether grpc.aio has raised an error while it read the socket that announces its events."""
-    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
-    return bool(frames) and frames[-1].f_code.co_name.endswith("PollerCompletionQueue._handle_events")
+def _list_functions(error: BaseException) -> list[str]:
+    """Return the names of the functions through which an error has passed, ending with the one that raised it."""
+    return [frame.f_code.co_name.rpartition("cygrpc.")[2] for frame, _ in traceback.walk_tb(error.__traceback__)]

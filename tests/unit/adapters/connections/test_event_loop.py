@@ -199,3 +199,35 @@ def test__loop_cannot_be_made__start_raises_with_the_reason(monkeypatch: pytest.
     monkeypatch.setattr(asyncio.events, "new_event_loop", without_descriptors)
     with pytest.raises(OSError, match="Too many open files"):
         LoopThread(name="under test", on_crash=print).start()
+
+
+EVENT_OF_AN_ENDED_LOOP = """
+import asyncio, grpc, socket, threading
+from quaestor_actors.adapters.connections.event_loop import LoopThread
+
+async def call(port):
+    channel = grpc.aio.insecure_channel(f"127.0.0.1:{port}")
+    return channel, channel.unary_unary("/Any/Method")(b"")
+
+def note(frame, _event, _argument):
+    if frame.f_code.co_name == "call_soon_threadsafe" and frame.f_locals["self"] is ended:
+        is_delivered.set()
+
+ended, is_delivered = asyncio.new_event_loop(), threading.Event()
+with socket.create_server(("127.0.0.1", 0)) as silent:
+    port = silent.getsockname()[1]
+    pending = ended.run_until_complete(call(port))
+    ended.close()
+threading.setprofile(note)
+loop = LoopThread(name="under test", on_crash=print)
+loop.start()
+own = loop.call(call(port)).result()
+assert is_delivered.wait(30)
+loop.stop()
+"""
+
+
+def test__late_event_of_grpc_for_a_loop_that_has_ended__is_no_crash_of_the_next_one() -> None:
+    command = [sys.executable, "-c", EVENT_OF_AN_ENDED_LOOP]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (ended.returncode, ended.stdout) == (0, ""), ended.stderr
