@@ -435,6 +435,13 @@ class AgentSpec:
         numbers = range(1, self.process_count + 1) if self.numbers is None else self.numbers
         return {str(MemberName.build(self.agent_type, number)): number for number in numbers}
 
+    def find_port(self, number: int) -> int | None:
+        """Return a member's configured port, if it has one.
+
+        During a change, a host may run a floating member that only one of the two configurations has.
+        """
+        return self.ports[number - 1] if number <= len(self.ports) else None
+
     def find_member_value(self, number: int) -> str | None:
         """Return the value of `{MemberValue}` for a member, or None if it has none."""
         return self.member_values[number - 1] if number <= len(self.member_values) else None

@@ -119,7 +119,7 @@ _LAUNCH_FIELDS_COPIED_FROM_AGENT: Final = LAUNCH_SPEC_FIELD_NAMES - {"ports", "m
 def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
     """Build the launch settings for the member of an agent that has the given number."""
     return LaunchSpec(
-        port=agent.ports[number - 1] if agent.ports else None,
+        port=agent.find_port(number),
         token=agent.token(number),
         number=number if agent.has_distinct_members else None,
         has_notify_socket=agent.probe.kind is ProbeKind.NOTIFY,

@@ -68,8 +68,11 @@ def _build_interim_agent_spec(old: AgentSpec | None, new: AgentSpec | None) -> A
         # Its failure fails the change, and must not stop the cluster.
         return replace(new, essential=False, significant=False)
     is_fewer = old.floating is not None and old.process_count > new.process_count
+    # The members that go keep their ports until the commit.
+    keeps_ports = is_fewer and old.ports[: new.process_count] == new.ports
     return replace(
         new,
+        ports=old.ports if keeps_ports else new.ports,
         process_count=old.process_count if is_fewer else new.process_count,
         floating=old.floating if is_fewer else new.floating,
         # The steps keep the new order. Meanwhile no old process waits for anything new.

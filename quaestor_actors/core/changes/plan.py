@@ -311,7 +311,7 @@ def _plan_existing_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
             "replace" if new.job is None else "change",
             (
                 *started_with,
-                *(ports if _get_fixed_port_of_member(old, number) != _get_fixed_port_of_member(new, number) else ()),
+                *(ports if old.find_port(number) != new.find_port(number) else ()),
             ),
         )
         for name, number in new.members.items()
@@ -326,10 +326,6 @@ def _plan_existing_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     if settings:
         actions.append(_build_action(new.agent_type, "change", settings))
     return actions
-
-
-def _get_fixed_port_of_member(agent: AgentSpec, number: int) -> int | None:
-    return agent.ports[number - 1] if agent.ports else None
 
 
 def _diff_agent_order(old: ClusterSpec, new: ClusterSpec) -> tuple[ValueChange, ...]:

@@ -35,7 +35,7 @@ def _limit_agent_to_granted_members(agent: AgentSpec, slots: Mapping[Slot, int])
 
 def build_spec_changed_event(agent: AgentSpec) -> AgentSpecChanged:
     """Return the event that tells an agent to apply new settings at once, without a trial."""
-    ports = {name: agent.ports[number - 1] for name, number in agent.members.items()} if agent.ports else {}
+    ports = {name: port for name, number in agent.members.items() if (port := agent.find_port(number))}
     event = AgentSpecChanged(configured_fingerprints=compute_launch_fingerprints(agent), ports=ports)
     if agent.floating is None or agent.step_digest:
         return event
