@@ -7,10 +7,15 @@ import os
 import signal
 import sys
 import tempfile
+from contextlib import ExitStack, closing
 
 import pytest
-from support import profiles, second_chance
-from testbed import etcd_programs
+
+# Before they are imported: otherwise a failed assertion in them shows no values.
+pytest.register_assert_rewrite("support", "testbed", "scenarios.second_round")
+
+from support import listed_skips, profiles, second_chance  # noqa: E402
+from testbed import etcd_programs  # noqa: E402
 
 profiles.load()
 etcd_programs.put_first_in_path()
@@ -46,8 +51,13 @@ The installations of `packaging` keep a CPU busy. So they run beside `clusters`,
 """
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--not-quick", action="store_true", help="leave out what `make test` runs")
+
+
 def pytest_configure(config: pytest.Config) -> None:
-    """Run failed tests again if CI asks for it."""
+    """Refuse skips, and run failed tests again, if CI asks for it."""
+    config.pluginmanager.register(listed_skips)
     second_chance.pytest_configure(config)
 
 
@@ -64,8 +74,30 @@ def _freeze_what_earlier_files_have_left() -> None:
     gc.freeze()
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.fixture
+def simulate(tmp_path):
+    """Yield a function that configures and launches a simulated cluster. Processes start with the health `first`."""
+    from support.simulation import Simulation  # noqa: PLC0415 - it imports all actors, which most tests do not need
+
+    with ExitStack() as stack:
+
+        def launch(*agents, seed=0, first="serving", missing=(), **keys):
+            cluster = stack.enter_context(closing(Simulation(tmp_path, seed=seed)))
+            cluster.set_first_health(first)
+            cluster.missing.update(missing)
+            cluster.configure(*agents, **keys)
+            cluster.launch()
+            cluster.advance(0)
+            return cluster
+
+        yield launch
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Have long files begin first; pytest-xdist hands files out in this order (`--no-loadscope-reorder`)."""
+    if config.getoption("--not-quick"):
+        quick = tuple(path if path.endswith(".py") else f"{path}/" for path in config.getini("testpaths"))
+        items[:] = [each for each in items if each.get_closest_marker("long") or not each.nodeid.startswith(quick)]
     items.sort(key=lambda item: _rank(item.path.as_posix()))
 
 

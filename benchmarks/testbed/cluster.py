@@ -117,7 +117,7 @@ agents:
         if self.prefix or not arguments or not is_alone or "--detach" in arguments:
             return self.run_process(*arguments)
         if arguments[0] in NEED_A_PROCESS:
-            return self._run_warm(*arguments)
+            return self.run_warm(*arguments)
         answer = quaestor(*arguments, environment=self.environment)
         return subprocess.CompletedProcess(arguments, answer.code, answer.out, answer.err)
 
@@ -132,7 +132,8 @@ agents:
             check=False,
         )
 
-    def _run_warm(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+    def run_warm(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """Run a command in a fork of a process that has imported quaestor."""
         with TemporaryDirectory() as folder:
             output, errors = Path(folder) / "output", Path(folder) / "errors"
             process = WarmProcess(arguments, environment=self.environment, output=output, errors=errors)

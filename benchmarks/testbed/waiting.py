@@ -12,6 +12,9 @@ POLL_S = 0.005
 IDLE_PART = 3
 """The pause after a check is this many times as long as the check, to leave the processor to the tested processes."""
 
+WAITED_PART = 0.05
+"""The pause is at least this part of the wait so far: what has taken seconds needs no hundred checks in each."""
+
 LONGEST_PAUSE_S = 0.5
 """Also after a check that was slow for another reason."""
 
@@ -25,13 +28,13 @@ def wait_until(predicate: Callable[[], T], timeout_s: float = PATIENCE_S, what: 
     Raises:
         TimeoutError: it stayed falsy for `timeout_s`. The message contains `what`.
     """
-    deadline = time.monotonic() + timeout_s
+    since = time.monotonic()
     while True:
         began = time.monotonic()
         value = predicate()
         if value:
             return value
         now = time.monotonic()
-        if now > deadline:
+        if now > since + timeout_s:
             raise TimeoutError(f"waited {timeout_s:g} s in vain for {what}; last value: {value!r}")
-        time.sleep(min(max(POLL_S, IDLE_PART * (now - began)), LONGEST_PAUSE_S))
+        time.sleep(min(max(POLL_S, IDLE_PART * (now - began), WAITED_PART * (now - since)), LONGEST_PAUSE_S))

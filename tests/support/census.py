@@ -43,10 +43,11 @@ def _list_children(parent: object) -> Iterator[tuple[str, object]]:
     if isinstance(parent, FunctionType):
         yield from ((f"<{parent.__name__}>", cell) for cell in parent.__closure__ or ())
         return
+    # Other threads may change a dictionary during the walk, but not during a copy.
     if isinstance(parent, dict):
         # The collector does not report keys that are texts.
-        yield from (("<key>", key) for key in parent)
-    yield from ((f".{name}", value) for name, value in getattr(parent, "__dict__", {}).items())
+        yield from (("<key>", key) for key in dict.copy(parent))
+    yield from ((f".{name}", value) for name, value in getattr(parent, "__dict__", {}).copy().items())
     for name in getattr(type(parent), "__slots__", ()):
         yield f".{name}", getattr(parent, name, None)
     yield from (("[]", child) for child in gc.get_referents(parent))

@@ -1,15 +1,14 @@
-"""The profiles of the model-based tests: `quick`, `long` or `nightly`.
+"""How many examples the property tests and the models draw, by the profile that QUAESTOR_PROFILE names.
 
-`quick` and `long` use the same examples every time, `quick` only a part of them. `nightly` uses random examples, for
-hours. `mutants` is `quick` for runs that end at the first failure.
-
-The environment variable QUAESTOR_PROFILE names the profile. docs/internals/development.md says which command runs what.
+`quick` and `long` (`make models`) use the same examples every time, `quick` a fifth as many. `nightly` uses random
+examples, for hours.
 """
 
 from __future__ import annotations
 
 import os
 
+import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.internal.conjecture import providers
 
@@ -29,6 +28,11 @@ def examples(count: int) -> int:
             return count
         case _:
             return min(count, max(FEWEST, count // QUICK_PART))
+
+
+def seeds(count: int) -> list[object]:
+    """Return the seeds for a parameter: the first for `make test`, and the others for `make test-long`."""
+    return [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, count))]
 
 
 def deadline_s(seconds: int) -> int:

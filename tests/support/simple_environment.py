@@ -231,8 +231,11 @@ class WorldProbe(HealthWatch[Target]):
             return self._seen[key]
         # It does not answer. Its last health counts until a check reaches its deadline.
         patience_s = self._health_timing.heartbeat_interval_s + self._health_timing.response_timeout_s
-        overdue = self._world.clock.now() >= self._world.hung_at[process.start_ticks] + patience_s
-        return Health.TIMEOUT if overdue else self._seen.get(key)
+        deadline = self._world.hung_at[process.start_ticks] + patience_s
+        if self._world.clock.now() >= deadline:
+            return Health.TIMEOUT
+        self._world.stop_clock_at(deadline)
+        return self._seen.get(key)
 
 
 class WorldIdleness:
@@ -334,6 +337,11 @@ class RecordingBalancer:
 
     def reject(self, client: XdsClient, rejection: Rejection) -> None:
         self._on_notice(XdsRejected(client=client, rejection=rejection))
+
+    def list_ejected_addresses(self) -> frozenset[str]:
+        return frozenset(
+            each.registration.location.address for each in self.build_status().locations if each.errors.ejection
+        )
 
     def build_status(self, addresses: frozenset[str] | None = None) -> BalancerStatus:
         """Every location is offered."""
@@ -468,8 +476,15 @@ class World:
         self.store = SharedStore(self.clock.now)
         self.loop = asyncio.new_event_loop()
         self.do_actors_beat = False
+        self._stops: set[float] = set()
         # Leases in memory end by the simulated clock.
         self.loop.time = self.clock.now  # type: ignore[method-assign]
+
+    def stop_clock_at(self, at: float) -> None:
+        """Have the observers look at this time."""
+        if at not in self._stops:
+            self._stops.add(at)
+            self.clock.timer().set(at)
 
     def health_of(self, process: FakeProcess) -> Health:
         return self.healths.get(process.start_ticks, self.usual_health)

@@ -14,7 +14,7 @@ import signal
 from collections.abc import Iterator
 from typing import Any
 
-from support.bystander import Bystander
+from support.bystander import Bystander, member_of
 from support.simple_environment import SimpleOutside, World
 from support.simple_notes import Disk
 from thespian.actors import ActorSystem, ChildActorExited, WatchMessage
@@ -32,6 +32,8 @@ from quaestor_actors.testing.clock import FakeTimer
 from quaestor_actors.testing.processes import FakeProcess
 
 EXTERNAL = "System:ExternalRequester"
+MOST_STEPS = 20_000
+"""The largest number of steps without a change of the time. With more, the actors would never come to rest."""
 
 
 class ActorKilled(BaseException):
@@ -100,6 +102,15 @@ class SimpleSystem:
         return self.bystander.started
 
     @property
+    def members(self) -> dict[str, list[FakeProcess]]:
+        """All live processes that were started for members, by member."""
+        found: dict[str, list[FakeProcess]] = {}
+        for process in self.spawned:
+            if process.is_alive:
+                found.setdefault(member_of(process), []).append(process)
+        return found
+
+    @property
     def actors(self) -> dict[str, TreeActor]:
         """The live actors that have got their identity, by name."""
         found = [each for address in self._actors if hasattr(each := self._instance(address), "identity")]
@@ -143,6 +154,43 @@ class SimpleSystem:
         """Queue the held messages behind all others."""
         self._base._pendingSends.extend(self._held)
         self._held.clear()
+
+    def kill(self, name: str) -> None:
+        """Kill an actor and its descendants, between two messages."""
+        self.processes.send(self.process_of_actor(name), signal.SIGKILL)
+        self.remove_dead_actors()
+
+    def hang(self, process: FakeProcess) -> None:
+        """Suspend a process, as SIGSTOP does. A suspended actor handles no messages."""
+        self.processes.send(process, signal.SIGSTOP)
+        self.world.hung_at[process.start_ticks] = self.clock.now()
+
+    def go_on(self, process: FakeProcess) -> None:
+        self.processes.send(process, signal.SIGCONT)
+
+    def pass_time(self, seconds: float) -> None:
+        """Let time pass. Everything that is due meanwhile happens on time."""
+        self.settle()
+        self.clock.advance(seconds, at_due=self.settle)
+        self.settle()
+
+    def jump(self, seconds: float) -> None:
+        """Suspend the machine for this long."""
+        self.clock.jump(seconds)
+        self.settle()
+
+    def settle(self) -> None:
+        """Run all steps that are possible without a change of the time."""
+        before = self.steps
+        while True:
+            self._look()
+            if not self.step():
+                return
+            while self.step():
+                assert self.steps - before < MOST_STEPS, "the actors do not come to rest"
+
+    def _look(self) -> None:
+        self.world.look()
 
     def step(self) -> bool:
         """Run one random pending step; return whether there was any."""

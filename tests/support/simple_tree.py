@@ -1,8 +1,10 @@
-"""A whole cluster in one process: real actors, a simulated clock and processes, a launcher, operators and faults."""
+"""The real actors in one process, driven by their own messages: for tests of the inside.
+
+A test that users' terms can express belongs in `tests/scenarios`.
+"""
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,13 +21,11 @@ from quaestor_actors.actors.messages.supervision import ActorIdentity, ActorStop
 from quaestor_actors.actors.messages.view import MemberView, TreeView
 from quaestor_actors.core.changes.plan import list_removed_agents
 from quaestor_actors.core.location import Registration
-from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
+from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, ReceiverSpec, ShutdownAction
 from quaestor_actors.daemon.root.root import RootSupervisor
 from quaestor_actors.testing.processes import FakeProcess
 
 FIRST_PORT = 5001
-MOST_STEPS = 20_000
-"""The largest number of steps without a change of the time. With more, the actors would never come to rest."""
 
 
 class SimpleTree(SimpleSystem):
@@ -71,15 +71,6 @@ class SimpleTree(SimpleSystem):
     @property
     def has_stopped(self) -> bool:
         return any(isinstance(message, ActorStopped) for message in self.heard[self._heard_before :])
-
-    @property
-    def members(self) -> dict[str, list[FakeProcess]]:
-        """All live processes that were started for members, by member."""
-        found: dict[str, list[FakeProcess]] = {}
-        for process in self.spawned:
-            if process.is_alive:
-                found.setdefault(member_of(process), []).append(process)
-        return found
 
     def member(self, name: str) -> FakeProcess:
         (process,) = self.members[name]
@@ -138,46 +129,6 @@ class SimpleTree(SimpleSystem):
         self.send(self.root, self._stop)
         self.settle()
 
-    # Faults and time
-
-    def kill(self, name: str) -> None:
-        """Kill an actor and its descendants, between two messages."""
-        self.processes.send(self.process_of_actor(name), signal.SIGKILL)
-        self.remove_dead_actors()
-
-    def hang(self, process: FakeProcess) -> None:
-        """Suspend a process, as SIGSTOP does. A suspended actor handles no messages."""
-        self.processes.send(process, signal.SIGSTOP)
-        self.world.hung_at[process.start_ticks] = self.clock.now()
-
-    def go_on(self, process: FakeProcess) -> None:
-        self.processes.send(process, signal.SIGCONT)
-
-    def pass_time(self, seconds: float) -> None:
-        """Let time pass. Everything that is due meanwhile happens on time."""
-        self.settle()
-        patience_s = self.spec.heartbeat_interval_s + self.spec.response_timeout_s
-        for process in self.processes.alive:
-            if process.hangs:
-                self.clock.timer().set(self.world.hung_at[process.start_ticks] + patience_s)
-        self.clock.advance(seconds, at_due=self.settle)
-        self.settle()
-
-    def jump(self, seconds: float) -> None:
-        """Suspend the machine for this long."""
-        self.clock.jump(seconds)
-        self.settle()
-
-    def settle(self) -> None:
-        """Run all steps that are possible without a change of the time."""
-        before = self.steps
-        while True:
-            self.world.look()
-            if not self.step():
-                return
-            while self.step():
-                assert self.steps - before < MOST_STEPS, "the actors do not come to rest"
-
     def step(self) -> bool:
         """Run one step. The launcher replaces a lost root."""
         happened = super().step()
@@ -202,6 +153,11 @@ def agent(agent_type: str = "Worker", *, count: int = 2, first_port: int = FIRST
 def cluster(*agents: AgentSpec, **changes: Any) -> ClusterSpec:
     """Return a cluster of these agents with a balancer."""
     return ClusterSpec(name="hello", agents=agents, **{"balancer": BalancerSpec(), **changes})
+
+
+def receiver(**changes: Any) -> ReceiverSpec:
+    """Return somebody who hears of incidents."""
+    return ReceiverSpec(**{"name": "ops", "program": ("/bin/page",), **changes})
 
 
 @contextmanager

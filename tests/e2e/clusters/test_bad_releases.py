@@ -77,7 +77,6 @@ def list_pids(cluster: Cluster) -> list[int]:
     return [each["pid"] for each in cluster.status()["members"]]
 
 
-@pytest.mark.long
 def test__bad_release_of_an_sdk_server__is_rolled_back__and_the_old_processes_stay(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -86,15 +86,6 @@ def clock() -> Iterator[tuple[int, list[float]]]:
     server.server_close()
 
 
-@pytest.mark.long
-def test__no_problem__exits_0_also_with_a_running_cluster(cluster: Cluster) -> None:
-    assert findings(cluster) == {}
-    cluster.launch()
-    assert findings(cluster) == {}
-    assert cluster.stop() == 0
-    assert findings(cluster) == {}
-
-
 def test__output_for_people__has_problem_place_and_remedy(cluster: Cluster) -> None:
     answer = cluster.run("doctor", "-c", str(cluster.directory))
     assert (answer.returncode, answer.stdout, answer.stderr) == (0, "", "nothing is wrong\n")
@@ -136,6 +127,7 @@ def test__taken_port_for_other_clients__is_found(cluster: Cluster, key: str) -> 
 def test__all_supervisors_killed__orphans_and_stale_files_are_found(cluster: Cluster) -> None:
     cluster.configure(shutdown_action="None")
     cluster.launch()
+    assert findings(cluster) == {}
     pids = [member["pid"] for member in cluster.status()["members"]]
     admin = int((cluster.directory / "run" / "test" / "admin.pid").read_text().split()[0])
     assert cluster.launcher is not None
@@ -353,21 +345,20 @@ def test__member_that_fails__is_found(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test__suspended_member_or_one_near_its_descriptor_limit__is_found(cluster: Cluster) -> None:
-    cluster.launch()
-    balancer, worker = cluster.actor_pid("balancer"), cluster.member("Worker/2")["pid"]
+def test__suspended_member_or_one_near_its_descriptor_limit__is_found(shared: Cluster) -> None:
+    balancer, worker = shared.actor_pid("balancer"), shared.member("Worker/2")["pid"]
     for pid, name, remedy in ((balancer, "balancer", "LimitNOFILE="), (worker, "Worker/2", "rlimits: {nofile: ")):
         used = sum(1 for _ in Path(f"/proc/{pid}/fd").iterdir())
         former = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (used, former[1]))
-        found = findings(cluster)["descriptors"]
+        found = findings(shared)["descriptors"]
         resource.prlimit(pid, resource.RLIMIT_NOFILE, former)
         assert found["where"] == f"pid {pid}"
         assert found["what"].startswith(f"{name} has ")
         assert remedy in found["remedy"]
     os.kill(worker, signal.SIGSTOP)
-    found = findings(cluster)["suspended"]
+    found = findings(shared)["suspended"]
     os.kill(worker, signal.SIGCONT)
     assert found["what"].startswith("Worker/2 is suspended")
     assert found["remedy"] == f"kill -CONT {worker}"
-    assert findings(cluster) == {}
+    assert findings(shared) == {}

@@ -102,7 +102,7 @@ def test__exit_codes_pipes_and_refusals(cluster: Cluster, user: str | None) -> N
         (("LoadBalancer", "--", "true"), 5, "runs no program"),
         (("Web", "sh", "-c", "true"), 2, "then `--`"),
     ):
-        done = cluster.run_process("exec", *words)
+        done = cluster.run_warm("exec", *words)
         assert (done.returncode, told in done.stderr, bool(done.stderr)) == (code, True, bool(told)), done.stderr
     data = os.urandom(300_000)
     command = [QUAESTOR, "exec", "Web", "--", "cat"]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from testbed.host_cluster import PATIENCE_S, HostCluster, all_joined, make_hosts, see, start_hosts
@@ -15,7 +14,7 @@ from testbed.waiting import wait_until
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def networks() -> Iterator[HostNetworks]:
     """Yield networks for three hosts; skip if this machine cannot create them."""
     if (why := why_impossible()) is not None:
@@ -24,10 +23,10 @@ def networks() -> Iterator[HostNetworks]:
         yield made
 
 
-@pytest.fixture
-def three(tmp_path: Path, networks: HostNetworks) -> Iterator[list[HostCluster]]:
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory, networks: HostNetworks) -> Iterator[list[HostCluster]]:
     """Yield three hosts that run and know of each other."""
-    hosts = make_hosts(tmp_path, addresses=networks.addresses)
+    hosts = make_hosts(tmp_path_factory.mktemp("hosts"), addresses=networks.addresses)
     for number, host in enumerate(hosts):
         host.prefix = networks.prefix(number)
     try:
@@ -65,6 +64,7 @@ def test__host_that_is_cut_off__keeps_its_members_and_both_sides_know(
     assert after["Sleeper/2@a3"]["state"] == "stopped"
     untouched = {"Sleeper/1@a1", "Sleeper/2@a1", "Sleeper/2@a2"}
     assert {name: after[name]["pid"] for name in untouched} == {name: before[name]["pid"] for name in untouched}
+    assert first.run("start", "Sleeper/2@a3").returncode == 0
 
 
 def test__every_host_alone__goes_on_and_they_find_each_other_again(

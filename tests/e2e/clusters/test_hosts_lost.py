@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from testbed.host_cluster import PATIENCE_S, HostCluster, all_joined, make_hosts, see, start_hosts
@@ -14,10 +13,9 @@ from testbed.waiting import wait_until
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
-@pytest.fixture
-def three(tmp_path: Path) -> Iterator[list[HostCluster]]:
-    """Yield three hosts that run and know of each other."""
-    hosts = make_hosts(tmp_path)
+@pytest.fixture(scope="module")
+def _hosts_of_file(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[HostCluster]]:
+    hosts = make_hosts(tmp_path_factory.mktemp("hosts"))
     try:
         start_hosts(hosts)
         yield hosts
@@ -25,6 +23,14 @@ def three(tmp_path: Path) -> Iterator[list[HostCluster]]:
         for host in hosts:
             host.signal_everything(signal.SIGCONT)
             host.clean_up()
+
+
+@pytest.fixture
+def three(_hosts_of_file: list[HostCluster]) -> list[HostCluster]:
+    """Return three hosts, once all their members serve again after the previous test."""
+    first = _hosts_of_file[0]
+    wait_until(lambda: [each["state"] for each in first.members().values()] == ["serving"] * 6, what="all to serve")
+    return _hosts_of_file
 
 
 def test__host_without_power__is_shown_with_the_age_of_its_answer_and_comes_back(three: list[HostCluster]) -> None:
@@ -75,6 +81,8 @@ def test__host_that_is_stopped_in_order__has_left(three: list[HostCluster]) -> N
     assert third.stop() == 0
     wait_until(lambda: see([first, second], third, "lost"), PATIENCE_S, "it to be gone")
     assert first.hosts()["a3"]["reason"] == "it was shut down"
+    third.launch()
+    wait_until(lambda: all_joined(three), PATIENCE_S, "it to be back")
 
 
 def test__actor_for_the_other_hosts_hangs__this_host_is_shown(three: list[HostCluster]) -> None:

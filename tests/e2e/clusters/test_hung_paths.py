@@ -113,8 +113,7 @@ def test__directory_or_program_hangs__only_its_agent_waits_and_recovers(cluster,
     assert len([each for each in cluster.processes() if each.name() == "sleep"]) == len(before)
 
 
-@KILLABLE
-def test__files_of_the_configuration_hang__changes_and_launches_go_on(cluster, mounts, share, is_killable):
+def test__files_of_the_configuration_hang__changes_and_launches_go_on(cluster, mounts, share):
     write(share / "app.env", "PASSWORD=tulip-garden\n")
     write(share / "more.yml", json.dumps({"agents": {"Included": SLEEPER}}))
     agents = {"Secret": {"envFile": str(share / "app.env")}, "Directory": {"workingDirectory": str(share)}}
@@ -122,7 +121,7 @@ def test__files_of_the_configuration_hang__changes_and_launches_go_on(cluster, m
     configure(cluster, agents, settings=settings, include=f"{share}/*.yml")
     cluster.launch()
     before = {name: each["pid"] for name, each in members(cluster).items()}
-    mounts.hang(share, is_killable=is_killable)
+    mounts.hang(share, is_killable=False)
 
     configure(cluster, {**agents, "Shop": {"commandLineArguments": "601"}}, settings=settings, include=f"{share}/*.yml")
     wait_for_new_process(cluster, "Shop", before.pop("Shop"))

@@ -37,13 +37,3 @@ def test__job_that_is_done__is_waited_for_restarted_and_done_again_when_it_chang
     log = cluster.directory / "log" / "test" / "Migrate-1.log"
     wait_until(lambda: log.read_text().splitlines() == [*["first"] * 4, "second"], what="the new job to be done")
     assert cluster.run("wait").returncode == 0
-
-
-def test__member_that_was_stopped_by_hand__is_not_said_to_be_replaced(cluster: Cluster) -> None:
-    cluster.write(AGENTS.format(word="first", seconds=100000))
-    cluster.launch()
-    assert cluster.run("stop", "App").returncode == 0
-    cluster.write(AGENTS.format(word="first", seconds=200000))
-    change = "commandLineArguments: 100000 -> 200000; it is stopped, and changes at its next start"
-    cluster.wait_for_output(f"change   App/1: {change}")
-    assert cluster.member("App/1")["state"] == "stopped"

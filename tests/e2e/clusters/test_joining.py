@@ -102,6 +102,8 @@ def test__one_machine__grows_to_three_with_its_data_and_shrinks(hosts: GrowingCl
     hosts.expect_members("a1", ["a1", "a2", "a3"])
     hosts.expect_value("a3")
 
+    hosts.run("a1", "hosts", "drain", "a3")
+    assert "a3 is drained" in hosts.run("a1", "hosts", "remove", "a2", code=5).stderr
     hosts.cut_power("a3")
     wait_until(lambda: "lost" in hosts.running["a1"].run("hosts").stdout, PATIENCE_S, "the loss of a3")
     assert "is this host" in hosts.run("a1", "hosts", "remove", "a1", code=5).stderr

@@ -98,14 +98,6 @@ def test__etcd_that_runs_on__is_adopted_by_the_next_start_with_its_data(cluster:
     assert etcd.process == before
 
 
-def test__etcd_with_kill__ends_with_the_cluster(cluster: Cluster, etcd: Etcd) -> None:
-    etcd.configure("clusterShutdownAction: Kill")
-    cluster.launch()
-    process = etcd.process
-    assert cluster.stop() == 0
-    assert not process.is_running()
-
-
 def test__etcd_that_was_killed__is_restarted_with_its_data(cluster: Cluster, etcd: Etcd) -> None:
     etcd.configure()
     cluster.launch()
@@ -118,26 +110,23 @@ def test__etcd_that_was_killed__is_restarted_with_its_data(cluster: Cluster, etc
     assert etcd.ctl("get", "key", "--print-value-only") == "value\n"
 
 
-def test__password_at_etcd__is_not_in_a_member_s_environment(cluster: Cluster, etcd: Etcd) -> None:
-    cluster.environment_extra["QUAESTOR_ETCD_PASSWORD"] = "not-for-members"  # noqa: S105 - nobody's
-    etcd.configure("environmentVariables: {OWN: own}")
-    cluster.launch()
-    variables = etcd.process.environ()
-    assert variables["OWN"] == "own"
-    assert "QUAESTOR_ETCD_PASSWORD" not in variables
-
-
-def test__variables_of_another_etcd__do_not_reach_ours(cluster: Cluster, etcd: Etcd) -> None:
+def test__password_and_variables_of_another_etcd__do_not_reach_ours__which_ends_with_kill(
+    cluster: Cluster, etcd: Etcd
+) -> None:
     told = subprocess.run([program("etcd"), "--help"], capture_output=True, text=True, check=True, timeout=20)
     flags = re.findall(r"^  --([a-z0-9-]+)", told.stdout + told.stderr, re.MULTILINE)
     assert len(flags) > 50
     cluster.environment_extra |= {f"ETCD_{flag.upper().replace('-', '_')}": "1" for flag in flags}
-    etcd.configure("environmentVariables: {ETCD_MAX_TXN_OPS: '200'}")
+    cluster.environment_extra["QUAESTOR_ETCD_PASSWORD"] = "not-for-members"  # noqa: S105 - nobody's
+    etcd.configure("environmentVariables: {ETCD_MAX_TXN_OPS: '200'}", "clusterShutdownAction: Kill")
     cluster.launch()
+    process = etcd.process
+    assert "QUAESTOR_ETCD_PASSWORD" not in process.environ()
     assert {name for name in etcd.process.environ() if name.startswith("ETCD_")} == {
         "ETCD_MAX_TXN_OPS",
         *DEFAULT_ETCD_VARIABLES,
     }
+    assert (cluster.stop(), process.is_running()) == (0, False)
 
 
 def test__variable_beside_the_same_argument_of_the_user__does_not_reach_it(cluster: Cluster, etcd: Etcd) -> None:

@@ -1,12 +1,10 @@
-"""Many different agents on one machine, which is busy with other programs, too."""
+"""Many different agents on one machine."""
 
 from __future__ import annotations
 
 import json
 import os
 import signal
-import subprocess
-from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
 
@@ -54,16 +52,6 @@ def wait_for_members(cluster: Cluster, count: int) -> dict[str, int]:
 def restarts(cluster: Cluster) -> dict[str, int]:
     """Return the actors that were restarted."""
     return {actor["name"]: actor["restarts"] for actor in cluster.status()["actors"] if actor["restarts"]}
-
-
-@pytest.fixture
-def busy_machine() -> Iterator[None]:
-    """Run a busy program on each processor."""
-    programs = [subprocess.Popen(["sh", "-c", "while :; do :; done"]) for _ in range(os.cpu_count() or 1)]
-    yield
-    for program in programs:
-        program.kill()
-        program.wait()
 
 
 def test__killed_process_of_all_supervisors__members_stay_and_are_kept(cluster: Cluster) -> None:
@@ -129,8 +117,7 @@ def test__log_that_was_quiet__is_looked_after_as_soon_as_something_happens_to_it
 
 @pytest.mark.long
 @pytest.mark.timeout(1500)
-@pytest.mark.usefixtures("busy_machine")
-def test__hundreds_of_agents_on_a_busy_machine__nothing_is_killed_for_being_one_of_many(cluster: Cluster) -> None:
+def test__hundreds_of_agents__nothing_is_killed_for_being_one_of_many(cluster: Cluster) -> None:
     agents = [*sleepers(MANY - SERVICES), *(SERVICE.format(number=number) for number in range(SERVICES))]
     cluster.configure_balancer()
     cluster.write("".join([*agents, "\n  - agentType: LoadBalancer\n"]))

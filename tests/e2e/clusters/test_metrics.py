@@ -44,7 +44,9 @@ def port(cluster: Cluster) -> int:
 
 
 @pytest.mark.long
-def test__counters__survive_the_actors_that_count(cluster: Cluster, port: int) -> None:
+def test__counters__survive_the_actors_that_count__and_an_answer_does_not_wait_for_one_that_hangs(
+    cluster: Cluster, port: int
+) -> None:
     cluster.launch()
     cluster.wait_for_output(f"metrics on http://127.0.0.1:{port}/metrics")
     assert value(port, "quaestor_members", "Worker", "serving") == 2
@@ -59,7 +61,7 @@ def test__counters__survive_the_actors_that_count(cluster: Cluster, port: int) -
     os.kill(cluster.member("Worker/1")["pid"], signal.SIGKILL)
     ended = ("quaestor_member_restarts_total", "Worker", "Worker/1", "exited")
     wait_until(lambda: value(port, *ended) == 1, TIMEOUT_S, "the restart to be counted")
-    for name in ("agent/Worker", "balancer"):
+    for name in ("agent/Worker", "balancer", "metrics"):
         former = cluster.actor_pid(name)
         os.kill(former, signal.SIGKILL)
         wait_until(lambda: cluster.actor_is_replaced(name, former), TIMEOUT_S, f"{name} to be replaced")  # noqa: B023
@@ -67,44 +69,16 @@ def test__counters__survive_the_actors_that_count(cluster: Cluster, port: int) -
     assert value(port, *ended) == 1
     assert value(port, "quaestor_discover_duration_seconds_count", "balancer", "DiscoverTopServices") == 1
 
-
-def test__killed_metrics_actor__is_replaced_and_answers_again(cluster: Cluster, port: int) -> None:
-    cluster.launch()
-    cluster.wait_for_output("metrics on")
-    former = cluster.actor_pid("metrics")
-    os.kill(former, signal.SIGKILL)
-    wait_until(lambda: cluster.actor_is_replaced("metrics", former), TIMEOUT_S, "it to be replaced")
-    assert value(port, "quaestor_actor_restarts_total", "metrics") == 1
-    assert cluster.stop() == 0
-
-
-@pytest.mark.long
-def test__hanging_root__gives_status_503_and_later_the_metrics(cluster: Cluster, port: int) -> None:
-    cluster.launch()
-    cluster.wait_for_output("metrics on")
-    root = cluster.actor_pid("root")
-    os.kill(root, signal.SIGSTOP)
-    try:
-        with pytest.raises(urllib.error.HTTPError, match="503") as refused:
-            scrape(port)
-        refused.value.close()
-    finally:
-        os.kill(root, signal.SIGCONT)
-    assert value(port, "quaestor_members", "Worker", "serving") == 2
-
-
-@pytest.mark.long
-def test__hanging_balancer__gives_the_metrics_without_loads(cluster: Cluster, port: int) -> None:
-    cluster.launch()
-    load = ("quaestor_member_load", "Worker", "Worker/1", "Worker")
-    wait_until(lambda: value(port, *load) == 0, TIMEOUT_S, "a load")
-    balancer = cluster.actor_pid("balancer")
-    os.kill(balancer, signal.SIGSTOP)
-    try:
-        assert value(port, *load) == -1
-        assert value(port, "quaestor_members", "Worker", "serving") == 2
-    finally:
-        os.kill(balancer, signal.SIGCONT)
+    load, serving = ("quaestor_member_load", "Worker", "Worker/1", "Worker"), ("quaestor_members", "Worker", "serving")
+    wait_until(lambda: (value(port, *load), value(port, *serving)) == (0, 2), TIMEOUT_S, "a load")
+    os.kill(balancer := cluster.actor_pid("balancer"), signal.SIGSTOP)
+    assert (value(port, *load), value(port, *serving)) == (-1, 2)
+    os.kill(balancer, signal.SIGCONT)
+    os.kill(root := cluster.actor_pid("root"), signal.SIGSTOP)
+    with pytest.raises(urllib.error.HTTPError, match="503") as refused:
+        scrape(port)
+    refused.value.close()
+    os.kill(root, signal.SIGCONT)
     wait_until(lambda: value(port, *load) == 0, TIMEOUT_S, "the load to be back")
 
 

@@ -146,7 +146,8 @@ def test__watchdog__is_named_to_the_member__and_a_silent_one_is_killed(app: App)
 @pytest.mark.long
 def test__rolling_restart__waits_for_the_ready_of_the_successor(app: App) -> None:
     notify = shutil.which("systemd-notify") or pytest.skip("systemd-notify is not installed")
-    script = f"until test -e go; do sleep 0.05; done; rm go; {notify} --ready --status=pid-$$; exec sleep 600"
+    script = f"until test -e go; do sleep 0.05; done; rm go; {notify} --ready --status=pid-$$"
+    script += f"; until test -e again-$$; do sleep 0.05; done; {notify} --status=again-$$; exec sleep 600"
     app.cluster.write(
         "- {agentType: App, executablePath: sh, workingDirectory: ., probe: notify, startupWaitSeconds: 60, "
         f"""commandLineArguments: "-c '{script}'"}}"""
@@ -161,6 +162,9 @@ def test__rolling_restart__waits_for_the_ready_of_the_successor(app: App) -> Non
     wait_until(lambda: not psutil.pid_exists(old), what="the end of the old process")
     new = app.cluster.member("App/1")["pid"]
     assert app.wait_for("serving", f"pid-{new}") == new
+    # The successor is the member now, and is still heard.
+    (app.cluster.directory / f"again-{new}").touch()
+    assert app.wait_for("serving", f"again-{new}") == new
 
 
 @pytest.mark.long

@@ -26,15 +26,15 @@ def listening(cluster: Cluster) -> set[tuple[str, int]]:
     }
 
 
-def test__every_port__is_on_loopback(running: Cluster) -> None:
-    addresses = {address for address, _ in listening(running)}
+def test__every_port__is_on_loopback(shared: Cluster) -> None:
+    addresses = {address for address, _ in listening(shared)}
     assert addresses <= {"127.0.0.1", "::1"}
 
 
-def test__every_file__is_private(running: Cluster) -> None:
-    for folder in (running.directory / "run", running.directory / "log" / running.name):
+def test__every_file__is_private(shared: Cluster) -> None:
+    for folder in (shared.directory / "run", shared.directory / "log" / shared.name):
         assert stat.S_IMODE(folder.stat().st_mode) == 0o700
-    cookie = running.directory / "run" / running.name / "cookie"
+    cookie = shared.directory / "run" / shared.name / "cookie"
     assert stat.S_IMODE(cookie.stat().st_mode) == 0o600
     assert len(cookie.read_bytes()) == 32
 
@@ -52,21 +52,21 @@ def test__the_cookie__is_in_no_argument_and_no_member(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test__thousand_hostile_frames_on_every_port__have_no_effect(running: Cluster) -> None:
-    before = running.status()
-    with tempfile.TemporaryDirectory() as folder, discovery(running.balancer_port) as client:
+def test__thousand_hostile_frames_on_every_port__have_no_effect(shared: Cluster) -> None:
+    before = shared.status()
+    with tempfile.TemporaryDirectory() as folder, discovery(shared.balancer_port) as client:
         wait_until(lambda: len(client.all()) == 2, what="both locations")
         canary = Path(folder) / "canary"
-        ports = sorted(port for _, port in listening(running))
+        ports = sorted(port for _, port in listening(shared))
         assert len(ports) >= 10
         for seed, port in enumerate(ports):
             attack(port, count=FRAMES_PER_PORT, seed=seed, canary=canary)
-            assert client.all() == sorted(running.worker_ports)
+            assert client.all() == sorted(shared.worker_ports)
         assert not canary.exists()
     # The root may still have a thousand connections to accept before that of the command.
-    after = wait_until(running.status_or_none, what="a status")
+    after = wait_until(shared.status_or_none, what="a status")
     # `since` comes from two clocks, and may differ by a millisecond.
     times = {"for_s": None, "since": None}
     assert [actor | times for actor in after["actors"]] == [actor | times for actor in before["actors"]]
     assert [member["pid"] for member in after["members"]] == [member["pid"] for member in before["members"]]
-    assert running.stop() == 0
+    assert shared.run("restart", "Worker/1").returncode == 0

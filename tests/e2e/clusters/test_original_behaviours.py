@@ -1,4 +1,4 @@
-"""The expectations of the original's tests of its balancer, with real workers, real gRPC and both rankings."""
+"""The expectations of the original's tests of its balancer, with real workers and real gRPC."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ CALLERS = 16
 CALLS = 400
 
 
-@pytest.fixture(params=["least_loaded", "original"])
-def ranking(request: pytest.FixtureRequest) -> str:
-    return str(request.param)
+@pytest.fixture
+def ranking() -> str:
+    return "original"
 
 
 @pytest.fixture
@@ -107,6 +107,7 @@ def test__one_host__the_least_loaded_worker_comes_first(balancer: Cluster, start
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("ranking", ["least_loaded", "original"])
 def test__two_hosts__the_less_utilised_one_comes_first_in_the_original(
     balancer: Cluster, start: Start, ranking: str
 ) -> None:
@@ -128,7 +129,8 @@ def test__two_hosts__the_less_utilised_one_comes_first_in_the_original(
 
 
 @pytest.mark.long
-def test__warm_balancer__answers_many_callers(balancer: Cluster, start: Start, ranking: str) -> None:
+@pytest.mark.parametrize("ranking", ["least_loaded"])
+def test__warm_balancer__answers_many_callers(balancer: Cluster, start: Start) -> None:
     with ExitStack() as stack:
         ports = [busy_worker(stack, 0) for _ in range(2)]
         start(f"- {{agentType: Worker, ports: {ports}}}", offered=2)
@@ -137,6 +139,5 @@ def test__warm_balancer__answers_many_callers(balancer: Cluster, start: Start, r
         with ThreadPoolExecutor(CALLERS) as callers:
             answers = list(callers.map(lambda _: client.top()[0], range(CALLS)))
         assert len(answers) == CALLS
-        if ranking == "least_loaded":
-            # Clients get two idle workers about equally often.
-            assert abs(answers.count(ports[0]) - CALLS / 2) <= CALLERS
+        # Clients get two idle workers about equally often.
+        assert abs(answers.count(ports[0]) - CALLS / 2) <= CALLERS

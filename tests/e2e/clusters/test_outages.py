@@ -25,6 +25,9 @@ CONVERGED_S = 10.0 if ROUNDS == 1 else 2.0
 """The limit for a round. Only `make outages` is strict, on an otherwise idle machine."""
 
 CASES = [(1, outage) for outage in OF_ONE_NODE] + [(3, outage) for outage in OF_THREE_NODES]
+if ROUNDS == 1:
+    # The store's own tests have each kind. A whole cluster meets lost data, a hung node and a lost quorum.
+    CASES = [CASES[1], *CASES[-2:]]
 
 
 @pytest.mark.long

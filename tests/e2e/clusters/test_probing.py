@@ -5,9 +5,7 @@ from __future__ import annotations
 import os
 import signal
 
-import pytest
 from testbed.cluster import Cluster
-from testbed.waiting import wait_until
 
 HTTP_SERVER = """
   - agentType: Web
@@ -28,14 +26,6 @@ def web(probe: str, extra: str = "") -> str:
     import sys  # noqa: PLC0415
 
     return HTTP_SERVER.format(python=sys.executable, probe=probe, extra=extra)
-
-
-@pytest.mark.parametrize("probe", ["tcp", "http"])
-def test__server_without_grpc__serves_once_its_port_answers(cluster: Cluster, probe: str) -> None:
-    cluster.write(web(probe))
-    cluster.launch()
-    told = [line.split()[0] for line in cluster.told("Web/1")]
-    assert told[:2] == ["starting", "serving"]
 
 
 def test__http__wrong_status__is_unhealthy(cluster: Cluster) -> None:
@@ -81,14 +71,3 @@ def test__exec__failing_command__is_restarted_at_the_threshold(cluster: Cluster)
     after = cluster.wait_for_member("Job/1", "serving")
     assert after["pid"] != before
     assert [line.split()[0] for line in cluster.told("Job/1")].index("degraded") > 0
-
-
-def test__grpc__not_serving_once__is_ignored_below_the_threshold(cluster: Cluster) -> None:
-    cluster.configure(agent_extra="    failureThreshold: 3\n    probeIntervalSeconds: 30")
-    cluster.launch()
-    before = cluster.member("Worker/1")
-    os.kill(before["pid"], signal.SIGUSR1)
-    cluster.wait_for_output("Worker/1     degraded")
-    os.kill(before["pid"], signal.SIGUSR1)
-    wait_until(lambda: cluster.told("Worker/1")[-1].startswith("serving"), what="the member to serve again")
-    assert cluster.member("Worker/1")["pid"] == before["pid"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 from testbed.cluster import Cluster
 from testbed.waiting import wait_until
 
@@ -30,16 +29,6 @@ def most_away(changes: list[tuple[str, str]]) -> int:
             away.add(member)
             most = max(most, len(away))
     return most
-
-
-@pytest.mark.long
-def test__old_members__are_replaced_one_after_the_other(cluster: Cluster) -> None:
-    cluster.configure(agent_extra="    recyclingIntervalHours: 0.0003")
-    cluster.launch()
-    cluster.wait_for_output("Worker/1     draining     recycled: it is older than 0.0003 h")
-    cluster.wait_for_output("Worker/2     draining     recycled: it is older than 0.0003 h")
-    wait_until(lambda: cluster.status()["members"][1]["restarts"] >= 1, what="both to be replaced")
-    assert most_away(states_of(cluster)) == 1
 
 
 def test__busy_member__is_not_recycled(cluster: Cluster) -> None:

@@ -99,13 +99,6 @@ def test__release_that_fails__leaves_the_members_in_the_one_before(cluster: Clus
 
 
 @pytest.mark.long
-def test__current_folder_behind_a_link__is_followed(cluster: Cluster, current: Path) -> None:
-    launch_in(cluster, current, f"PWD={current}", configuration=".")
-    point_at(current, "releases/2")
-    wait_for_release(cluster, 2)
-
-
-@pytest.mark.long
 def test__script_in_the_folder_of_a_service__follows_the_link(cluster: Cluster, current: Path) -> None:
     for release in current.resolve().parent.iterdir():
         text = CONFIGURATION.replace("app.sh", "/bin/sh\n    commandLineArguments: app.sh")

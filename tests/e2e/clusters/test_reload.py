@@ -101,37 +101,6 @@ def test__changed_file__touches_only_what_changed(cluster: Cluster) -> None:
     assert not cluster.relatives()
 
 
-def test__changed_count__affects_no_other_member(cluster: Cluster) -> None:
-    cluster.write(agent("A", count=2))
-    cluster.launch()
-    before = pids(cluster)
-    cluster.write(agent("A", count=4))
-    reload(cluster)
-    cluster.wait_for_member("A/4", "serving")
-    assert {name: pid for name, pid in pids(cluster).items() if name in before} == before
-    cluster.write(agent("A", count=1))
-    reload(cluster)
-    wait_until(lambda: pids(cluster) == {"A/1": before["A/1"]}, what="the surplus to go")
-
-
-def test__invalid_file__is_reported_and_the_old_configuration_stays(cluster: Cluster) -> None:
-    cluster.write(agent("A"))
-    cluster.launch()
-    before = pids(cluster)
-    cluster.write(agent("A", extra="processCuont: 3"))
-    reload(cluster)
-    cluster.wait_for_output("unknown key (did you mean processCount?)")
-    assert "everything continues as before" in cluster.output
-    told = "the previous one stays in force: "
-    wait_until(lambda: told in cluster.run("status").stdout, what="the status to tell that the change is refused")
-    assert cluster.run("plan", "-c", str(cluster.directory)).returncode == 2
-    cluster.write(agent("A", count=2))
-    reload(cluster)
-    cluster.wait_for_member("A/2", "serving")
-    assert pids(cluster)["A/1"] == before["A/1"]
-    assert told not in cluster.run("status").stdout
-
-
 def test__probe_and_log_level__change_without_a_restart(cluster: Cluster) -> None:
     cluster.write(agent("A"))
     cluster.launch()
@@ -151,21 +120,6 @@ def test__probe_and_log_level__change_without_a_restart(cluster: Cluster) -> Non
     wait_until(lambda: cluster.status()["change"]["result"] == "good", what="the new check to prove itself")
     (cluster.directory / "ill").touch()
     cluster.wait_for_output("; unhealthy")
-
-
-def test__configuration_fixed_while_stopped__is_applied_to_adopted_members(cluster: Cluster) -> None:
-    stays = agent("A").replace("Kill", "None")
-    cluster.write(stays)
-    cluster.launch()
-    before = pids(cluster)
-    assert cluster.stop() == 0
-    cluster.write(stays.replace("100000", "200000"))
-    cluster.launch()
-    wait_until(lambda: pids(cluster)["A/1"] not in {None, before["A/1"]}, what="the outdated member to be replaced")
-    cluster.write(stays.replace("100000", "200000").replace("None", "Kill"))
-    reload(cluster)
-    cluster.wait_for_output("change   A: ")
-    assert cluster.stop() == 0
 
 
 @pytest.mark.long

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import os
+import signal
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from grpc_health.v1.health_pb2 import HealthCheckRequest
+from grpc_health.v1.health_pb2_grpc import HealthStub
 from support.grpcurl import grpcurl
 from support.sample_ports import BALANCER_PORT, WORKER_PORTS, sample_ports
 from testbed.cluster import ROOT, Cluster
 from testbed.waiting import wait_until
+
+from quaestor_actors.client import Balancers, balanced_channel
 
 BALANCER = "127.0.0.1:5150"
 DISCOVERY = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
@@ -89,3 +97,37 @@ def test__tree__shows_every_actor_in_its_place(sample: Cluster) -> None:
     text = sample.run("tree").stdout
     assert "├─ agent/Worker  running" in text
     assert "│  ├─ Worker/1  serving" in text
+
+
+def test__member_is_killed_under_calls__none_is_lost__and_its_replacement_gets_calls(sample: Cluster) -> None:
+    answers: list[object] = []
+    is_over = threading.Event()
+
+    def call_without_pause(stub: HealthStub) -> None:
+        while not is_over.is_set():
+            answers.append(stub.Check(HealthCheckRequest(service="Worker"), timeout=30))
+
+    def wait_for_calls() -> None:
+        count = len(answers)
+        wait_until(lambda: len(answers) > count + 100 or calling.done(), what="further calls")
+
+    with (
+        Balancers([BALANCER]) as balancers,
+        balanced_channel("Worker", balancers) as channel,
+        ThreadPoolExecutor(1) as thread,
+    ):
+        calling = thread.submit(call_without_pause, HealthStub(channel))
+        try:
+            for _ in range(2):
+                wait_for_calls()
+                os.kill(former := sample.member("Worker/1")["pid"], signal.SIGKILL)
+                wait_until(lambda former=former: sample.member("Worker/1")["pid"] != former, what="a replacement")
+                sample.wait_for_member("Worker/1", "serving")
+                wait_until(lambda: len(balancers.discover("Worker")) == 4, what="four locations")
+            # Only the replacement is left to answer.
+            assert sample.run_process("stop", "Worker/2", "Worker/3", "Worker/4").returncode == 0
+            wait_for_calls()
+        finally:
+            is_over.set()
+        calling.result()
+    assert sample.run("start", "Worker").returncode == 0

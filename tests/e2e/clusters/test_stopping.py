@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from pathlib import Path
 
 import psutil
@@ -48,12 +47,6 @@ def test__busy_member__is_deregistered_and_drained_until_the_deadline(cluster: C
     assert any(line.startswith("draining") for line in cluster.told("Worker/1"))
 
 
-def test__idle_member__is_stopped_without_waiting(cluster: Cluster) -> None:
-    cluster.configure(agent_extra="    drainSeconds: 60")
-    cluster.launch()
-    assert cluster.stop(timeout_s=10) == 0
-
-
 def test__stop_signal__is_the_configured_one(cluster: Cluster) -> None:
     said = cluster.directory / "said"
     script = f"trap 'echo usr2 > {said}; exit 0' USR2\ntouch {said}.ready\n{FOR_EVER}"
@@ -89,34 +82,6 @@ def test__dead_member__its_children_end_before_the_restart(cluster: Cluster, *, 
     os.kill(member["pid"], signal.SIGKILL)
     wait_until(lambda: any("; restarted" in line for line in cluster.told("Job/1")), what="the replacement")
     wait_until(lambda: not is_alive(child), what="the child to be gone")
-
-
-@pytest.mark.long
-def test__ten_members__stop_in_the_time_of_one(cluster: Cluster) -> None:
-    def stop_s(count: int) -> float:
-        extra = f"processCount: {count}\n    maxShutdownTimeSeconds: 30"
-        cluster.write(shell_job(cluster, f"trap 'sleep 1; exit 0' TERM\n{FOR_EVER}", extra))
-        cluster.launch()
-        began = time.monotonic()
-        assert cluster.stop() == 0
-        return time.monotonic() - began
-
-    # Each member needs one second: one after the other would take ten.
-    assert stop_s(10) < stop_s(1) + 5
-
-
-@pytest.mark.long
-def test__supervisor_killed_while_stopping__its_members_still_stop(cluster: Cluster) -> None:
-    cluster.write(shell_job(cluster, f"trap : TERM\n{FOR_EVER}", "maxShutdownTimeSeconds: 3"))
-    cluster.launch()
-    member = psutil.Process(cluster.member("Job/1")["pid"])
-    agent = cluster.actor_pid("agent/Job")
-    assert cluster.launcher is not None
-    cluster.launcher.terminate()
-    cluster.wait_for_output("Job/1        stopping")
-    os.kill(agent, signal.SIGKILL)
-    assert cluster.wait_for_end() == 0
-    assert not member.is_running()
 
 
 def test__second_signal__kills_at_once(cluster: Cluster) -> None:

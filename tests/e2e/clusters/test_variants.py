@@ -13,7 +13,6 @@ import pytest
 from support.discovery import discovery
 from support.sample_ports import BALANCER_PORT, WORKER_PORTS, sample_ports
 from testbed.cluster import QUAESTOR, ROOT, Cluster
-from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 
@@ -65,60 +64,6 @@ def test__load_balancer_with_an_executable__is_a_managed_process(cluster: Cluste
     wait_until(lambda: cluster.member("LoadBalancer/1")["restarts"] >= 1, what="the restart")
     wait_until(lambda: cluster.member("LoadBalancer/1")["state"] == "serving", timeout_s=20, what="the balancer")
     assert cluster.stop() == 0
-
-
-def test__port_of_another_program__is_named(cluster: Cluster) -> None:
-    port = cluster.worker_ports[0]
-    stranger = [sys.executable, "-m", "http.server", str(port), "--bind", "127.0.0.1"]
-    with subprocess.Popen(stranger, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-        try:
-            cluster.launch(wait_for=f"port {port} is taken by pid {process.pid}")
-            assert cluster.member("Worker/2")["state"] in {"starting", "serving"}
-        finally:
-            process.kill()
-    wait_until(lambda: cluster.member("Worker/1")["state"] == "serving", timeout_s=30, what="the port's end")
-
-
-def test__executable_missing_at_run_time__fails_with_a_reason(cluster: Cluster, tmp_path: Path) -> None:
-    script = tmp_path / "gone"
-    script.write_text("#!/bin/sh\nexit 3\n")
-    script.chmod(0o700)
-    config = tmp_path / "quaestor.cluster.config.yml"
-    text = config.read_text().replace(str(ROOT / "examples" / "hello_world" / "worker.py"), str(script))
-    config.write_text(text.replace(f"name: {cluster.name}", f"name: {cluster.name}\n  memberMaxStartupRetries: 2"))
-    cluster.launch(wait_for="exited with code 3; given up after 2 failed starts in a row")
-    assert cluster.member("Worker/1")["state"] == "failed"
-    assert cluster.stop() == 0
-
-
-@pytest.mark.parametrize("signal_twice", [signal.SIGINT])
-def test__second_signal__does_not_wait_for_members_that_ignore_the_first(
-    cluster: Cluster, tmp_path: Path, signal_twice: signal.Signals
-) -> None:
-    script = tmp_path / "stubborn"
-    script.write_text("#!/bin/sh\ntrap '' TERM\nwhile :; do sleep 1; done\n")
-    script.chmod(0o700)
-    config = tmp_path / "quaestor.cluster.config.yml"
-    text = config.read_text().replace(str(ROOT / "examples" / "hello_world" / "worker.py"), str(script))
-    config.write_text(text.replace("    serviceNames: [Worker]\n", "", 1))
-    cluster.environment_extra["QUAESTOR_ASSUME_PROCESS_ALWAYS_HEALTHY"] = "true"
-    cluster.launch()
-    assert cluster.launcher is not None
-    cluster.launcher.send_signal(signal_twice)
-    cluster.wait_for_output("Worker/2     stopping")
-    assert cluster.stop(signal_twice) == 0
-    assert "killing members at once" in cluster.output
-
-
-def test__no_ports_configured__free_ones_are_used(cluster: Cluster, tmp_path: Path) -> None:
-    config = tmp_path / "quaestor.cluster.config.yml"
-    config.write_text("\n".join(line for line in config.read_text().splitlines() if "ports:" not in line))
-    cluster.launch()
-    ports = [member["port"] for member in cluster.status()["members"]]
-    assert len(set(ports)) == 2
-    assert free_port() not in ports
-    with discovery(cluster.balancer_port) as client:
-        wait_until(lambda: client.all() == sorted(ports), what="both locations")
 
 
 THIEF = """

@@ -16,19 +16,10 @@ import jsonschema
 import psutil
 import pytest
 from support.terminal import terminal
-from testbed.cluster import QUAESTOR, ROOT, Cluster, make_cluster
+from testbed.cluster import QUAESTOR, ROOT, Cluster
 from testbed.waiting import wait_until
 
 DEADLINE_S = 60.0
-
-
-@pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = make_cluster(tmp_path)
-    try:
-        yield cluster
-    finally:
-        cluster.clean_up()
 
 
 @contextmanager

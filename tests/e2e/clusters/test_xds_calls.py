@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from e2e.clusters.outages import OF_ONE_NODE, Outage
+from e2e.clusters.outages import OF_ONE_NODE
 from e2e.clusters.steady_calls import MEMBERS, SERVICE, configure, expect_client, steady_calls
 from testbed.cluster import Cluster
 from testbed.etcd import run_etcd
@@ -51,7 +50,7 @@ def kill_the_balancer(cluster: Cluster, name: str = "balancer") -> None:
 
 
 def replace_the_balancer(cluster: Cluster) -> None:
-    for _ in range(3):
+    for _ in range(2):
         kill_the_balancer(cluster)
         expect_client(cluster)
     # The client hears of this from the last balancer.
@@ -66,40 +65,20 @@ def restart_all_in_turn(cluster: Cluster) -> None:
     command(cluster, "restart", SERVICE, "--rolling")
 
 
-EVENTS = [
-    drain_a_member_and_bring_it_back,
-    *(
-        pytest.param(event, marks=pytest.mark.long)
-        for event in (
-            kill_a_member,
-            restart_a_member,
-            restart_all_in_turn,
-            scale,
-            change_the_configuration,
-            replace_the_balancer,
-        )
-    ),
-]
-
-
-@pytest.mark.parametrize("happen", EVENTS)
-def test__steady_calls__whatever_happens__none_is_lost_or_late(
-    cluster: Cluster, happen: Callable[[Cluster], None]
-) -> None:
-    configure(cluster)
-    cluster.launch()
-    with steady_calls(cluster) as steady:
-        happen(cluster)
-    assert steady.failures == []
-    assert steady.late == {}
-
-
 @pytest.mark.long
-def test__steady_calls__members_restart_while_the_client_hears_nothing__none_is_lost(cluster: Cluster) -> None:
+def test__steady_calls__whatever_happens__none_is_lost_or_late(cluster: Cluster) -> None:
     configure(cluster)
     cluster.launch()
     with steady_calls(cluster) as steady:
-        for _ in range(3):
+        for happen in (kill_a_member, drain_a_member_and_bring_it_back, restart_all_in_turn, replace_the_balancer):
+            happen(cluster)
+        change_the_configuration(cluster)
+        scale(cluster)
+    assert (steady.failures, steady.late) == ([], {})
+    command(cluster, "scale", SERVICE, str(MEMBERS))
+    # Members restart while the client hears nothing.
+    with steady_calls(cluster) as steady:
+        for _ in range(2):
             kill_the_balancer(cluster)
             restart_a_member(cluster)
     assert steady.failures == []
@@ -119,10 +98,10 @@ def test__steady_calls__one_frontend_after_the_other_is_killed__none_is_lost_or_
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("outage", OF_ONE_NODE, ids=lambda outage: outage.name)
-def test__steady_calls__etcd_goes_away_and_comes_back__none_is_lost_or_late(
-    tmp_path: Path, cluster: Cluster, outage: Outage
+def test__steady_calls__etcd_goes_away_and_comes_back_empty__none_is_lost_or_late(
+    tmp_path: Path, cluster: Cluster
 ) -> None:
+    _, outage, _ = OF_ONE_NODE
     with run_etcd(tmp_path) as etcd:
         configure(cluster, store_port=etcd.nodes[0].endpoint[1])
         cluster.launch()

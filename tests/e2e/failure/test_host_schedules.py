@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 from hypothesis import HealthCheck, Phase, example, given, note, settings
 from hypothesis import strategies as st
-from support.profiles import PROFILE, examples
+from support.profiles import examples
 from testbed.hurt_hosts import Hurt, HurtHosts, Step, run_hurt_hosts
 from testbed.switched_networks import why_impossible
 
@@ -20,7 +20,7 @@ SCHEDULES = 3
 steps = st.builds(
     Step, hurt=st.sampled_from(Hurt), number=st.integers(0, 2), then_s=st.sampled_from([0.0, 0.3, 1.0, 2.0, 4.0])
 )
-schedules = st.lists(steps, min_size=2, max_size=4 if PROFILE == "ci" else 6)
+schedules = st.lists(steps, min_size=2, max_size=6)
 
 
 @pytest.fixture(scope="module")

@@ -51,31 +51,26 @@ def test__first_service__works_as_the_page_says(empty: Shell, checkout: Path, tm
     given = {"git+URL": f"git+file://{checkout}", "5150": port, start: on_port}
     outputs = dict(follow(FIRST_SERVICE, empty, folder=tmp_path / "empty" / "greeter", given=given))
     assert len(set(re.findall(r"process (\d+)", outputs["python client.py"]))) == 3
+    install_from_the_other_sources(empty, checkout)
+
+
+def install_from_the_other_sources(reader: Shell, checkout: Path) -> None:
+    """Replace the package, whose dependencies stay, and run the sample with each installation."""
+    from_git, *others = re.findall(r"(?m)^\| [a-z ]+ \| `(pip .*)` \|$", INSTALL)
+    assert (f"{from_git.replace('install', 'install -q')} grpcio-tools" in INSTALL, len(others)) == (True, 2)
+    type_in(reader, "mkdir ../sample && cd ../sample")
+    for way in others:
+        type_in(reader, "pip uninstall -qy quaestor-actors")
+        type_in(reader, replaced(way, {"CHECKOUT": str(checkout)}))
+        with sample_ports():
+            outputs = [type_in(reader, f"quaestor {each}") for each in ("cluster --detach", "status", "down")]
+        assert "cluster hello-world: 4/4 members serving" in "".join(outputs), way
+        assert str(checkout) not in type_in(reader, "python -c 'import quaestor_actors as q; print(q.__file__)'")
+    # A whole minute of faults proves no more about the installation.
+    (chaos,) = re.findall(r"`(quaestor chaos --minutes) 1`", INSTALL)
+    type_in(reader, f"{chaos} 0.1")
 
 
 def test__install__lists_every_extra() -> None:
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     assert set(re.findall(r"(?m)^\| `(\w+)` \|", INSTALL)) == set(extras)
-
-
-def test__install__from_each_source__runs_the_sample_and_its_test(empty: Shell, checkout: Path) -> None:
-    ways = re.findall(r"(?m)^\| [a-z ]+ \| `(pip .*)` \|$", INSTALL)
-    assert len(ways) == 3
-    (prepare,) = re.findall(r"(?m)^python3 -m venv .*", INSTALL)
-    (test,) = re.findall(r"`(quaestor chaos .*?)`", INSTALL)
-    run = ("quaestor cluster --detach", "quaestor status", "quaestor down")
-    # A whole minute of faults proves no more about the installation.
-    chaos = test.replace("--minutes 1", "--minutes 0.1")
-    assert chaos != test
-    given = {"URL": f"file://{checkout}", "CHECKOUT": str(checkout)}
-    type_in(empty, prepare)
-    # The dependencies stay. The wheel brings them here, and the first page installs them from the repository.
-    for number, way in enumerate(reversed(ways)):
-        if number:
-            type_in(empty, "pip uninstall -qy quaestor-actors")
-        type_in(empty, replaced(way, given))
-        with sample_ports():
-            outputs = [type_in(empty, line) for line in run]
-        assert "cluster hello-world: 4/4 members serving" in "".join(outputs), way
-        assert str(checkout) not in type_in(empty, "python -c 'import quaestor_actors as q; print(q.__file__)'")
-    type_in(empty, chaos)

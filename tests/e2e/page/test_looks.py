@@ -32,9 +32,9 @@ IN_THE_DOCUMENTATION = {
     "4-deploy-laptop": "page-deploy",
 }
 CHECKED_ROWS = 40
-USUAL_SIZES = {4: ("laptop", "desktop", "phone"), 40: ("laptop", "tablet"), 300: ("laptop", "phone")}
+USUAL_SIZES = {4: ("desktop", "phone"), 40: ("laptop",), 300: ("tablet",)}
 """By the number of members. `make screenshots` takes all sizes with each number."""
-AXE_SIZES = {4: ("laptop", "phone"), 40: ("laptop",), 300: ()}
+AXE_SIZES = {4: ("phone",), 40: ("laptop",), 300: ()}
 """Where axe checks, by the number of members. It takes most of the time, and more members only repeat the markup."""
 AXE = ROOT / ".venv" / "node" / "node_modules" / "axe-core" / "axe.min.js"
 

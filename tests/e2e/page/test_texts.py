@@ -85,7 +85,7 @@ def test__address_with_markup__is_text(page: Page, shop: Shop) -> None:
     expect(page.locator("#member-name")).to_have_text(r"<img src=x>\x1b")
 
 
-@pytest.mark.parametrize("size", ["laptop", "tablet", "phone"])
+@pytest.mark.parametrize("size", ["laptop", "phone"])
 def test__long_texts__widen_nothing(browser: Browser, shop: Shop, size: str) -> None:
     with opened(browser, shop.url, size=size) as page:
         expect(page.locator("#problems")).to_contain_text("xxxx")

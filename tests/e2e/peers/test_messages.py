@@ -115,12 +115,12 @@ def test__each_failure_is_one_error_that_says_why() -> None:
 
 def test__messages_wait_for_the_function_that_handles_them() -> None:
     with Cluster("late", "a") as first, Cluster("late", "b") as second, ThreadPoolExecutor(1) as pool:
-        with pytest.raises(NoAnswerError, match=r"b has not answered within 0.2 s"):
-            first.ask("b", "too early", timeout_s=0.2)
+        wait_until(lambda: len(first.members()) == 2)
         waiting = pool.submit(first.ask, "b", "early")
         first.tell("b", "told")
+        with pytest.raises(NoAnswerError, match=r"b has not answered within 0.2 s"):
+            first.ask("b", "too early", timeout_s=0.2)
         heard: list[Any] = []
-        threading.Event().wait(0.2)
         second.on_message(lambda message, _: heard.append(message) or message)
         assert waiting.result() == "early"
         wait_until(lambda: sorted(heard) == ["early", "told"])

@@ -31,6 +31,7 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.balancing.balancer import LocationStatus
+from quaestor_actors.adapters.xds.control_plane import XdsControlPlane
 from quaestor_actors.core.balancing import ejection
 from quaestor_actors.core.balancing.traffic import LocationEjected
 from quaestor_actors.core.spec import ServiceSpec, XdsSpec
@@ -49,7 +50,7 @@ def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Bootstrap:
     return bootstrap_of(tmp_path_factory.mktemp("bootstrap"), hostName="127.0.0.1", xds={"port": XDS_PORT})
 
 
-@pytest.fixture(params=[("python",), pytest.param(("node", "envoy"), marks=pytest.mark.long)], ids="+".join)
+@pytest.fixture(params=[("python",), ("node", "envoy")], ids="+".join)
 def languages(request: pytest.FixtureRequest) -> tuple[str, ...]:
     return tuple(request.param)
 
@@ -147,7 +148,11 @@ def part_of(member: Member, answers: Sequence[str]) -> float:
     return sum(each.endswith(str(member.port)) for each in answers) / len(answers)
 
 
-@pytest.mark.parametrize("run", [run_stock_member, run_sdk_member], ids=["stock", "sdk"])
+@pytest.mark.parametrize(
+    ("languages", "run"),
+    [(("python",), run_stock_member), (("python",), run_sdk_member), (("node", "envoy"), run_sdk_member)],
+    ids=["python-stock", "python-sdk", "node+envoy-sdk"],
+)
 def test__member_that_fails_alone__is_ejected_until_it_has_recovered(
     world: World, run: Callable[[], Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -238,7 +243,7 @@ def owners_of(members: Iterable[Member], service: str) -> dict[str, set[int]]:
     return owners
 
 
-def test__affinity__keeps_each_key_at_one_member_whatever_the_weights(world: World) -> None:
+def test__affinity__keeps_each_key_at_one_member_whatever_the_weights(world: World, monkeypatch) -> None:
     members = world.start_members(3, run_sdk_member)
     world.start_balancer(affinity_key="user")
     world.register(members)
@@ -248,9 +253,10 @@ def test__affinity__keeps_each_key_at_one_member_whatever_the_weights(world: Wor
     members[0].loads["python"].request_capacity = 40
     wait_until(lambda: all((each.weight or 0) > 20 for each in world.statuses(members[0])), what="another weight")
     world.forget_answers()
-    # Weights are published every two seconds.
-    ends = time.monotonic() + 2.2
-    wait_until(lambda: time.monotonic() > ends and world.collect(50))
+    updates, update = [], XdsControlPlane._update_weights
+    monkeypatch.setattr(XdsControlPlane, "_update_weights", lambda self: updates.append(update(self)))
+    wait_until(lambda: updates, what="the weights to be published")
+    world.collect(100)
 
     for language in world.languages:
         owners = owners_of(members, language)
@@ -260,7 +266,7 @@ def test__affinity__keeps_each_key_at_one_member_whatever_the_weights(world: Wor
 
 
 @pytest.mark.parametrize(("retries", "attempts"), [(0, 1), (2, 3)])
-@pytest.mark.parametrize("languages", [("python",), pytest.param(("node",), marks=pytest.mark.long)], ids="+".join)
+@pytest.mark.parametrize("languages", [("python", "node")], ids="+".join)
 def test__retries__are_limited(world: World, retries: int, attempts: int) -> None:
     (member,) = world.start_members(1)
     member.status = StatusCode.UNAVAILABLE

@@ -43,12 +43,11 @@ def has_ipv6() -> bool:
 @pytest.mark.parametrize(
     ("form", "languages"),
     [
-        ("ipv4", "python"),
-        pytest.param("ipv4", "node envoy", marks=pytest.mark.long),
-        pytest.param("ipv6", "python node envoy", marks=pytest.mark.long),
-        pytest.param("one name", "python node envoy go", marks=pytest.mark.long),
-        pytest.param("one name, tls", "python envoy go", marks=pytest.mark.long),
-        pytest.param("two names, tls", "envoy", marks=pytest.mark.long),
+        ("ipv4", "python node envoy"),
+        ("ipv6", "python node envoy"),
+        ("one name", "python node envoy go"),
+        ("one name, tls", "python envoy go"),
+        ("two names, tls", "envoy"),
     ],
 )
 def test__running_client__follows_the_second_balancer(form: str, languages: str, tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from repo.mutants.planting import Fault
 
-_ACTORS = ("tests/unit/actors", "tests/unit/daemon/root")
+_ACTORS = ("tests/scenarios", "tests/unit/actors", "tests/unit/daemon/root")
 _CARRIER = ("tests/unit/actors/test_carrier.py", "tests/unit/core/tree/test_carried_actors.py")
 _PROCESSES = ("tests/unit/adapters/members/test_processes.py",)
 _STATE = ("tests/unit/adapters/records/test_state_file.py", "tests/unit/actors/agent/test_agent_machine.py")

@@ -6,7 +6,7 @@ from repo.mutants.planting import Fault
 
 _MODEL = ("tests/unit/core/alerts/test_incidents_model.py",)
 _DECIDED = ("tests/unit/core/alerts/test_incidents.py", *_MODEL)
-_TOLD = ("tests/unit/actors/alerts/test_notifier.py",)
+_TOLD = ("tests/unit/actors/alerts/test_notifier.py", "tests/scenarios/test_alerts.py")
 _SENT = ("tests/unit/adapters/alerts/test_sender_process.py",)
 _OF_HOSTS = ("tests/unit/actors/alerts/test_alert_conditions.py",)
 

@@ -6,7 +6,7 @@ from repo.mutants.planting import Fault
 
 _SHOWN = ("tests/unit/operations/views/test_changes_rendering.py",)
 _KEPT = ("tests/unit/daemon/launcher/test_changes.py",)
-_DECIDED = ("tests/e2e/clusters/test_canaries.py",)
+_DECIDED = ("tests/scenarios/test_bad_releases.py", "tests/scenarios/test_changes.py")
 
 FAULTS_OF_CANARIES = (
     Fault(

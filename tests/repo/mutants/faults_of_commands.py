@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from repo.mutants.planting import Fault
 
-_COMMANDING = ("tests/unit/cli/commands/test_commanding_members.py",)
-_APPLYING = ("tests/unit/cli/commands/test_applying_configurations.py",)
+_COMMANDING = ("tests/scenarios/test_commands.py",)
+_APPLYING = ("tests/scenarios/test_apply.py",)
 _RECORDS = ("tests/unit/adapters/records/test_cluster_events.py",)
 _DETACHING = ("tests/unit/cli/commands/test_detaching.py",)
 _PLANS = ("tests/unit/core/changes/test_plan.py", "tests/unit/core/changes/test_differences.py")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from repo.mutants.planting import Fault
 
 _FILES = ("tests/unit/util/test_bounded.py", "tests/unit/adapters/records/test_blocking_files.py")
-_SILENCE = ("tests/unit/actors/agent/test_silent_supervisors.py",)
+_SILENCE = ("tests/unit/actors/agent/test_silent_supervisors.py", "tests/scenarios")
 
 FAULTS_OF_HUNG_PATHS = (
     Fault(

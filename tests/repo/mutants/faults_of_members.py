@@ -211,7 +211,11 @@ FAULTS_OF_MEMBERS = (
         file="core/member/lifecycle.py",
         old="    if not member.incarnation:\n        return ()",
         new="    if member.incarnation:\n        return ()",
-        tests=("tests/unit/core/member/test_lifecycle.py", "tests/unit/actors/agent/test_children_of_members.py"),
+        tests=(
+            "tests/unit/core/member/test_lifecycle.py",
+            "tests/unit/actors/agent/test_children_of_members.py",
+            "tests/scenarios",
+        ),
     ),
     Fault(
         name="kill before deregistering",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from repo.mutants.planting import Fault
 
-_TREE = ("tests/unit/actors/agent/test_offers.py",)
-_CALLS = ("tests/unit/core/agent/test_failing_calls.py", "tests/unit/daemon/root/test_failing_releases.py")
+_TREE = ("tests/unit/actors/agent/test_offers.py", "tests/scenarios/test_offers.py")
+_CALLS = ("tests/unit/core/agent/test_failing_calls.py", "tests/scenarios/test_bad_releases.py")
 
 FAULTS_OF_OFFERS = (
     Fault(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from repo.mutants.planting import Fault
 
 _GUARDIAN = ("tests/unit/daemon/launcher/test_launcher_loop.py",)
-_OPERATORS = ("tests/unit/daemon/root/test_operators.py",)
+_OPERATORS = ("tests/unit/daemon/root/test_operators.py", "tests/scenarios")
 
 FAULTS_OF_THE_SYSTEM = (
     Fault(
@@ -114,21 +114,21 @@ FAULTS_OF_THE_SYSTEM = (
         file="daemon/root/introductions.py",
         old="for command in self._pending_commands.list_commands_to_resend(name, self._member_views_by_name):",
         new="for command in ():",
-        tests=("tests/unit/daemon/root/test_actors_that_die.py",),
+        tests=("tests/unit/daemon/root/test_actors_that_die.py", "tests/scenarios"),
     ),
     Fault(
         name="root: scaling is lost with the tree",
         file="daemon/root/reconfigurer.py",
         old="            self._tree_subscribers.launcher.send(message)\n",
         new="",
-        tests=("tests/unit/cli/commands/test_commanding_members.py",),
+        tests=("tests/scenarios/test_commands.py",),
     ),
     Fault(
         name="root: removed members are shown for ever",
         file="daemon/root/view.py",
         old="message.members, gone)",
         new="message.members, ())",
-        tests=("tests/unit/daemon/root/test_actors_that_die.py",),
+        tests=("tests/unit/daemon/root/test_actors_that_die.py", "tests/scenarios"),
     ),
     Fault(
         name="root: supervisors are killed while their members finish requests",
@@ -170,7 +170,7 @@ FAULTS_OF_THE_SYSTEM = (
         file="daemon/root/floating_agents.py",
         old="        if grant.number <= self._grant.number:\n",
         new="        if grant.number == self._grant.number:\n",
-        tests=("tests/unit/actors/hosts/test_floating_actors.py",),
+        tests=("tests/unit/actors/hosts/test_floating_actors.py", "tests/scenarios/test_floating.py"),
     ),
     Fault(
         name="metrics: restarts are counted for the next member",
@@ -184,6 +184,6 @@ FAULTS_OF_THE_SYSTEM = (
         file="core/agent/rules.py",
         old="default_timeout_s if probe.timeout_s is None else probe.timeout_s,",
         new="default_timeout_s,",
-        tests=("tests/unit/core/agent/test_rules.py", "tests/unit/daemon/root/test_stories.py"),
+        tests=("tests/unit/core/agent/test_rules.py", "tests/scenarios"),
     ),
 )

@@ -10,7 +10,7 @@ _FINDING = (
     "tests/unit/actors/hosts/test_finding_on_hosts.py",
     "tests/unit/daemon/root/test_user_actors.py",
 )
-_ACTORS = ("tests/unit/daemon/root/test_user_actors.py",)
+_ACTORS = ("tests/scenarios", "tests/unit/actors", "tests/unit/daemon/root")
 _CONFIG = ("tests/unit/config/test_actors.py",)
 
 FAULTS_OF_USER_ACTORS = (

@@ -89,6 +89,6 @@ FAULTS_OF_XDS_CLIENTS = (
         file="core/agent/xds_variables.py",
         old="{*environment, *dict(spec.environment), *dict(spec.secrets)}",
         new="{*environment}",
-        tests=("tests/unit/actors/agent/test_bootstrap_of_members.py",),
+        tests=("tests/scenarios/test_starts.py",),
     ),
 )

@@ -31,7 +31,7 @@ import pytest
 from repo.mutants.faults import FAULTS
 from repo.mutants.planting import ROOT, Fault, StalePatchError
 
-JOBS = 2
+JOBS = 3
 """Faults that are tried at the same time."""
 
 MEMORY = ROOT / ".pytest_cache" / "mutants"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -36,6 +37,16 @@ BLOB, RAW = f"{GITHUB.url}/blob/v1.2.3", f"{GITHUB.url}/raw/v1.2.3"
 )
 def test__remote__gives_the_web_address(remote: str, expected: str | None) -> None:
     assert release.web_address(remote) == expected
+
+
+def test__version__is_the_same_in_the_code_and_in_the_metadata() -> None:
+    pyproject = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    assert pyproject["project"]["version"] == VERSION
+
+
+def test__console_scripts__have_the_original_s_names_too() -> None:
+    pyproject = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    assert set(pyproject["project"]["scripts"]) == {"quaestor", "quaestor-cluster", "quaestor-loadbalancer"}
 
 
 def test__repository__is_the_given_one_or_else_origin(tmp_path: Path) -> None:

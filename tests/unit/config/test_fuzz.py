@@ -86,6 +86,7 @@ def calls_in(work: Callable[[], object]) -> int:
     return count
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "content",
     [

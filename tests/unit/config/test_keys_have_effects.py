@@ -208,6 +208,7 @@ def specification(folder: Path, kind: type[SectionKeys], keys: dict[str, Any]) -
         return None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "key"), [(kind, key) for kind in KEY_SECTIONS for key in kind.list_key_names()])
 def test__every_key__changes_the_specification_and_is_named_in_plans(
     folder: Path, monkeypatch: pytest.MonkeyPatch, kind: type[SectionKeys], key: str
@@ -263,6 +264,7 @@ def test__every_field_of_the_specifications__has_a_name_for_people() -> None:
     assert FIELD_LABELS.keys() == compared, "let a key fill the field, or label it in core/changes/differences.py"
 
 
+@pytest.mark.long
 def test__every_field_of_the_specifications__is_read() -> None:
     """Find fields that are set and never used. A field passes if any attribute that is read has its name."""
     read = {name for file in PACKAGE.rglob("*.py") for name in read_attributes(file)}

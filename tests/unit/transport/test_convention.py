@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -127,6 +126,8 @@ def test__host_that_stood_still__is_lost_and_comes_back(hosts: list[Host]) -> No
     still, *rest = hosts
     still.signal(signal.SIGSTOP)
     wait_until(all_of(rest, lambda host: host.knows(still) == ("lost", "")), PATIENCE_S, "it to be lost")
+    # So more than the allowed silence has passed, without a false alarm.
+    assert [each for host in rest for each in host.news if each[1] == "lost" and each[2] != still.name] == []
     still.signal(signal.SIGCONT)
     wait_until(lambda: all_know(hosts), PATIENCE_S, "it to be back")
 
@@ -144,16 +145,6 @@ def test__host_that_stops_in_order__is_lost_at_once(hosts: list[Host]) -> None:
     leaving.process.stdin.close()
     wait_until(all_of(rest, lambda host: host.knows(leaving) == ("lost", "")), PATIENCE_S, "it to be gone")
     assert leaving.process.wait(10) == 0
-
-
-@pytest.mark.long
-def test__nothing_happens__no_news(hosts: list[Host]) -> None:
-    before = [list(host.news) for host in hosts]
-    since = time.monotonic()
-    # A false alarm would come within the allowed silence.
-    with pytest.raises(TimeoutError):
-        wait_until(lambda: [host.news for host in hosts] != before, 4, "a false alarm")
-    assert time.monotonic() - since >= 4
 
 
 @pytest.mark.long

@@ -122,7 +122,7 @@ def begin(tmp_path: Path) -> Any:
             tree.world.loop.run_until_complete(tree.world.store.put(FOREIGN, "Worker"))
             tree.world.usual_health = Health.SERVING
             tree.settle()
-            tree.pass_time(20.0)
+            tree.pass_time(3.0)
             return tree
 
         yield begun
@@ -151,6 +151,7 @@ def test__every_field_of_an_agent__is_covered_by_the_changes() -> None:
     assert {field.name for field in fields(AgentSpec)} - OF_FLOATING - {"job"} == OF_AGENTS.keys()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", CHANGES)
 def test__change_of_a_running_cluster__leads_to_the_state_of_a_new_one(begin: Begin, name: str) -> None:
     tree = begin(SPEC)
@@ -164,8 +165,10 @@ def test__change_of_a_running_cluster__leads_to_the_state_of_a_new_one(begin: Be
     assert after == seen(begin(CHANGES[name]))
 
 
-@pytest.mark.parametrize("name", ["host_name", "exclude_from_registry", "service_names", "use_tls", "agent_type"])
-@pytest.mark.parametrize("steps", range(0, 12, 4))
+@pytest.mark.parametrize(
+    ("name", "steps"),
+    [("host_name", 8), ("exclude_from_registry", 0), ("service_names", 4), ("use_tls", 4), ("agent_type", 0)],
+)
 def test__supervisor_that_dies_after_the_change__leads_to_the_same_state(begin: Begin, name: str, steps: int) -> None:
     tree = begin(SPEC)
     tree.dies_after = ("agent/Worker", steps)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from support.simple_tree import agent
-from unit.actors.told_people import People, receiver
+from support.simple_alerts import Receivers
+from support.simple_tree import agent, receiver
 
 from quaestor_actors.actors.agent.supervisor import AgentSupervisor
 from quaestor_actors.actors.base import TreeActor
@@ -121,16 +121,16 @@ def test__carrier_that_is_replaced_at_once__makes_nothing_unknown(start):
 
 def test__supervisor_that_keeps_crashing__is_an_incident_of_its_agent_alone(start, monkeypatch):
     tree = start(agent(count=1), OTHER, notify=(receiver(),))
-    people = People(tree)
+    people = Receivers(tree.world, tree.directory / "logs")
     with monkeypatch.context() as patch:
         patch.delattr(AgentSupervisor, "_start_agent")
         tree.send(tree.address_of("agent/Worker"), ConfigureAgent(plan=None))
         tree.pass_time(120.0)
         assert tree.states == {"Worker/1": "unknown", "Other/1": "serving"}
-        (message,) = people.messages
-        assert (message.action, message.reason) == ("trigger", REASON)
+        (message,) = people.alerts
+        assert (message["action"], message["reason"]) == ("trigger", REASON)
     tree.pass_time(120.0)
-    assert [each.action for each in people.messages] == ["trigger", "resolve"]
+    assert people.actions == ["trigger", "resolve"]
 
 
 def test__carrier_that_sleeps_between_its_steps__has_more_time(start, monkeypatch):

@@ -6,10 +6,10 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
+from support.simple_alerts import Receivers
 from support.simple_environment import RecordingBalancer
-from support.simple_tree import SimpleTree, agent
+from support.simple_tree import SimpleTree, agent, receiver
 from testbed.event_rings import events_in
-from unit.actors.told_people import People, receiver
 
 from quaestor_actors.actors.alerts.alert_conditions import RECOVERY_PERIOD_S, LatestClusterViews
 from quaestor_actors.actors.messages.agent import MemberCommand
@@ -27,7 +27,7 @@ class Shop:
     """A cluster with two frontends, which know the errors of Worker/2."""
 
     def __init__(self, tree: SimpleTree) -> None:
-        self.tree, self.people, self.errors = tree, People(tree), MemberErrorStats()
+        self.tree, self.people, self.errors = tree, Receivers(tree.world, tree.directory / "logs"), MemberErrorStats()
 
     def eject(self) -> None:
         ejection = Ejection(
@@ -64,10 +64,10 @@ def test__ejection_that_lasts__is_told_once_with_its_rate_until_the_member_recov
     shop.tree.pass_time(100.0)
     assert shop.people.heard == [TOLD]
     reason = "ejected with an error rate of 90%: 9 of 10 calls failed, and 0 of 40 on other members"
-    assert shop.people.messages[0].reason == reason
+    assert shop.people.alerts[0]["reason"] == reason
     shop.forget()
     shop.tree.pass_time(RECOVERY_PERIOD_S + 10)
-    assert [each.action for each in shop.people.messages] == ["trigger", "resolve"]
+    assert shop.people.actions == ["trigger", "resolve"]
 
 
 def test__short_ejection__alerts_nobody(shop: Shop) -> None:
@@ -83,7 +83,7 @@ def test__ejected_member_that_is_stopped__is_over_at_once(shop: Shop) -> None:
     shop.tree.pass_time(30.0)
     shop.tree.command(MemberCommand.STOP, "Worker/2")
     shop.tree.pass_time(10.0)
-    assert [each.action for each in shop.people.messages] == ["trigger", "resolve"]
+    assert shop.people.actions == ["trigger", "resolve"]
 
 
 @pytest.mark.parametrize("killed", ["balancer", "root", "notifier"])

@@ -96,9 +96,12 @@ def test__http__server_is_not_cut_off_after_the_status(probing: Probing, monkeyp
         with client:
             client.recv(4096)
             client.sendall(b"HTTP/1.1 200 OK\r\n")
-            client.settimeout(0.2)
-            with pytest.raises(TimeoutError):
-                client.recv(1)
+            # A later check on the same loop is through, so the status has been read.
+            with AnswerServer(http_answer(200)) as other:
+                probing.add(http(other.port), "other")
+                probing.expect(Health.SERVING, "other")
+            with pytest.raises(BlockingIOError):
+                client.recv(1, socket.MSG_DONTWAIT)
             client.sendall(b"\r\nthe rest")
         probing.expect(Health.SERVING)
 

@@ -66,9 +66,11 @@ async def keep(cluster: EtcdCluster, number: int, *arguments: str, reaches_other
 
 
 @asynccontextmanager
-async def kept(cluster: EtcdCluster, **options: bool) -> AsyncIterator[None]:
+async def kept(cluster: EtcdCluster, *arguments: str, **options: bool) -> AsyncIterator[None]:
     async with asyncio.timeout(EVENT_TIMEOUT_S), asyncio.TaskGroup() as tasks:
-        keepers = [tasks.create_task(keep(cluster, number, **options)) for number in range(len(cluster.nodes))]
+        keepers = [
+            tasks.create_task(keep(cluster, number, *arguments, **options)) for number in range(len(cluster.nodes))
+        ]
         yield
         for each in keepers:
             each.cancel()
@@ -149,12 +151,24 @@ async def test__member_without_a_host_that_never_starts__is_removed_after_a_time
 
 
 @on_loop
-async def test__another_etcd_at_the_port__is_left_alone(tmp_path: Path) -> None:
+async def test__another_etcd_at_the_port__is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    checks, check = asyncio.Queue[None](), EtcdMaintainer._check_server
+
+    async def check_and_tell(maintainer: EtcdMaintainer) -> float:
+        await check(maintainer)
+        checks.put_nowait(None)
+        return 0.0
+
+    monkeypatch.setattr(EtcdMaintainer, "_check_server", check_and_tell)
     with run_etcd(tmp_path, *SMALL) as cluster:
         before = cluster.ctl("member", "list")
-        with pytest.raises(TimeoutError):
-            async with asyncio.timeout(10 * upkeep.UPKEEP_CHECK_INTERVAL_S):
-                await keep(cluster, 0, f"--data-dir={tmp_path}/own", "--initial-advertise-peer-urls=http://127.0.0.1:1")
+        async with connected(cluster) as store:
+            await fill(store)
+            own = f"--data-dir={tmp_path}/own", "--initial-advertise-peer-urls=http://127.0.0.1:1"
+            async with kept(cluster, *own):
+                for _ in range(5):
+                    await checks.get()
+            assert (await store.read_status()).is_full
         assert cluster.ctl("member", "list") == before
 
 

@@ -10,10 +10,9 @@ from typing import Any
 import pytest
 import yaml
 from support.certificates import Authority
-from support.commanded_tree import ReadHere
+from support.simple_launcher import read_without_forking
 from testbed.command_line import quaestor
 
-from quaestor_actors.cli.commands import xds_bootstrap
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import LOAD_BALANCER, AgentSpec, BalancerSpec, ClusterSpec, HostSpec, XdsSpec
 from quaestor_actors.core.xds.bootstrap import (
@@ -36,7 +35,7 @@ HOSTS = tuple(HostSpec(name=f"a{number}", address=f"10.0.0.{number}") for number
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the current folder, which has a configuration; no cluster runs."""
     monkeypatch.setenv("QUAESTOR_RUNTIME_DIR", str(tmp_path / "run"))
-    monkeypatch.setattr(xds_bootstrap, "ConfigurationReader", ReadHere)
+    read_without_forking(monkeypatch)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "quaestor.cluster.config.yml").write_text(SAMPLE)
     return tmp_path

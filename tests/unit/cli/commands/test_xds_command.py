@@ -3,41 +3,24 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
 from dataclasses import replace
-from pathlib import Path
 
 import jsonschema
-import pytest
-from support.commanded_tree import CommandedTree, commanded_tree
 from support.listings import XDS_CLIENTS
-from support.simple_tree import agent, cluster
+from support.simulation import agent
 from support.xds_clients import BAD_POLICY, client
 from testbed.cluster import ROOT
 from testbed.command_line import quaestor
 
 from quaestor_actors.cli.doctor.xds import check_xds_clients
 from quaestor_actors.core.diagnosis.problems import Severity
-from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 
-Start = Callable[[BalancerSpec], CommandedTree]
-WITH_XDS = BalancerSpec(xds=XdsSpec(port=18000))
+WITH_XDS = {"xds": {"port": 18000}}
 MISTYPED = client(2, node_id="cron", services=("Wroker",), unserved=("Wroker",))
 
 
-@pytest.fixture
-def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
-    """Yield a function that starts a cluster with two members of Worker, which verbs find."""
-    monkeypatch.setenv("QUAESTOR_LOG_DIR", str(tmp_path / "log"))
-    with ExitStack() as opened:
-        yield lambda balancer: opened.enter_context(
-            commanded_tree(tmp_path, cluster(agent(), balancer=balancer), monkeypatch)
-        )
-
-
-def test__clients__are_listed_and_chosen_by_service(start: Start) -> None:
-    start(WITH_XDS).tree.world.balancers[0].clients = (client(1), MISTYPED)
+def test__clients__are_listed_and_chosen_by_service(simulate) -> None:
+    simulate(agent(), balancer=WITH_XDS)._machine.balancer.clients = (client(1), MISTYPED)
     document = json.loads(quaestor("xds", "-o", "json").out)
     jsonschema.validate(document, json.loads((ROOT / "docs" / "reference" / "schemas" / "xds.json").read_text()))
     assert [each["node_id"] for each in document["clients"]] == ["web", "cron"]
@@ -46,22 +29,22 @@ def test__clients__are_listed_and_chosen_by_service(start: Start) -> None:
     assert line.endswith("\tno location of Wroker")
 
 
-def test__no_client__says_what_clients_need(start: Start) -> None:
-    start(WITH_XDS)
+def test__no_client__says_what_clients_need(simulate) -> None:
+    simulate(agent(), balancer=WITH_XDS)
     answer = quaestor("xds", "Worker")
     assert (answer.code, answer.out) == (0, "")
     assert "no client of Worker is connected to localhost:18000; `quaestor xds-bootstrap` prints" in answer.err
 
 
-def test__cluster_without_xds__names_the_key__and_is_not_asked_for_clients(start: Start) -> None:
+def test__cluster_without_xds__names_the_key__and_is_not_asked_for_clients(simulate) -> None:
     # An earlier version would not understand the request.
-    commanded = start(BalancerSpec())
+    asked = simulate(agent())._machine.requests
     assert "serves no xDS: add `xds: {port: 18000}` to loadBalancerConfig" in quaestor("xds").err
-    assert set(commanded.asked) == {"StatusRequest"}
+    assert set(asked) == {"StatusRequest"}
 
 
-def test__rejection__is_explained_until_the_client_accepts(start: Start) -> None:
-    balancer = start(WITH_XDS).tree.world.balancers[0]
+def test__rejection__is_explained_until_the_client_accepts(simulate) -> None:
+    balancer = simulate(agent(), balancer=WITH_XDS)._machine.balancer
     balancer.clients = (client(1, rejections=(BAD_POLICY,)),)
     said = "127.0.0.1:1 (node web, gRPC C-core linux 54.0.0) rejects the cluster Worker: errors validating"
     assert said in quaestor("explain", "Worker").out
@@ -70,8 +53,8 @@ def test__rejection__is_explained_until_the_client_accepts(start: Start) -> None
     assert json.loads(quaestor("explain", "Worker", "-o", "json").out)["clients"] == []
 
 
-def test__service_without_locations__is_explained_with_the_name_that_was_meant(start: Start) -> None:
-    start(WITH_XDS).tree.world.balancers[0].clients = (MISTYPED,)
+def test__service_without_locations__is_explained_with_the_name_that_was_meant(simulate) -> None:
+    simulate(agent(), balancer=WITH_XDS)._machine.balancer.clients = (MISTYPED,)
     answer = quaestor("explain", "Wroker")
     assert answer.out.startswith("service Wroker: 0 locations, 1 xDS client\n")
     assert "did the clients mean Worker?" in answer.out

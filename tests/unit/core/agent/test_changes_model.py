@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from support.profiles import examples
+from support.profiles import examples, seeds
 from unit.core.agent.test_group_model import NAMES, GroupMachine
 
 from quaestor_actors.core.agent.state import MemberEventReported
@@ -92,9 +92,9 @@ class Walk:
         assert len(numbers) == len(set(numbers)), "two processes of a member have one number"
 
 
-@pytest.mark.parametrize("first", range(0, examples(WALKS * 100), WALKS))
-def test__changes__any_order_of_faults__every_rule_holds(first: int) -> None:
-    for seed in range(first, first + WALKS):
+@pytest.mark.parametrize("batch", seeds(examples(100)))
+def test__changes__any_order_of_faults__every_rule_holds(batch: int) -> None:
+    for seed in range(batch * WALKS, (batch + 1) * WALKS):
         walk = Walk(seed)
         for _ in range(STEPS):
             walk.random.choice(walk.changes)()

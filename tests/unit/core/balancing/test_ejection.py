@@ -49,13 +49,17 @@ class Service:
     [(20, (1, 0)), (20, (1, 0, 0)), (70, (1, *[0] * 7)), (100, (0.5, 0, 0)), (200, (0.6, 0.2, 0.2)), (100, (1, 1, 0))],
 )
 def test__member_that_fails_clearly_more__gets_few_calls_after_two_seconds_and_its_share_when_well(per_s, rates):
-    service = Service(per_s)
+    service, well = Service(per_s), [min(rates)] * len(rates)
     service.run(2, *rates)
     assert 0 < service.run(40, *rates)[0] <= 0.05
-    well = [min(rates)] * len(rates)
-    service.run(45, *well)
-    assert service.run(20, *well)[0] == pytest.approx(1 / len(rates), rel=0.25)
-    assert service.ejections.describe_member(0).ejection is None
+    for _ in range(2):
+        service.run(45, *well)
+        assert service.run(20, *well)[0] == pytest.approx(1 / len(rates), rel=0.25)
+        assert service.ejections.describe_member(0).ejection is None
+        # A member that has recovered is judged like any other.
+        began = service.now
+        service.run(5, *rates)
+        assert service.ejections.describe_member(0).ejection.since > began
 
 
 @pytest.mark.parametrize("members", [2, 8])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from support.profiles import seeds
 from support.simulated_etcd import SERVERS
 from unit.core.coordination_host import ENDED_S, RPC_S, START_S, STOP_S, Machine
 from unit.core.coordination_world import CLUSTER, World
@@ -16,7 +17,7 @@ FASTEST_STORE = 1.01
 TICK_S = 0.01
 
 
-@pytest.fixture(params=range(3))
+@pytest.fixture(params=seeds(3))
 def seed(request: pytest.FixtureRequest) -> int:
     return int(request.param)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from support.profiles import seeds
 from unit.core.coordination_host import STEP, STEP_S, Machine
 from unit.core.coordination_world import CLUSTER, World
 
@@ -40,7 +41,7 @@ def begin_on_first(world: World, hosts: list[Machine], digest: str) -> None:
     assert [host.answer.host for host in hosts[1:]] == ["a1", "a1"]
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(4))
 def test__all_hosts_at_once__one_runs_it_and_no_claim_is_left(seed: int) -> None:
     world, hosts = start(seed=seed)
     for host in hosts:
@@ -49,6 +50,14 @@ def test__all_hosts_at_once__one_runs_it_and_no_claim_is_left(seed: int) -> None
     ((runner, _),) = world.step_runs
     assert {(host.answer.outcome, host.answer.host) for host in hosts} == {(SUCCEEDED, runner)}
     assert cluster_keys.build_claim_key(CLUSTER, STEP) not in world.store.entries
+    # In the next change, one host decides on what it knew before the whole run of another.
+    early, late, _ = hosts
+    late.pause()
+    late.need("v2", previous="v1")
+    change(world, early, "v1", "v2")
+    late.resume()
+    world.run(ENOUGH_S)
+    assert (world.step_runs[1:], late.answer.outcome) == ([("a1", "v2")], SUCCEEDED)
 
 
 def test__host_that_is_two_changes_behind__takes_each_success() -> None:
@@ -127,7 +136,7 @@ def test__run_that_is_killed_with_the_lease__fails_no_other_host() -> None:
     assert [host.answer.outcome for host in hosts[1:]] == [SUCCEEDED] * 2
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(6))
 def test__slow_network_and_lost_actors__every_host_gets_a_success(seed: int) -> None:
     world, hosts = start(seed=seed)
     for digest in ("v1", "v2"):

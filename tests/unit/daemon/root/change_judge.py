@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from support.simple_machine import MACHINE
 from unit.daemon.root.drawn_configurations import JOB, SERVERS, STEPS, Agent, Draft, agent_of, number_of, role_of
-from unit.daemon.root.simple_cluster import AGENTS_FILE, MACHINE, OFFER_S, Run, SimpleCluster
+from unit.daemon.root.simple_cluster import AGENTS_FILE, OFFER_S, Run, SimpleCluster
 
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry

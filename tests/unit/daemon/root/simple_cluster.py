@@ -7,10 +7,8 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import signal
-from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -19,10 +17,9 @@ from typing import Any, Protocol
 
 from support.bystander import member_of
 from support.simple_environment import RecordingBalancer
-from support.simple_system import EXTERNAL, ActorKilled, SimpleSystem
-from support.simple_tree import MOST_STEPS
+from support.simple_machine import LAUNCHER, MACHINE, SimpleMachine
+from support.simple_system import ActorKilled
 from unit.daemon.root.drawn_configurations import JOB, SERVERS, SETTLE_S, Behavior, Program, agent_of, role_of
-from unit.daemon.root.simple_launcher import SimpleLauncher
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.status import StatusRequest
@@ -30,15 +27,12 @@ from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records import history
 from quaestor_actors.core.changes.history import ConfigurationHistory
-from quaestor_actors.core.configuration import CLUSTER_FILE
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.daemon.root.root import RootSupervisor
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.testing.processes import FakeProcess
 
 NAME = "shop"
 AGENTS_FILE = "agents.yml"
-LAUNCHER, MACHINE = "launcher", "machine"
 VICTIMS = (MACHINE, LAUNCHER, "root", "agents", "prober", "balancer")
 
 START_S = 0.5
@@ -87,51 +81,27 @@ class Observer(Protocol):
     def see_step(self) -> None: ...
 
 
-class SimpleCluster(SimpleSystem):
-    """One machine. A service manager starts its launcher again after each kill."""
+class SimpleCluster(SimpleMachine):
+    """A machine whose programs run by themselves. A service manager starts its launcher again after each kill."""
 
     observer: Observer
 
     def __init__(self, directory: Path, settings: Mapping[str, str], *, shares_ports: bool, seed: int) -> None:
-        super().__init__(seed=seed)
+        super().__init__(directory, seed=seed)
         self.bystander.has_changed = True
         self.world.usual_health = Health.UNREACHABLE
         self.world.withholds = lambda _frontend, registration: self._is_new(registration.location.port)
         self.runs: list[Run] = []
-        self.log: list[str] = []
-        """What has happened, for the reader of a failure."""
         self.next_kill: tuple[str, int] | None = None
         """One of `VICTIMS`, and how many effects of any process come before its end."""
-        self.launcher = SimpleLauncher(
-            directory,
-            clock=self.clock.now,
-            ports=self.processes,
-            send=self._send_to_root,
-            say=self.note,
-        )
-        self._directory = directory
         self._shares_ports = shares_ports
-        self._began_at = self.clock.now()
         self._doomed = ""
-        self._root: Any = None
-        self._inbox: deque[Any] = deque()
-        self._replies: dict[str, Any] = {}
         self._request_ids = count()
-        self._launcher_acts = False
         self._history_files: list[tuple[str, int, int]] = []
-        self._launcher_timer = self.clock.timer()
         self._program_timer = self.clock.timer()
         self.processes.spawn = partial(self._spawn, self.processes.spawn)  # type: ignore[method-assign]
-        (directory / "conf").mkdir()
         cluster = {"clusterConfig": {"name": NAME, **settings}, "agents": {"LoadBalancer": {}}, "include": AGENTS_FILE}
-        self.write(json.dumps(cluster).encode(), CLUSTER_FILE)
-
-    def close(self) -> None:
-        self.launcher.close()
-        super().close()
-
-    def note(self, text: str) -> None:
-        self.log.append(f"{self.clock.now() - self._began_at:7.2f} {text}")
+        self.write(json.dumps(cluster).encode())
 
     # What users see
 
@@ -145,22 +115,18 @@ class SimpleCluster(SimpleSystem):
 
     def list_offered(self) -> set[tuple[str, int]]:
         """Return the services and ports that the newest balancer gives to clients."""
-        known = {} if self._balancer is None else self._balancer.known
+        known = {} if self.balancer is None else self.balancer.known
         return {(location.service_name, location.port) for location in known if not self._is_new(location.port)}
 
     def _is_new(self, port: int) -> bool:
         # A new balancer checks all locations that it finds before it answers.
         runs = [each for each in self.alive if each.process.port == port]
         return bool(runs) and all(
-            self.clock.now() < each.offered_at and each.balancer is self._balancer for each in runs
+            self.clock.now() < each.offered_at and each.balancer is self.balancer for each in runs
         )
 
-    @property
-    def _balancer(self) -> RecordingBalancer | None:
-        return self.world.balancers[-1] if self.world.balancers else None
-
     def read(self) -> bytes:
-        return (self._directory / "conf" / AGENTS_FILE).read_bytes()
+        return (self.directory / "conf" / AGENTS_FILE).read_bytes()
 
     def status(self) -> TreeView | None:
         reply = self.ask(StatusRequest)
@@ -168,128 +134,62 @@ class SimpleCluster(SimpleSystem):
 
     # What users do
 
-    def write(self, content: bytes, name: str = AGENTS_FILE) -> None:
-        """Save a file of the configuration."""
-        new = self._directory / "conf" / ".new"
-        new.write_bytes(content)
-        new.replace(new.with_name(name))
+    def save(self, content: bytes) -> None:
+        self.write(content, AGENTS_FILE)
 
     def ask(self, request: type, **fields: Any) -> Any:
         """Send the root a request, and return the reply; None: a kill has prevented it."""
         request_id = str(next(self._request_ids))
-        self.send(self._root, request(request_id=request_id, **fields))
+        self.replies.clear()
+        self.send(self.root, request(request_id=request_id, **fields))
         self.settle()
-        return self._replies.pop(request_id, None)
+        return next((each for each in self.replies if each.request_id == request_id), None)
 
     def launch(self) -> None:
-        """Start a launcher. It ends the tree of a killed one."""
-        self.note("a launcher starts")
         self.observer.see_kill("root")
-        self._end_tree()
-        self._act_as_launcher(self._start_launcher)
+        super().launch()
 
     def kill(self, victim: str) -> None:
         """Kill one of `VICTIMS` now."""
-        self.note(f"KILLED: {victim}")
         self.observer.see_kill(victim)
-        if victim == MACHINE:
-            self._reboot()
-        elif victim == LAUNCHER:
-            self._end_launcher()
-            self._launcher_timer.set(self.clock.now() + self.random.choice([0.0, 0.0, 1.0, 4.0]))
+        if victim in {MACHINE, LAUNCHER}:
+            super().kill(victim)
+            delay_s = self.random.choice([0.0, 0.0, 1.0, 4.0]) if victim == LAUNCHER else 0.0
+            self._launcher_timer.set(self.clock.now() + delay_s)
         elif victim in self.actors:
-            self.processes.send(self.process_of_actor(victim), signal.SIGKILL)
-            self.remove_dead_actors()
-
-    def pass_time(self, seconds: float) -> None:
-        self.settle()
-        self.clock.advance(seconds, at_due=self.settle)
+            super().kill(victim)
 
     # Steps
 
-    def settle(self) -> None:
-        """Run all steps that are possible without a change of the time."""
-        before = self.steps
-        while True:
-            self._run_programs()
-            self.world.look()
-            if not self.step():
-                return
-            while self.step():
-                assert self.steps - before < MOST_STEPS, "the cluster does not come to rest"
-
     def step(self) -> bool:
-        """Let an actor or the launcher take one step."""
-        is_due = bool(self._inbox) or self._launcher_timer.is_due
-        if (is_due and self.random.random() < 1 / 4) or not super().step():
-            if not is_due and not self._has_lost_root():
-                return False
-            self.steps += 1
-            self._step_launcher()
-        self._sort_messages()
+        if not super().step():
+            return False
         if self._doomed:
             victim, self._doomed = self._doomed, ""
             self.kill(victim)
         self.observer.see_step()
         return True
 
-    def _sort_messages(self) -> None:
-        heard = getattr(self._base.actorRegistry[EXTERNAL].instance, "responses", [])
-        for message in heard:
-            if hasattr(message, "request_id"):
-                self._replies[message.request_id] = message
-            elif self.launcher.is_running:
-                self._inbox.append(message)
-            for each in message.members if isinstance(message, TreeChanged) else ():
-                self.note(f"  {each.member} is {each.state}: {each.reason}; {each.beside}")
-        heard.clear()
+    def _look(self) -> None:
+        self._run_programs()
+        super()._look()
 
-    # The launcher
+    def _hear(self, message: object) -> None:
+        super()._hear(message)
+        for each in message.members if isinstance(message, TreeChanged) else ():
+            self.note(f"  {each.member} is {each.state}: {each.reason}; {each.beside}")
 
-    def _has_lost_root(self) -> bool:
-        return self.launcher.is_running and not self.lives(self._root)
-
-    def _step_launcher(self) -> None:
-        if not self.launcher.is_running:
-            self.launch()
-        elif self._has_lost_root():
-            self._inbox.clear()
-            self._act_as_launcher(self._start_root)
-        elif self._inbox:
-            self._act_as_launcher(partial(self.launcher.handle, self._inbox.popleft()))
-        else:
-            self._act_as_launcher(self.launcher.tick)
-
-    def _act_as_launcher(self, act: Any) -> None:
-        self._launcher_acts = True
+    def act_as_launcher(self, act: Callable[[], None]) -> None:
         try:
-            act()
-        except ActorKilled:
-            assert self._doomed
-        finally:
-            self._launcher_acts = False
-        self._launcher_timer.set(self.launcher.wake_at if self.launcher.is_running else self.clock.now() + 1.0)
-        self._read_history()
-
-    def _start_launcher(self) -> None:
-        try:
-            self.launcher.start({each.agent for each in self.alive})
+            super().act_as_launcher(act)
         except ConfigError as error:
             self.observer.see_failed_launch(str(error))
-        else:
-            self._start_root()
-
-    def _start_root(self) -> None:
-        self._may_die()
-        self._root = self.create_actor(RootSupervisor)
-        self.send(self._root, self.launcher.start_root())
-
-    def _send_to_root(self, message: object) -> None:
-        self._may_die()
-        self.send(self._root, message)
+        if not self.launcher.is_running:
+            self._launcher_timer.set(self.clock.now() + 1.0)
+        self._read_history()
 
     def _read_history(self) -> None:
-        directory = self._directory / "log" / NAME / history.HISTORY_DIRECTORY_NAME
+        directory = self.directory / "log" / NAME / history.HISTORY_DIRECTORY_NAME
         if not directory.is_dir():
             return
         with os.scandir(directory) as entries:
@@ -314,26 +214,6 @@ class SimpleCluster(SimpleSystem):
         if victim in {MACHINE, LAUNCHER if self._launcher_acts else identity and identity.name}:
             raise ActorKilled
 
-    def _end_launcher(self) -> None:
-        self.launcher.is_running = False
-        self._inbox.clear()
-
-    def _end_tree(self) -> None:
-        for process in self._actors.values():
-            self.processes.send(process, signal.SIGKILL)
-        self.remove_dead_actors()
-        self._base._pendingSends.clear()
-
-    def _reboot(self) -> None:
-        self._end_launcher()
-        self._end_tree()
-        for process in self.processes.alive:
-            self.processes.crash(process, signal.SIGKILL)
-        for path in self._directory.glob(f"run/{NAME}/agents/*"):
-            self.bystander.sees_loss_of_notes(str(path))
-        shutil.rmtree(self._directory / "run", ignore_errors=True)
-        self._launcher_timer.set(self.clock.now())
-
     # Programs
 
     def _spawn(self, spawn: Any, spec: Any, **how: Any) -> WatchedProcess:
@@ -355,7 +235,7 @@ class SimpleCluster(SimpleSystem):
             member=member,
             program=program,
             fixed_port=spec.port,
-            balancer=self._balancer,
+            balancer=self.balancer,
             # On a shared port, the balancer keeps the location.
             offered_at=now if self.processes.listener(spec.port or 0) not in {None, process} else now + OFFER_S,
             serves_at=now + START_S if serves else None,

@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 from support.profiles import examples
+from support.simple_machine import LAUNCHER, MACHINE
 from support.tree_rules import MEMORY_DISK
 from unit.daemon.root.change_judge import Judge
 from unit.daemon.root.drawn_configurations import (
@@ -32,7 +33,7 @@ from unit.daemon.root.drawn_configurations import (
     SwapPorts,
     role_of,
 )
-from unit.daemon.root.simple_cluster import LAUNCHER, MACHINE, VICTIMS, SimpleCluster
+from unit.daemon.root.simple_cluster import VICTIMS, SimpleCluster
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
@@ -163,12 +164,12 @@ class ChangeMachine(RuleBasedStateMachine):
 
     def save_again(self, first: str = "") -> None:
         if first == "empty":
-            self.cluster.write(b"")
+            self.cluster.save(b"")
             self.cluster.pass_time(WATCH_S)
         self.save(self.draft)
 
     def launch_with_typing_error(self, victim: str) -> None:
-        self.cluster.write(self.draft.text.replace(b"executablePath", b"executablePth"))
+        self.cluster.save(self.draft.text.replace(b"executablePath", b"executablePth"))
         self.cluster.kill(victim)
         self.cluster.pass_time(WATCH_S)
         self.save(self.draft)
@@ -181,7 +182,7 @@ class ChangeMachine(RuleBasedStateMachine):
     def save(self, draft: Draft) -> None:
         self.draft = self.judge.drafts[draft.text] = draft
         self.cluster.note(f"> saved {', '.join(map(describe, draft.agents.values()))}")
-        self.cluster.write(draft.text)
+        self.cluster.save(draft.text)
 
     def plan(self, **request: object) -> tuple[ChangePlan, Draft] | None:
         """Return the plan that `apply` shows, and the files at that time; None: a kill has prevented it."""

@@ -1,4 +1,4 @@
-"""The effects of commands and configurations from operators."""
+"""The root checks commands and configurations again, whoever has sent them."""
 
 from __future__ import annotations
 
@@ -9,8 +9,6 @@ from support.simple_tree import SimpleTree, agent
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.launcher import SpecReloaded
-from quaestor_actors.core.probe import ProbeSpec
-from quaestor_actors.core.spec import StopSpec
 
 Start = Callable[..., SimpleTree]
 
@@ -28,24 +26,3 @@ def test__refused_configuration__does_not_take_effect(start: Start) -> None:
     tree.reload(replace(tree.spec, name="other", digest="new"))
     assert [message.plan.refusal is None for message in tree.heard if isinstance(message, SpecReloaded)] == [False]
     assert tree.status().configuration == "old"
-
-
-def test__stop__lets_members_finish_their_requests(start: Start) -> None:
-    tree = start(agent(stop=StopSpec(drain_s=100.0)), shutdown_deadline_s=1.0)
-    tree.world.busy.update(process.start_ticks for process in tree.spawned)
-    tree.stop()
-    tree.pass_time(99.0)
-    assert [process.signals for process in tree.spawned] == [[], []]
-    assert not tree.has_stopped
-    tree.pass_time(2.0)
-    assert tree.has_stopped
-
-
-def test__changed_health_checks__apply_to_running_members(start: Start) -> None:
-    spec = agent()
-    tree = start(spec)
-    tree.reload(replace(tree.spec, agents=(replace(spec, probe=ProbeSpec(interval_s=2.0, timeout_s=1.0)),)))
-    hung = tree.member("Worker/1")
-    tree.hang(hung)
-    tree.pass_time(3.0)
-    assert not hung.is_alive

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from support.profiles import seeds
 from support.simple_tree import SimpleTree, agent
 from support.user_actors import Echo, Unreadable
 
@@ -69,7 +70,7 @@ def shown(tree: SimpleTree, name: str = "Echo") -> ActorView:
     return next(each for each in tree.status().actors if each.name == f"actor/{name}")
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(3))
 def test__request__is_answered_according_to_the_settings(start: Start, seed: int) -> None:
     tree = start(agent(), actors=(replace(ECHO, settings={"greeting": "good day"}),), seed=seed)
     assert ask(tree, "how are you")[:3] == ("Echo", "good day", "how are you")
@@ -204,7 +205,7 @@ def test__wakeup__comes_on_time_and_can_be_cancelled(start: Start) -> None:
 # Messages between actors
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(3))
 def test__tell__by_name__arrives_in_order_and_can_be_answered(start: Start, seed: int) -> None:
     tree = start(actors=(ECHO, OTHER), seed=seed)
     for number in range(3):

@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
-from support.commanded_tree import CommandedTree, commanded_tree
-from support.simple_tree import agent
+from support.simulation import Simulation, agent
 from testbed.command_line import quaestor
 
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import (
     LOCAL_HOST_PLACEHOLDER,
@@ -32,53 +28,51 @@ ANSWERED_BY_VERSION_1 = {"CommandRequest", "LoadsRequest", "ScaleRequest", "Stat
 
 
 @pytest.fixture
-def commanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[CommandedTree]:
-    """Yield a cluster on one machine, which verbs find."""
-    monkeypatch.setenv("QUAESTOR_LOG_DIR", str(tmp_path / "log"))
-    spec = ClusterSpec(name="hello", agents=(agent(count=2, ports=()),))
-    with commanded_tree(tmp_path, spec, monkeypatch) as commanded:
-        yield commanded
+def cluster(simulate) -> Simulation:
+    return simulate(agent(port=None))
 
 
-def test__one_machine__is_one_host_without_a_name(commanded: CommandedTree) -> None:
+def test__one_machine__is_one_host_without_a_name(cluster: Simulation) -> None:
     hosts, answers = send_requests_to_hosts(find_running_cluster(None), StatusRequest(request_id=""))
     (host,) = hosts.values()
     assert (host.name, host.is_current, answers) == (LOCAL_HOST_PLACEHOLDER, True, {})
     assert host.tree is not None
-    assert {member.member: member.state for member in host.tree.members} == commanded.tree.states
+    assert {member.member: member.state for member in host.tree.members} == cluster.states
     shown = fetch_status_by_cluster_name(None)
     assert (shown.own_host, shown.hosts) == ("", ())
     assert index_hosts_by_name(shown).keys() == {LOCAL_HOST_PLACEHOLDER}
 
 
-def test__answers__are_those_of_the_one_host(commanded: CommandedTree) -> None:
+def test__answers__are_those_of_the_one_host(cluster: Simulation) -> None:
     directory = find_running_cluster(None)
     _, answers = send_requests_to_hosts(directory, LoadsRequest(request_id=""))
     assert answers.keys() == {LOCAL_HOST_PLACEHOLDER}
     assert isinstance(answers[LOCAL_HOST_PLACEHOLDER], LoadsReply)
-    commanded.asked.clear()
+    cluster._machine.requests.clear()
     hosts, answers = send_requests_to_hosts(directory, {})
-    assert (hosts.keys(), answers, commanded.asked) == ({LOCAL_HOST_PLACEHOLDER}, {}, [])
+    assert (hosts.keys(), answers, cluster._machine.requests) == ({LOCAL_HOST_PLACEHOLDER}, {}, [])
 
 
-def test__verbs__ask_only_what_an_earlier_version_answers(commanded: CommandedTree) -> None:
+def test__verbs__ask_only_what_an_earlier_version_answers(cluster: Simulation) -> None:
     for verb in ("status", "tree", "explain Worker/1", "restart Worker/1", "scale Worker 3", "wait", "logs Worker/1"):
         assert quaestor(*verb.split()).code in {0, 5}, verb
-    assert {"CommandRequest", "ScaleRequest", "StatusRequest"} <= set(commanded.asked) <= ANSWERED_BY_VERSION_1
+    assert (
+        {"CommandRequest", "ScaleRequest", "StatusRequest"} <= set(cluster._machine.requests) <= ANSWERED_BY_VERSION_1
+    )
 
 
-def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(commanded: CommandedTree) -> None:
-    directory, tree = find_running_cluster(None), commanded.tree
+def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(cluster: Simulation) -> None:
+    directory = find_running_cluster(None)
 
     def end() -> None:
         (directory / runtime_directory.ACTOR_SYSTEM_FILE_NAME).unlink()
-        tree.hang(tree.process_of_actor("root"))
+        cluster.hang("root")
 
-    commanded.happens = [end]
-    began = tree.clock.now()
+    cluster.meanwhile.append(end)
+    began = cluster.clock.now()
     with pytest.raises(NotRunningError, match="has just stopped"):
         ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply, timeout_s=30.0)
-    assert tree.clock.now() - began <= 2 * ROOT_REPLY_TIMEOUT_S
+    assert cluster.clock.now() - began <= 2 * ROOT_REPLY_TIMEOUT_S
 
 
 def test__logs_and_events__load_neither_the_actor_system_nor_messages() -> None:

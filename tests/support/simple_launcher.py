@@ -13,8 +13,9 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.actors.messages.launcher import StartRoot
+from quaestor_actors.actors.messages.supervision import ActorStopped, StopActor
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
+from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
@@ -23,25 +24,27 @@ from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.file_polls import POLL_INTERVAL_S
 from quaestor_actors.daemon.launcher.loop import LauncherLoop
-from quaestor_actors.errors import ConfigError
-from quaestor_actors.operations.queries.configuration import ConfigurationReadResult, read_cluster_config
+from quaestor_actors.operations.queries import configuration
+from quaestor_actors.operations.queries.configuration import ConfigurationReader, ConfigurationReadResult
 from quaestor_actors.testing.processes import FakeProcesses
 from quaestor_actors.transport import settings
 
+LAUNCHER_PID = 2**22 + 1
+"""No process can have it. Commands take on the environment and the directory of a launcher that exists."""
 
-class Reader:
-    """Has read a configuration by the time that it exists."""
 
-    def __init__(self, read: Callable[[Path], ConfigurationReadResult], directory: Path) -> None:
-        try:
-            self._outcome: ConfigurationReadResult | ConfigError = read(directory)
-        except ConfigError as error:
-            self._outcome = error
+def read_without_forking(patch: pytest.MonkeyPatch) -> None:
+    """Have configurations read in this process, which has threads, and must not be forked."""
 
-    def wait_for_result(self) -> ConfigurationReadResult:
-        if isinstance(self._outcome, ConfigError):
-            raise self._outcome
-        return self._outcome
+    def read_at_once(reader: Any, read: Callable[..., ConfigurationReadResult], directory: Path | None) -> None:
+        answers: list[object] = []
+        reader._known_agents, reader._reap_child = (), lambda: None
+        reader._result_pipe = pipe = SimpleNamespace(send=answers.append, recv=answers.pop, close=lambda: None)
+        configuration._read_config_and_send_to_parent(
+            pipe, partial(configuration._read_difference, read, ()), directory
+        )
+
+    patch.setattr(ConfigurationReader, "__init__", read_at_once)
 
 
 class SimpleLauncher:
@@ -56,7 +59,13 @@ class SimpleLauncher:
         send: Callable[[object], None],
         say: Callable[[str], None],
     ) -> None:
+        """Take the directory that has `conf`, and gets `run` and `log`."""
         self.is_running = False
+        self.exit_code: int | None = None
+        self.host: str | None = None
+        """The option `--host`."""
+        self._loop: Any = None
+        self._next_poll_at: float | None = None
         self._files = directory / "conf"
         self._ports = ports
         self._clock = clock
@@ -77,15 +86,25 @@ class SimpleLauncher:
         for variable, value in self._environ.items():
             self._patch.setenv(variable, value)
         self._patch.setattr(configuration_source, "time", SimpleNamespace(monotonic=clock, time_ns=time.time_ns))
-        self._patch.setattr(runtime_directory, "find_launcher_pid", lambda _: os.getpid() if self.is_running else None)
-        self._patch.setattr(start_configuration, "ConfigurationReader", Reader)
+        self._patch.setattr(runtime_directory, "find_launcher_pid", lambda _: LAUNCHER_PID if self.is_running else None)
+        read_without_forking(self._patch)
         # This launcher opens no endpoint, so its process may have no transport.
         self._patch.setattr(settings, "update_access", lambda **_: None)
 
     def close(self) -> None:
+        self._close_loop()
         self._writers.close()
         os.close(self._readable)
         self._patch.undo()
+
+    def _close_loop(self) -> None:
+        if self._loop is not None:
+            self._loop._event_sources[0].close()
+            self._loop = None
+
+    @property
+    def spec(self) -> ClusterSpec:
+        return self._deploys.spec
 
     def start(self, running_agents: set[str]) -> None:
         """Start a launcher, as `quaestor cluster` does, or raise a ConfigError."""
@@ -97,7 +116,7 @@ class SimpleLauncher:
             writers=self._writers,
             print_warning=self._report.print_line,
         )
-        start = launch.choose_start_configuration(Reader(self._read, self._files))  # type: ignore[arg-type]  # it has `result`
+        start = launch.choose_start_configuration(ConfigurationReader(self._read, self._files))
         source = ConfigurationSource(
             files=start.loaded_configuration.watched_files,
             begin_reading=self._begin_reading,
@@ -106,42 +125,76 @@ class SimpleLauncher:
             writers=self._writers,
             refusal=start.refusal,
         )
+        self._close_loop()
         self._loop = loop = LauncherLoop(
             _spec_of(start.loaded_configuration), environ=self._environ, callbacks=self._report, source=source
         )
-        loop._host_setup.directories.create()
+        self._setup = loop._host_setup
+        self._setup.directories.create()
         loop._tree_runner._current_run, self._deploys = self._run, loop._deploys
         self._deploys._port_operations = self._ports
         self._deploys.choose_start_spec(running_agents)
         self._deploys.edit_current_and_rollback_specs(
-            scale_file.load_saved_manual_scaling(loop._host_setup.directories.runtime)
+            scale_file.load_saved_manual_scaling(self._setup.directories.runtime)
         )
-        self._next_poll_at = self._clock() + POLL_INTERVAL_S
-        self.is_running = True
+        self._publish()
+        self.end_rest()
+        self.is_running, self.exit_code = True, None
 
-    def start_root(self) -> StartRoot:
-        """Return the first message to the next root."""
+    def _publish(self) -> None:
+        """Write the files by which commands find the cluster. This process stands for the actor system."""
+        files, own = self._setup.runtime_files, f"{os.getpid()} {read_start_ticks(os.getpid())}"
+        files.write_and_maintain(runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME, own.encode())
+        files.publish_system_record(
+            self._setup.actor_system_endpoint.build_system_record(
+                1, "", configuration=self._deploys.config_watcher.main_config_file, logs=self._setup.directories.logs
+            )
+        )
+
+    def start_root(self) -> list[object]:
+        """Return the first messages to the next root."""
         self._loop._tree_runner._root_incarnation += 1
         self._deploys.reset_for_new_root()
-        return self._loop._tree_runner.build_start_message(self._deploys)
+        start = self._loop._tree_runner.build_start_message(self._deploys)
+        return [start, StopActor()] if self._loop._stop_state.is_stopping else [start]
+
+    def terminate(self) -> None:
+        """Do what SIGTERM does."""
+        self._loop._stop_state.handle_stop_signal("SIGTERM")
 
     def handle(self, message: object) -> None:
-        self._loop._handle_message(message)
+        if not isinstance(message, ActorStopped):
+            self._loop._handle_message(message)
+            return
+        self.is_running, self.exit_code = False, int(self._loop._stop_state.has_failed)
+        for name in (
+            runtime_directory.ACTOR_SYSTEM_FILE_NAME,
+            runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME,
+            scale_file.SCALE_FILE_NAME,
+        ):
+            self._setup.runtime_files.remove(name)
 
     @property
     def wake_at(self) -> float | None:
         """When `tick` is due."""
         return 0.0 if self._deploys.fds else self._next_poll_at
 
+    def end_rest(self) -> None:
+        """Poll the files again, as after an event of the kernel."""
+        self._next_poll_at = self._next_poll_at or self._clock() + POLL_INTERVAL_S
+
     def tick(self) -> None:
-        if self._clock() >= self._next_poll_at:
-            self._next_poll_at = self._clock() + POLL_INTERVAL_S
-            self._deploys.config_watcher.poll_files()
-        self._deploys.config_watcher.tick()
+        watcher = self._deploys.config_watcher
+        if self._next_poll_at is not None and self._clock() >= self._next_poll_at:
+            watcher.poll_files()
+            self._next_poll_at = None
+        watcher.tick()
         self._deploys.tick()
+        if watcher.needs_polling:
+            self.end_rest()
 
     def _begin_reading(self, previous: Configuration | None) -> Any:
-        reader = Reader(partial(self._read, previous=previous), self._files)
+        reader = ConfigurationReader(partial(self._read, previous=previous), self._files)
         return SimpleNamespace(
             fileno=lambda: self._readable,
             wait_for_result=lambda: _spec_of(reader.wait_for_result()),
@@ -154,8 +207,8 @@ class SimpleLauncher:
         """Read files of the same content only once: that would take a third of the test's time."""
         files = previous.files if previous else {str(path): path.read_bytes() for path in directory.iterdir()}
         if (key := frozenset(files.items())) not in self._readings:
-            self._readings[key] = read_cluster_config(
-                directory, environ=self._environ, previous=previous, is_tolerant=is_tolerant
+            self._readings[key] = configuration.read_cluster_config(
+                directory, environ=self._environ, host=self.host, previous=previous, is_tolerant=is_tolerant
             )
         return self._readings[key]
 

@@ -1,0 +1,212 @@
+"""A member stops in the way that its program needs, and takes its children with it."""
+
+import signal
+
+import pytest
+from support.simulation import agent
+
+TERM, KILL = signal.SIGTERM, signal.SIGKILL
+
+
+def app(**keys):
+    return agent("App", **{"count": 1, "port": None, "probe": "none", **keys})
+
+
+def find_stop_command(cluster):
+    (command,) = (each for each in cluster.processes.alive if each.is_forked)
+    return command
+
+
+def fork_stubborn_daemon(cluster, member):
+    child = cluster.processes.fork(cluster.process(member), leaves_group=True)
+    child.ignores.add(TERM)
+    return child
+
+
+def test__member_ignores_sigterm_and_has_children__all_are_killed_at_the_deadline(simulate):
+    cluster = simulate(agent(count=1, maxShutdownTimeSeconds=7))
+    stubborn = cluster.process("Worker/1")
+    child = cluster.processes.fork(stubborn, takes_port=True)
+    stubborn.ignores = child.ignores = {TERM}
+    cluster.command("stop Worker/1 --no-wait")
+    cluster.advance(6.875)
+    assert (stubborn.is_alive, cluster.offered) == (True, [])
+    cluster.advance(0.125)
+    assert (stubborn.is_alive, child.is_alive, cluster.states) == (False, False, {"Worker/1": "stopped"})
+
+
+def test__busy_member__is_drained_before_it_is_asked_to_end(simulate):
+    cluster = simulate(agent(count=1, drainSeconds=20))
+    cluster.set_busy(busy := cluster.process("Worker/1"))
+    cluster.command("stop Worker/1 --no-wait")
+    cluster.advance(10)
+    assert (cluster.states, cluster.offered, busy.signals) == ({"Worker/1": "draining"}, [], [])
+    cluster.set_busy(busy, is_busy=False)
+    assert (cluster.states, busy.signals) == ({"Worker/1": "stopped"}, [TERM])
+
+
+def test__cluster_stops__members_finish_their_requests_until_the_deadline__all_at_once(simulate):
+    cluster = simulate(agent(drainSeconds=100), memberMaxShutdownTimeSeconds=1)
+    for process in cluster.started():
+        cluster.set_busy(process)
+    cluster.terminate()
+    cluster.advance(99)
+    assert ([each.signals for each in cluster.started()], cluster.exit_code) == ([[], []], None)
+    cluster.advance(2)
+    assert (cluster.exit_code, cluster.running) == (0, {})
+
+
+def test__second_signal__kills_at_once(simulate):
+    cluster = simulate(app(maxShutdownTimeSeconds=600))
+    cluster.process("App/1").ignores.add(TERM)
+    cluster.terminate()
+    assert cluster.exit_code is None
+    cluster.terminate()
+    assert (cluster.exit_code, cluster.running) == (0, {})
+
+
+@pytest.mark.parametrize("hangs", [True, False])
+def test__suspended_member__goes_on_and_ends_in_order(simulate, hangs):
+    cluster = simulate(agent(count=1))
+    member = cluster.process("Worker/1")
+    member.code_when_asked = 0
+    if hangs:
+        cluster.hang(member)
+    cluster.command("stop Worker/1")
+    assert member.signals[:3] == [signal.SIGSTOP, TERM, signal.SIGCONT] if hangs else member.signals == [TERM]
+    assert "exited with code 0" in cluster.member("Worker/1")["reason"]
+
+
+@pytest.mark.parametrize(("target", "signals"), [("group", [TERM]), ("main", [])])
+def test__signal_target__decides_about_workers__which_end_with_the_main_process(simulate, target, signals):
+    cluster = simulate(app(stopSignalTarget=target))
+    worker = cluster.processes.fork(main := cluster.process("App/1"))
+    main.ignores.add(TERM)
+    cluster.command("stop App --no-wait")
+    assert (main.signals, worker.signals) == ([TERM], signals)
+    cluster.exit(main)
+    assert (cluster.running, worker.is_alive) == ({}, False)
+
+
+def test__stop_command__succeeds__no_signal_comes_before_the_deadline(simulate):
+    cluster = simulate(app(stopCommand="true {Pid}", maxShutdownTimeSeconds=20))
+    main = cluster.process("App/1")
+    cluster.command("stop App --no-wait")
+    cluster.exit(find_stop_command(cluster))
+    cluster.advance(19)
+    assert main.signals == []
+    cluster.advance(2)
+    assert (main.signals[0], cluster.states) == (KILL, {"App/1": "stopped"})
+
+
+@pytest.mark.parametrize("can_start", [True, False])
+def test__stop_command__fails__the_signal_follows(simulate, can_start):
+    cluster = simulate(app(stopCommand="true"))
+    main = cluster.process("App/1")
+    cluster.processes.spawn_faults += [] if can_start else ["No such file or directory"]
+    cluster.command("stop App --no-wait")
+    if can_start:
+        cluster.exit(find_stop_command(cluster), 1)
+    assert (cluster.states, main.signals[0]) == ({"App/1": "stopped"}, TERM)
+
+
+def test__stop_command__outlives_its_member__ends_before_the_next_process_starts(simulate):
+    cluster = simulate(app(stopCommand="true"))
+    cluster.command("restart App --no-wait")
+    command = find_stop_command(cluster)
+    cluster.exit("App/1")
+    cluster.advance(2)
+    assert (command.signals, cluster.states) == ([], {"App/1": "starting"})
+    cluster.advance(2)
+    assert (command.is_alive, cluster.states, cluster.processes.zombies) == (False, {"App/1": "serving"}, [])
+
+
+@pytest.mark.parametrize("dies", [False, True])
+def test__explicit_drain__without_load_reports__is_waited_out(simulate, dies):
+    cluster = simulate(app(drainSeconds=6))
+    main = cluster.process("App/1")
+    cluster.command("stop App --no-wait")
+    if dies:
+        cluster.kill("agent/App")
+    cluster.advance(5.5)
+    assert (cluster.offered, main.signals) == ([], [])
+    cluster.advance(1)
+    assert (main.signals[0], cluster.states) == (TERM, {"App/1": "stopped"})
+    assert "still running" not in cluster.member("App/1")["reason"]
+
+
+@pytest.mark.parametrize("keys", [{}, {"drainSeconds": 6, "excludeFromServiceRegistry": True}])
+def test__default_drain__or_outside_discovery__costs_no_time(simulate, keys):
+    cluster = simulate(app(**keys))
+    cluster.command("stop App --no-wait")
+    assert cluster.states == {"App/1": "stopped"}
+
+
+def test__drain_by_hand__takes_the_explicit_time__which_a_stop_does_not_repeat(simulate):
+    cluster = simulate(app(drainSeconds=6))
+    cluster.command("drain App --no-wait")
+    cluster.advance(5.5)
+    assert cluster.member("App/1")["awaits_idle"]
+    cluster.advance(1)
+    assert not cluster.member("App/1")["awaits_idle"]
+    cluster.command("stop App --no-wait")
+    assert cluster.states == {"App/1": "stopped"}
+
+
+def test__change_of_program_and_stop__the_old_process_stops_in_its_own_way(simulate):
+    cluster = simulate(app(stopSignal="SIGINT", maxShutdownTimeSeconds=2))
+    (old := cluster.process("App/1")).ignores.add(signal.SIGINT)
+    cluster.apply(app(executablePath="/bin/sh", stopCommand="true", maxShutdownTimeSeconds=2))
+    cluster.advance(4)
+    assert old.signals[:2] == [signal.SIGINT, KILL]
+    assert "did not end within 2 s" in cluster.member("App/1")["reason"]
+
+
+def test__change_of_the_stop_alone__holds_for_the_running_process(simulate):
+    cluster = simulate(app())
+    main = cluster.process("App/1")
+    cluster.apply(app(stopSignal="SIGINT"))
+    cluster.command("stop App")
+    assert main.signals[0] is signal.SIGINT
+
+
+# Children in their own sessions
+
+
+def test__member_is_restarted__its_daemon_goes_on__and_is_stopped_with_it(simulate):
+    cluster = simulate(agent())
+    daemons = [fork_stubborn_daemon(cluster, name) for name in cluster.running]
+    cluster.command("restart Worker/1")
+    cluster.advance(5)
+    assert [each.is_alive for each in daemons] == [True, True]
+    cluster.command("stop Worker/1")
+    cluster.advance(5)
+    assert ([each.is_alive for each in daemons], daemons[0].signals[0]) == ([False, True], TERM)
+
+
+def test__work_that_ends__may_leave_a_helper__until_it_is_stopped(simulate):
+    cluster = simulate(app(restart="transient"))
+    helper = cluster.processes.fork(cluster.process("App/1"), leaves_group=True)
+    cluster.exit("App/1")
+    cluster.advance(5)
+    assert (cluster.member("App/1")["completed"], helper.is_alive) == (True, True)
+    cluster.terminate()
+    assert not helper.is_alive
+
+
+def test__orphan__starts_another_while_it_ends__that_ends_too(simulate):
+    cluster = simulate(app())
+    orphan = fork_stubborn_daemon(cluster, "App/1")
+    cluster.command("stop App --no-wait")
+    cluster.advance(1)
+    late = cluster.processes.fork(orphan, leaves_group=True)
+    cluster.advance(3)
+    assert not late.is_alive
+
+
+def test__cluster_stops__while_an_orphan_has_its_time__it_is_killed(simulate):
+    cluster = simulate(app(clusterShutdownAction="None"))
+    orphan = fork_stubborn_daemon(cluster, "App/1")
+    cluster.command("stop App --no-wait")
+    cluster.terminate()
+    assert not orphan.is_alive
