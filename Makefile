@@ -1,4 +1,4 @@
-# Two commands are enough: `make run` runs the sample, `make test` proves the project. Both set themselves up.
+# Two commands are enough: `make run` runs the sample, `make test` proves its main job. Both set themselves up.
 
 PYTHON ?= python3
 VENV := .venv
@@ -15,15 +15,13 @@ COMPILE = $(BIN)/uv pip compile -q --universal --no-header --no-annotate --upgra
 OF_TESTS := pyproject.toml --all-extras --group test --group tools --group release
 
 # No worker that dies is replaced: pytest-xdist 3.8 may then wait for ever (its issue 1378); so the run fails, and ends.
-# Many tests wait for processes that they have started: two a core keep it busy.
-PROCESSES := $(shell expr 2 '*' $$(nproc))
-PYTEST := pytest -n $(PROCESSES) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
+PYTEST := pytest --dist loadfile --no-loadscope-reorder --max-worker-restart 0
+CPUS := $(shell nproc)
+# Tests that start processes often wait for them: two for each CPU keep it busy.
+PYTEST_WITH_PROCESSES := $(PYTEST) -n $(shell expr 2 '*' $(CPUS))
 
-# More arguments for pytest in `make test`. Set here, so that no variable of the environment changes them.
-TESTS :=
-
-.PHONY: help run test test-long test-latest test-newest test-lowest test-conda test-sample test-debian-etcd check lint \
-  bench figures outages histories limits nightly mutants stale-mutants coverage soak versions clients screenshots \
+.PHONY: help run test test-long test-latest test-newest test-lowest test-libraries test-conda test-sample test-debian-etcd check lint \
+  bench figures outages histories limits models nightly mutants stale-mutants coverage soak versions clients screenshots \
   reference protos release clean
 .DEFAULT_GOAL := help
 
@@ -35,24 +33,39 @@ run: $(RUN_READY)  ## Run the sample cluster until Ctrl+C
 	@exec $(BIN)/quaestor cluster -c conf
 
 # Hypothesis draws the same examples every time only where sets have the same order every time.
-test: $(TEST_READY) $(GRPCURL)  ## Run the tests
-	PYTHONHASHSEED=0 $(BIN)/python -m $(PYTEST) -m "not long" $(TESTS)
+export PYTHONHASHSEED := 0
 
-test-long: $(TEST_READY) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CLIENTS_READY) $(NODE_READY)  ## Run the slow tests, and all with the lowest versions
-	PATH="$$PATH:$(abspath $(BIN)):$(abspath $(NODE_BIN))" PYTHONHASHSEED=0 QUAESTOR_PROFILE=long \
-	  $(BIN)/python -m $(PYTEST) -m "long or hypothesis"
-	$(MAKE) test-lowest
+# It runs the `testpaths` of pyproject.toml.
+test: $(TEST_READY) $(GRPCURL)  ## Run the quick tests
+	$(BIN)/python -m $(PYTEST) -n $(CPUS) -m "not long"
+
+test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGINX) $(CLIENTS_READY) $(NODE_READY)  ## Run all other tests
+	PATH="$$PATH:$(abspath $(BIN)):$(abspath $(NODE_BIN))" $(BIN)/python -m $(PYTEST_WITH_PROCESSES) --not-quick tests
+
+# The tests that touch a library: gRPC and protobuf; etcd's stubs, xDS and DNS; YAML and pydantic; click; and the others.
+LIBRARY_TESTS := $(addprefix tests/unit/,$(addsuffix .py, \
+  $(addprefix client/test_client_,balanced_channel aio_balanced_channel interface tracing) \
+  $(addprefix worker/test_,cancellation counting draining orca ordinary_grpc results) \
+  $(addprefix adapters/,balancing/test_frontend health/test_health health/test_ended_connections) \
+  $(addprefix adapters/etcd/test_store_,contract etcd_login etcd_races) adapters/xds/test_control_plane adapters/dns/test_dns_server \
+  $(addprefix config/test_,encodings errors loading tls unintended_values values yaml_errors) \
+  $(addprefix cli/,test_exit_codes test_help commands/test_schema_command commands/test_version_and_completion) \
+  adapters/members/test_session_usage core/job/test_schedule core/secrets/test_variable_files importing/test_pm2 \
+  transport/test_sealing))
+LIBRARY_TESTS += tests/unit/adapters/connections tests/e2e/clusters/test_sample.py tests/e2e/xds/test_real_clients.py \
+  $(addprefix tests/e2e/api/test_,guards.py reading.py streams.py)
 
 test-latest: test-newest test-lowest
 
 test-newest: $(TOOLS_READY)
 	$(COMPILE) $(OF_TESTS) -o $(VENV)/newest.txt
-	$(MAKE) test VENV=$(VENV)/newest VERSIONS=$(VENV)/newest.txt
+	$(MAKE) test test-libraries VENV=$(VENV)/newest VERSIONS=$(VENV)/newest.txt
 
-# The core uses one library, for schedules. Its other tests would only run a second time.
 test-lowest:
-	$(MAKE) test VENV=$(VENV)/lowest VERSIONS=requirements/lowest.txt \
-	  TESTS='$(addprefix --ignore ,$(filter-out %/test_schedule.py,$(wildcard tests/unit/core/test_*.py tests/unit/core/*/test_*.py)))'
+	$(MAKE) test-libraries VENV=$(VENV)/lowest VERSIONS=requirements/lowest.txt
+
+test-libraries: $(TEST_READY) $(GRPCURL)
+	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)
 
 # Its builds lack some system calls, as those of uv do.
 CONDA := $(VENV)/conda
@@ -74,7 +87,7 @@ ETCD_TESTS += $(wildcard tests/unit/adapters/etcd/test_store_contract*.py tests/
 test-debian-etcd: $(TEST_READY)
 	@if ! command -v apt-get > /dev/null; then echo "apt-get is not installed, so test-debian-etcd is skipped"; else \
 	  $(MAKE) $(DEBIAN_ETCD) && export QUAESTOR_TEST_ETCD=$(abspath $(DEBIAN_ETCD))/usr/bin && \
-	  PYTHONHASHSEED=0 $(BIN)/python -m $(PYTEST) -m "not long" $(ETCD_TESTS); fi
+	  $(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(ETCD_TESTS); fi
 
 versions: $(TOOLS_READY)  ## Pin the newest versions of all dependencies
 	$(COMPILE) $(OF_TESTS) --group lint --group programs -o requirements/tested.txt
@@ -115,14 +128,17 @@ histories: $(TEST_READY)
 limits: $(TEST_READY) $(KERNEL)
 	PYTHONPATH=tests:benchmarks $(BIN)/python -m e2e.limits.small_machine $(KERNEL) tests/e2e/limits
 
+models: $(TEST_READY)
+	QUAESTOR_PROFILE=long $(BIN)/python -m $(PYTEST) -n $(CPUS) -m hypothesis tests
+
 nightly: $(TEST_READY)
-	QUAESTOR_PROFILE=nightly $(BIN)/python -m $(PYTEST) --timeout 14400 \
-	  tests/unit/core tests/unit/actors tests/unit/config tests/unit/daemon tests/unit/transport tests/e2e/failure \
+	QUAESTOR_PROFILE=nightly $(BIN)/python -m $(PYTEST) -n $(CPUS) --timeout 14400 \
+	  tests/unit/core tests/unit/actors tests/unit/config tests/unit/daemon tests/unit/transport tests/e2e/failure tests/scenarios \
 	  tests/unit/adapters/balancing/test_fuzz_requests.py
 
 coverage: $(TEST_READY)  ## Show which lines and branches the tests run
 	$(BIN)/coverage erase
-	PYTHONHASHSEED=0 $(BIN)/coverage run -m $(PYTEST) -m "not long"
+	$(BIN)/coverage run -m $(PYTEST_WITH_PROCESSES) -m "not long" tests
 	$(BIN)/coverage combine -q
 	$(BIN)/coverage report
 
