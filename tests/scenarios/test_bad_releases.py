@@ -103,7 +103,7 @@ def test__errors_in_the_step_replace__fail_the_change(simulate, web, lost):
     assert site.count_lost() == lost
 
 
-@pytest.mark.parametrize("kind", ["successor", "stops first", "one member that stops first on a fixed port"])
+@pytest.mark.parametrize("kind", KINDS)
 def test__canary_that_begins_to_fail__fails_also_after_actors_have_died(simulate, kind):
     site = Site(simulate, KINDS[kind])
     site.change(options="--canary 1")

@@ -20,8 +20,8 @@ ENOUGH_S = STEP_S + 1.5
 SUCCEEDED, FAILED = OneOffRunOutcome.SUCCEEDED, OneOffRunOutcome.FAILED
 
 
-def start(*floating: Floating, seed: int = 0) -> tuple[World, list[Machine]]:
-    world = World(*floating, seed=seed, ttl_s=TTL_S)
+def start(*floating: Floating, seed: int = 0, ttl_s: float = TTL_S) -> tuple[World, list[Machine]]:
+    world = World(*floating, seed=seed, ttl_s=ttl_s)
     world.run(2.5)
     return world, list(world.machines.values())
 
@@ -43,20 +43,21 @@ def begin_on_first(world: World, hosts: list[Machine], digest: str) -> None:
 
 @pytest.mark.parametrize("seed", seeds(4))
 def test__all_hosts_at_once__one_runs_it_and_no_claim_is_left(seed: int) -> None:
-    world, hosts = start(seed=seed)
+    world, hosts = start(seed=seed, ttl_s=4 * ENOUGH_S)
     for host in hosts:
         host.need("v1")
     world.run(ENOUGH_S)
     ((runner, _),) = world.step_runs
     assert {(host.answer.outcome, host.answer.host) for host in hosts} == {(SUCCEEDED, runner)}
     assert cluster_keys.build_claim_key(CLUSTER, STEP) not in world.store.entries
-    # In the next change, one host decides on what it knew before the whole run of another.
-    early, late, _ = hosts
+    # In the next change, one host decides on what it knew before the whole run of another. Its lease lasts.
+    early, late, last = hosts
     late.pause()
     late.need("v2", previous="v1")
     change(world, early, "v1", "v2")
     late.resume()
     world.run(ENOUGH_S)
+    change(world, last, "v1", "v2")
     assert (world.step_runs[1:], late.answer.outcome) == ([("a1", "v2")], SUCCEEDED)
 
 
