@@ -21,7 +21,7 @@ CPUS := $(shell nproc)
 PYTEST_WITH_PROCESSES := $(PYTEST) -n $(shell expr 2 '*' $(CPUS))
 
 .PHONY: help run test test-long test-latest test-newest test-lowest test-libraries test-conda test-sample test-debian-etcd check lint \
-  bench figures outages histories limits models nightly mutants stale-mutants coverage soak versions clients screenshots \
+  bench figures outages histories limits models nightly coverage soak versions clients screenshots \
   reference protos release clean
 .DEFAULT_GOAL := help
 
@@ -144,12 +144,6 @@ coverage: $(TEST_READY)  ## Show which lines and branches the tests run
 
 soak: $(TEST_READY)
 	$(BIN)/quaestor chaos --minutes 60 --report soak.json
-
-mutants: $(TEST_READY)  ## Plant bugs, and see that tests notice (FAULTS= selects)
-	PYTHONPATH=tests:benchmarks $(BIN)/python -P -m repo.mutants.run '$(FAULTS)'
-
-stale-mutants: $(TEST_READY)
-	PYTHONPATH=tests:benchmarks $(BIN)/python -P -m repo.mutants.run --stale '$(FAULTS)'
 
 reference: $(TEST_READY)  ## Write the generated tables of the manual, and the OpenAPI document
 	$(BIN)/python -m quaestor_actors.web.api.openapi_generator docs/reference/schemas

@@ -21,9 +21,8 @@ profiles.load()
 etcd_programs.put_first_in_path()
 
 # As in the Makefile, for those who call pytest themselves: with it, every process compiles changed modules anew.
-if profiles.PROFILE != "mutants":
-    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-    sys.dont_write_bytecode = False
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+sys.dont_write_bytecode = False
 
 # Whatever is imported and collected stays: to look through it for garbage again and again takes a fifth of all time.
 gc.disable()

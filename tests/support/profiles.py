@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 
 import pytest
-from hypothesis import HealthCheck, Phase, settings
+from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 PROFILE = os.environ.get("QUAESTOR_PROFILE", "quick")
@@ -45,7 +45,6 @@ def load() -> None:
     same_every_time = {"derandomize": True, "database": None, "deadline": None, "print_blob": True}
     settings.register_profile("long", **same_every_time)
     settings.register_profile("quick", **same_every_time, max_examples=examples(100))
-    settings.register_profile("mutants", settings.get_profile("quick"), phases=[Phase.explicit, Phase.generate])
     # This profile is meant to draw large structures.
     settings.register_profile(
         "nightly",
