@@ -281,6 +281,7 @@ def test__data__are_in_the_state_directory_by_default(tmp_path: Path, monkeypatc
         return flags(load(tmp_path, "ports: [5000]", environ=environ).spec.agents[0])["--data-dir"]
 
     monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(os, "access", lambda *_, **__: True)
     assert found({}) == "/var/lib/quaestor/my cluster/etcd-5000"
     monkeypatch.setattr(os, "geteuid", lambda: 12345)
     assert found({"XDG_STATE_HOME": str(tmp_path)}) == f"{tmp_path}/quaestor/my cluster/etcd-5000"

@@ -102,7 +102,9 @@ def test_the_values_of_supervisord(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "write %%%% for" in refusal({"supervisord.conf": text.replace("%%%%", "%%")})
 
 
-def test_the_values_of_systemd() -> None:
+def test_the_values_of_systemd(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Only root may name another user.
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
     text = """
         [Service]
         DynamicUser=yes
