@@ -32,7 +32,9 @@ def list_commands() -> Iterator[tuple[str, click.Command, str]]:
 
 def format_usage(name: str, command: click.Command) -> str:
     """Return a command's name and arguments as in its help, for the cell of a table."""
-    pieces = command.collect_usage_pieces(click.Context(command))
+    # click keeps the help option of the first context that asks for it.
+    context = click.Context(command, **root.context_settings)
+    pieces = command.collect_usage_pieces(context)
     arguments = [piece for piece in pieces if piece not in {"[OPTIONS]", "[COMMAND]", ""}]
     return " ".join([name, *arguments]).replace("|", r"\|")
 
