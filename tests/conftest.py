@@ -14,8 +14,8 @@ import pytest
 # Before they are imported: otherwise a failed assertion in them shows no values.
 pytest.register_assert_rewrite("support", "testbed", "scenarios.second_round")
 
-from support import listed_skips, profiles, second_chance  # noqa: E402
-from testbed import etcd_programs  # noqa: E402
+from support import listed_skips, profiles, second_chance  # noqa: E402 - see above
+from testbed import etcd_programs  # noqa: E402 - see above
 
 profiles.load()
 etcd_programs.put_first_in_path()
@@ -42,7 +42,7 @@ collect_ignore = ["e2e/limits"]
 
 LONG = (
     *("repo/packaging", "e2e/guides", "e2e/clusters", "e2e/page", "e2e/peers", "e2e/failure", "e2e/xds"),
-    *("unit/daemon/launcher", "unit/transport", "unit/cli", "unit/client"),
+    *("unit/actors/alerts", "unit/daemon/launcher", "unit/transport", "unit/cli", "unit/client"),
 )
 """Directories of the files that take longest: they begin first, so that no process is left with one at the end.
 

@@ -13,9 +13,6 @@ from quaestor_actors.web.api.received_events import ReceivedEventTracker, parse_
 EVENT = Event(at=100.25, kind=EventKind.MEMBER, subject="W/1", before=None, after="starting", reason="cluster start")
 
 
-TOO_LARGE = f'{{"since": {{"": 1{"0" * 400}}}, "got": ""}}'
-
-
 def event(at: float, subject: str = "W/1", host: str = "a1") -> HostEvent:
     return HostEvent(host=host, event=replace(EVENT, at=at, subject=subject))
 

@@ -1,12 +1,7 @@
-"""A gRPC service that joins a group and registers itself: joining_worker.py GROUP PORT [SERVICE...].
-
-The variable ARGUMENTS may have further arguments of `Cluster`, as JSON, and LISTEN the address for other machines.
-"""
+"""A gRPC service that joins a group and registers itself: joining_worker.py GROUP PORT [SERVICE...]."""
 
 from __future__ import annotations
 
-import json
-import os
 import sys
 
 from quaestor_actors.cluster import Cluster
@@ -17,13 +12,12 @@ def main() -> None:
     """Serve until SIGTERM."""
     group, port, *services = sys.argv[1:]
     server = WorkerServer(
-        host_name=os.environ.get("LISTEN", "localhost"),
+        host_name="localhost",
         port=int(port),
         loads={name: ServiceLoad(request_capacity=1) for name in services or [""]},
     )
     server.start()
-    arguments = json.loads(os.environ.get("ARGUMENTS", "{}"))
-    with Cluster(group, port=server.port, serves=dict.fromkeys(services, server.port), **arguments):
+    with Cluster(group, port=server.port, serves=dict.fromkeys(services, server.port)):
         server.wait()
 
 

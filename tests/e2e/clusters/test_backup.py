@@ -1,9 +1,8 @@
-"""`quaestor backup` and `restore` with real clusters: one machine without etcd, and hosts with floating members."""
+"""`quaestor backup` and `restore` on hosts with floating members. The guide's test has one machine."""
 
 from __future__ import annotations
 
 import json
-import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,10 +14,6 @@ from testbed.waiting import wait_until
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
 from quaestor_actors.core.hosts.cluster_keys import build_agreement_key
 
-JOBS = """
-- {agentType: Tick, executablePath: echo, schedule: "* * * * * *"}
-- {agentType: Report, executablePath: echo, commandLineArguments: done, schedule: manual}
-"""
 JOB_KEY = "quaestor/clusters/test/jobs/Bills/1"
 STEP_CLAIM_KEY = "quaestor/clusters/test/claims/Migrate/1"
 OF_HOSTS = (
@@ -35,32 +30,6 @@ def succeed(cluster, *arguments):
     done = cluster.run(*map(str, arguments))
     assert done.returncode == 0, done.stderr
     return done.stdout
-
-
-@pytest.mark.long
-def test__total_loss_without_etcd__jobs_get_their_runs_and_pauses_back(cluster):
-    file = cluster.directory / "test.backup"
-    cluster.write(JOBS)
-    cluster.launch(wait_for=None)
-    succeed(cluster, "wait")
-    succeed(cluster, "run-now", "Report")
-    succeed(cluster, "stop", "Tick")
-    saved = [cluster.member(name)["job"] for name in ("Tick/1", "Report/1")]
-    assert "2 job records" in succeed(cluster, "backup", file)
-    cluster.stop()
-    shutil.rmtree(cluster.environment["QUAESTOR_LOG_DIR"])
-    refused = cluster.run("restore", str(file), "--yes")
-    assert (refused.returncode, "a backup of the cluster test" in refused.stderr) == (4, True)
-    cluster.launch(wait_for=None)
-    succeed(cluster, "wait")
-    succeed(cluster, "stop", "Report")
-
-    assert "replace the record of the job Tick: paused" in succeed(cluster, "restore", file, "--yes")
-
-    record = json.loads((cluster.directory / "log" / "test" / "Report.runs").read_text())
-    assert (record["paused"], len(record["runs"])) == ("", 1)
-    tick, report = (cluster.member(name)["job"] for name in ("Tick/1", "Report/1"))
-    assert (tick["paused"], tick["runs"][: len(saved[0]["runs"])], report) == (True, saved[0]["runs"], saved[1])
 
 
 @pytest.mark.long

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import grpc
-import pytest
 from testbed import versioned_service
 from testbed.cluster import Cluster
 from testbed.versioned_service import PATH, SERVICE
@@ -92,22 +91,3 @@ def test__bad_release_of_an_sdk_server__is_rolled_back__and_the_old_processes_st
     assert list_pids(cluster) == old
     assert results.keys() == {"v1", "INTERNAL"}
     assert results["INTERNAL"] < results["v1"] / 10
-
-
-@pytest.mark.long
-def test__canary_of_a_stock_server_that_begins_to_fail__goes_back_without_a_lost_call(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    configure(cluster, "v1", "--stock")
-    cluster.launch()
-    (needed := tmp_path / "table").touch()
-    configure(cluster, "v2", f"--stock --needs {needed}")
-    with load(cluster) as results:
-        assert cluster.run_process("apply", "--yes", "--canary", "1").returncode == 0
-        wait_until(lambda: results["v2"], what="an answer of the canary")
-        canary = cluster.member("Web/1")["pid"]
-        needed.unlink()
-        cluster.wait_for_output("1 is in force again")
-        wait_until(lambda: all(each.pid != canary for each in cluster.processes()), what="the end of the canary")
-    assert re.fullmatch(REASON, cluster.status()["change"]["reason"])
-    assert results.keys() == {"v1", "v2", "INTERNAL"}

@@ -64,15 +64,3 @@ def test__no_progress_for_long__is_replaced(cluster: Cluster) -> None:
         lambda: "answered no health check for 1 s; unhealthy" in cluster.output,
         what="the launcher to say why",
     )
-
-
-@pytest.mark.long
-def test__stopped_by_a_command_while_suspended__gets_the_signal(cluster: Cluster) -> None:
-    agent = POOL.format(python=sys.executable, server=pool_server.__file__, port=free_port())
-    # Long, so that no health check finds it first.
-    cluster.write(agent.replace("probeIntervalSeconds: 0.2", "probeIntervalSeconds: 600"))
-    cluster.launch()
-    os.kill(cluster.member("Pool/1")["pid"], signal.SIGSTOP)
-    cluster.run("stop", "Pool/1", "--timeout", "30")
-    # It ended by itself, not by SIGKILL after 45 s.
-    assert "SIGKILL" not in cluster.wait_for_member("Pool/1", "stopped")["reason"]

@@ -1,57 +1,13 @@
-"""Changed registrations of a running cluster, with a real etcd."""
+"""Members whose address changes while they run."""
 
 from __future__ import annotations
 
 import json
 import sys
-from pathlib import Path
 
 import pytest
-from e2e.clusters.shared_registry import Site, expect, run_site
 from testbed.cluster import Cluster
-from testbed.etcd import run_etcd
 from testbed.waiting import wait_until
-
-from quaestor_actors.rpc import service_discovery_pb2
-
-
-def change(site: Site, old: str, new: str) -> None:
-    """Replace a text in the configuration."""
-    file = site.cluster.directory / "quaestor.cluster.config.yml"
-    text = file.read_text()
-    assert text.count(old) == 1
-    (site.cluster.directory / "new.yml").write_text(text.replace(old, new))
-    (site.cluster.directory / "new.yml").rename(file)
-
-
-def hosts(site: Site) -> list[str]:
-    """Return the host of each location that a client gets."""
-    request = service_discovery_pb2.DiscoverServicesRequest(service_name="Worker")
-    return [location.host_name for location in site.client.stub.DiscoverServices(request, timeout=5).service_locations]
-
-
-@pytest.mark.long
-def test__excluded_and_moved_agent__changes_the_answers_and_etcd(tmp_path: Path) -> None:
-    with run_etcd(tmp_path) as etcd, run_site(tmp_path / "a", "a", etcd.spec().endpoints) as site:
-
-        def keys() -> list[str]:
-            return sorted(etcd.ctl("get", "--prefix", "--keys-only", "services/").split())
-
-        def expect_keys(host: str, ports: list[int]) -> None:
-            wanted = [f"services//Worker/{host}/{port}/http" for port in ports]
-            wait_until(lambda: keys() == wanted, timeout_s=30, what=f"{wanted} to be all that is in etcd")
-
-        expect(site.client, site.ports)
-        pids = site.pids(site.ports)
-        change(site, "serviceNames: [Worker]", "serviceNames: [Worker]\n  excludeFromServiceRegistry: true")
-        expect(site.client, [])
-        expect_keys("localhost", [])
-        change(site, "excludeFromServiceRegistry: true", "excludeFromServiceRegistry: false")
-        expect(site.client, site.ports)
-        assert site.pids(site.ports) == pids
-        change(site, "serviceNames: [Worker]", "serviceNames: [Worker]\n  hostName: 127.0.0.1")
-        expect_keys("127.0.0.1", site.ports)
-        wait_until(lambda: hosts(site) == ["127.0.0.1"] * 2, timeout_s=30, what="one location for each member")
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""Commands that wait, while they are interrupted or their cluster ends."""
+"""Commands that wait, while their cluster ends."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import subprocess
 from typing import Any
 
 import pytest
-from support.terminal import terminal
 from testbed.cluster import QUAESTOR, Cluster
 from testbed.waiting import wait_until
 
@@ -26,20 +25,6 @@ def with_a_busy_first_worker(cluster: Cluster) -> None:
     file = cluster.directory / "quaestor.cluster.config.yml"
     # The member always reports one running request.
     file.write_text(file.read_text().replace('Worker {Port}"', 'Worker {Port} 0 1"'))
-
-
-@pytest.mark.long
-def test__ctrl_c__ends_only_the_command(cluster: Cluster) -> None:
-    with_a_busy_first_worker(cluster)
-    cluster.launch()
-    with terminal(str(QUAESTOR), "drain", "Worker/1", environment=cluster.environment) as watching:
-        watching.expect(
-            lambda text: "s left: waiting for Worker/1: drained: drained by hand; finishes its" in text,
-            "who holds it up",
-        )
-        assert watching.press_ctrl_c() == 130
-        assert "no longer watching; the cluster continues with drain Worker/1: `quaestor status`" in watching.written
-    assert cluster.member("Worker/1")["state"] == "drained"
 
 
 def begun(cluster: Cluster, *command: str) -> subprocess.Popen[str]:

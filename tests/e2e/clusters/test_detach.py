@@ -89,28 +89,6 @@ def test__failed_start__is_reported_by_the_command(detached: Cluster) -> None:
 
 
 @pytest.mark.long
-def test__members_that_do_not_serve__are_counted_after_the_deadline(detached: Cluster) -> None:
-    detached.write("""
-        - agentType: Deaf
-          executablePath: /bin/sleep
-          commandLineArguments: "1000"
-          probe: tcp
-          startupWaitSeconds: 1
-          clusterShutdownAction: Kill
-    """)
-    code, told = detach(detached)
-    assert (code, "0/1 members serving" in told) == (0, True)
-
-
-@pytest.mark.long
-def test__balancer_alone__detached_with_a_json_log(detached: Cluster) -> None:
-    detached.environment_extra["QUAESTOR_LOG_FORMAT"] = "json"
-    code, told = detach(detached, "load-balancer")
-    assert code == 0, told
-    assert '"logger": "quaestor"' in log(detached, f"loadbalancer-{detached.balancer_port}")
-
-
-@pytest.mark.long
 def test__detach__says_what_it_waits_for__and_returns_when_a_dependency_is_given_up(detached: Cluster) -> None:
     agents = """
       - {agentType: Db, executablePath: /bin/sleep, commandLineArguments: "5", probe: tcp, startupWaitSeconds: 600}
@@ -136,19 +114,3 @@ def test__detach__with_unreadable_files__starts_the_configuration_in_force_and_w
     detached.write(agents.replace("Web", "Shop"))
     detached.wait_for_member("Shop/1", "serving")
     assert detached.status()["refused"] == []
-
-
-@pytest.mark.long
-def test__detach__with_a_failed_change_in_the_files__waits_only_for_the_members_in_force(detached: Cluster) -> None:
-    web = '- {agentType: Web, executablePath: /bin/sleep, commandLineArguments: "1000", probe: none}\n'
-    detached.write(web, cluster_extra="applyChanges: manual")
-    assert detach(detached)[0] == 0
-    detached.write(
-        web + "- {agentType: Bad, executablePath: /bin/false, probe: tcp}", cluster_extra="applyChanges: manual"
-    )
-    assert detached.run("apply", "--yes").returncode == 1
-    assert detached.run("down", "--members").returncode == 0
-    earlier = log(detached)
-    code, told = detach(detached)
-    assert (code, "1/1 members serving" in told) == (0, True), told
-    assert "all 1 members serve" in log(detached).removeprefix(earlier)

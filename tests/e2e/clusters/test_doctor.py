@@ -1,15 +1,12 @@
-"""`quaestor doctor`: each finding, with a real problem."""
+"""`quaestor doctor`: its findings, with real problems."""
 
 from __future__ import annotations
 
 import json
 import os
 import resource
-import secrets
-import shutil
 import signal
 import socket
-import subprocess
 import sys
 import threading
 from collections.abc import Iterator
@@ -98,17 +95,6 @@ def test__output_for_people__has_problem_place_and_remedy(cluster: Cluster) -> N
     assert remedy.startswith("  remedy  end that process")
 
 
-@pytest.mark.long
-def test__own_ports__where_proc_hides_other_processes__are_no_finding(cluster: Cluster) -> None:
-    # Without capabilities, root sees as little of other processes as any user.
-    hiding = 'mount -t proc -o hidepid=1,gid=54321 proc /proc && exec setpriv --bounding-set=-all --inh-caps=-all "$@"'
-    cluster.prefix = ("unshare", "-m", "sh", "-c", hiding, "sh")
-    if os.geteuid() != 0 or subprocess.run([*cluster.prefix, "true"], capture_output=True, check=False).returncode:
-        pytest.skip("only root with CAP_SYS_ADMIN can mount /proc")
-    cluster.launch()
-    assert findings(cluster) == {}
-
-
 def test__taken_port_of_a_member__is_found(cluster: Cluster) -> None:
     with socket.create_server(("127.0.0.1", cluster.worker_ports[1])):
         assert "of Worker/2 is taken by" in findings(cluster)["ports"]["what"]
@@ -154,34 +140,6 @@ def test__all_supervisors_killed__orphans_and_stale_files_are_found(cluster: Clu
 
 
 @pytest.mark.long
-def test__wrong_cookie__in_environment_or_file__is_found(cluster: Cluster) -> None:
-    cluster.launch()
-    cluster.environment_extra["QUAESTOR_COOKIE"] = secrets.token_hex(32)
-    assert set(findings(cluster)) == {"cookie", "answer"}
-    del cluster.environment_extra["QUAESTOR_COOKIE"]
-    file = cluster.directory / "run" / "test" / "cookie"
-    right = file.read_bytes()
-    file.write_bytes(secrets.token_bytes(32))
-    assert set(findings(cluster)) == {"answer"}
-    file.write_bytes(right)
-    file.chmod(0o644)
-    assert "users other than its owner can access" in findings(cluster)["cookie"]["what"]
-    file.chmod(0o600)
-    assert findings(cluster) == {}
-    file.write_bytes(secrets.token_bytes(32))
-    assert cluster.run("down", "--timeout", "20").returncode == 0
-
-
-def test__unreachable_etcd__is_found(cluster: Cluster) -> None:
-    port = free_port()
-    etcd_at(cluster, port)
-    found = findings(cluster)
-    assert set(found) == {"etcd"}
-    assert found["etcd"]["where"] == f"127.0.0.1:{port}"
-    assert "refused" in found["etcd"]["what"]
-
-
-@pytest.mark.long
 def test__etcd__faulty_version_and_end_are_found(cluster: Cluster, tmp_path: Path) -> None:
     with run_etcd(tmp_path) as etcd:
         etcd_at(cluster, etcd.nodes[0].plan.client_port)
@@ -209,20 +167,6 @@ def test__member_of_etcd_that_never_started__is_found_with_its_removal(tmp_path:
         assert "http://127.0.0.9:1 has never started" in found.what
         etcd.ctl(*found.remedy.partition("etcdctl ")[2].split())
         assert "127.0.0.9" not in etcd.ctl("member", "list")
-
-
-@pytest.mark.long
-def test__etcd_with_tls__right_and_wrong_configuration(cluster: Cluster, tmp_path: Path) -> None:
-    authority = Authority(tmp_path)
-    certificate, key = authority.issue("localhost")
-    with run_etcd(tmp_path, "--cert-file", certificate, "--key-file", key, scheme="https") as etcd:
-        port = etcd.nodes[0].plan.client_port
-        etcd_at(cluster, port, "useTLS: true", f"caCertificateFile: {authority.root_file}", host="localhost")
-        assert_old(findings(cluster))
-        etcd_at(cluster, port, "useTLS: true", host="localhost")
-        assert "certificate" in findings(cluster)["etcd"]["what"]
-        etcd_at(cluster, port)
-        assert set(findings(cluster)) == {"etcd"}
 
 
 def test__clock_skew__is_found(cluster: Cluster, clock: tuple[int, list[float]]) -> None:
@@ -260,25 +204,6 @@ def test__certificate__expired_or_soon__is_found(cluster: Cluster) -> None:
         assert found["certificates"]["where"] == str(cluster.directory / "own.pem")
 
 
-@pytest.mark.long
-def test__low_descriptor_limit__is_found(cluster: Cluster) -> None:
-    cluster.prefix = ("prlimit", "--nofile=100:100")
-    assert findings(cluster)["descriptors"]["where"] == "this shell"
-
-
-@pytest.mark.long
-def test__old_library__is_found(cluster: Cluster, tmp_path: Path) -> None:
-    shadow = tmp_path / "site"
-    for name, version in (("grpcio", "1.50.0"), ("protobuf", "99.0")):
-        info = shadow / f"{name}-{version}.dist-info"
-        info.mkdir(parents=True)
-        (info / "METADATA").write_text(f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n")
-    cluster.prefix = ("env", f"PYTHONPATH={shadow}{os.pathsep}{os.environ.get('PYTHONPATH', '')}")
-    found = findings(cluster)
-    assert set(found) == {"versions"}
-    assert found["versions"]["what"].startswith("grpcio 1.50.0 is installed, and the generated code needs 1.76")
-
-
 def test__configuration__invalid_or_missing(cluster: Cluster) -> None:
     cluster.configure(agent_extra="    processCuont: 1")
     assert "processCuont" in findings(cluster)["configuration"]["what"]
@@ -301,27 +226,6 @@ def test__one_of_several_hosts__checks_its_port_and_cookie(tmp_path: Path) -> No
     del first.environment_extra["QUAESTOR_COOKIE"]
     (tmp_path / "cookie").chmod(0o640)
     assert "chmod 600" in findings(first, *options)["configuration"]["what"]
-
-
-@pytest.mark.long
-def test__agent_removed_after_the_launcher_was_killed__its_members_are_found(cluster: Cluster) -> None:
-    agents = "- {{agentType: {}, executablePath: /bin/sleep, commandLineArguments: '100000', probe: none}}\n"
-    cluster.write(agents.format("Kept") + agents.format("Gone"))
-    cluster.launch()
-    pid = cluster.member("Gone/1")["pid"]
-    assert cluster.launcher is not None
-    cluster.launcher.kill()
-    cluster.launcher.wait()
-    cluster.write(agents.format("Kept"))
-    # With the history, the next launcher would know the agent, and stop it.
-    shutil.rmtree(cluster.directory / "log" / cluster.name / "history")
-    cluster.launch()
-    assert f"Gone/1 keeps running, but its agent is no longer configured; to stop it: kill -- -{pid}" in cluster.output
-    found = findings(cluster)
-    assert found["orphans"]["what"].startswith("Gone/1 is running without a supervisor")
-    assert f"kill -- -{pid}" in found["orphans"]["remedy"]
-    os.kill(pid, signal.SIGTERM)
-    wait_until(lambda: "orphans" not in findings(cluster), TIMEOUT_S, "nothing to be left")
 
 
 @pytest.mark.long

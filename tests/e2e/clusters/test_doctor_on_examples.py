@@ -1,4 +1,4 @@
-"""`quaestor doctor` exits with 0 on each example and each whole configuration of the manual, before and while it runs.
+"""`quaestor doctor` exits with 0 on each example and each whole configuration of the manual, and on two while they run.
 
 Only ports and the addresses of hosts differ from the original. The sample's worker stands in for a reader's programs.
 """
@@ -99,14 +99,17 @@ def assert_doctor_is_content(host: Cluster, *options: object) -> None:
     assert "no configuration found" not in answer.stdout + answer.stderr
 
 
-def run_doctor_on(original: Path, tmp_path: Path, documents: dict[str, Document], *, top: Path) -> None:
-    """Run a copy of a configuration's directory on each of its hosts, and `doctor` there.
+def run_doctor_on(
+    original: Path, tmp_path: Path, documents: dict[str, Document], *, top: Path, launches: bool = False
+) -> None:
+    """Copy a configuration's directory to each of its hosts, and run `doctor` on the first.
 
     Args:
         original: the directory.
         tmp_path: gets a directory for each host.
         documents: the files of the configuration, by name.
         top: the directory above `original` that has everything that it refers to.
+        launches: whether the cluster then starts, and `doctor` runs on each host again.
     """
     cluster = documents[CLUSTER_FILE]["clusterConfig"]
     shared_ports = {port: free_port() for port in (ADMIN_PORT, ETCD_PORT, ETCD_PEER_PORT)}
@@ -130,6 +133,8 @@ def run_doctor_on(original: Path, tmp_path: Path, documents: dict[str, Document]
             stack.callback(host.clean_up)
             hosts.append((host, ("-c", directory, *(("--host", name) if name else ()))))
         assert_doctor_is_content(hosts[0][0], *hosts[0][1])
+        if not launches:
+            return
         for host, options in hosts:
             # `doctor` takes on the launcher's environment, which /proc shows only for a process that was started anew.
             host.prefix = ("env",)
@@ -161,7 +166,7 @@ def test__example(example: Path, tmp_path: Path) -> None:
     for name in ("conf", "examples"):
         shutil.copytree(ROOT / name, top / name, ignore=shutil.ignore_patterns("node_modules", "cookie"))
     documents = {file.name: yaml.safe_load(file.read_text()) for file in example.glob("quaestor.*.config.yml")}
-    run_doctor_on(top / example.relative_to(ROOT), tmp_path, documents, top=top)
+    run_doctor_on(top / example.relative_to(ROOT), tmp_path, documents, top=top, launches=example == ROOT / "conf")
 
 
 @pytest.mark.parametrize("document", MANUAL)
@@ -194,4 +199,4 @@ def test__servers_of_the_manual__with_tls_on_several_hosts(tmp_path: Path) -> No
             **tls,
         },
     }
-    run_doctor_on(top, tmp_path, {CLUSTER_FILE: document}, top=top)
+    run_doctor_on(top, tmp_path, {CLUSTER_FILE: document}, top=top, launches=True)

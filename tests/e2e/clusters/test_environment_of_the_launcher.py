@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from testbed.cluster import Cluster
+from testbed.cluster import Cluster, make_cluster
 
 AGENTS = """
   - agentType: App
@@ -25,34 +26,34 @@ def folder_with_program(cluster: Cluster, name: str) -> Path:
     return folder
 
 
-@pytest.fixture
-def launched(cluster: Cluster) -> Cluster:
-    """Return a running cluster whose launcher has a PATH of its own, with the program."""
+@pytest.fixture(scope="module")
+def launched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Yield a running cluster whose launcher has a PATH of its own, with the program."""
+    cluster = make_cluster(tmp_path_factory.mktemp("launched"))
     cluster.write(AGENTS)
-    path = f"PATH={folder_with_program(cluster, 'first')}:/usr/bin:/bin"
-    there = replace(cluster, prefix=("env", path))
-    there.start_launcher("cluster", "-c", cluster.directory)
-    cluster.launcher = there.launcher
-    cluster.wait_for_output("members serve")
-    return cluster
+    cluster.prefix = ("env", f"PATH={folder_with_program(cluster, 'first')}:/usr/bin:/bin")
+    try:
+        cluster.launch()
+        cluster.prefix = ()
+        yield cluster
+    finally:
+        cluster.clean_up()
 
 
 @pytest.mark.long
 def test__program_found_only_by_the_launcher__is_no_change(launched: Cluster) -> None:
     other = replace(launched, prefix=("env", f"PATH={folder_with_program(launched, 'second')}:/usr/bin:/bin"))
     before, folder = launched.member("App/1")["pid"], str(launched.directory)
-    for shell in (launched, other):
-        # Without a configuration in the current folder, `plan` uses the cluster's.
-        for command in (
-            ("plan",),
-            ("plan", "-c", folder),
-            ("apply", "--yes"),
-            ("check", "-c", folder),
-            ("doctor", "-c", folder),
-        ):
-            answer = shell.run(*command)
-            assert answer.returncode == 0, answer.stderr
-            assert "replace" not in answer.stdout
+    # Without a configuration in the current folder, `plan` uses the cluster's.
+    for shell, command in (
+        (other, ("plan",)),
+        (launched, ("apply", "--yes")),
+        (launched, ("check", "-c", folder)),
+        (launched, ("doctor", "-c", folder)),
+    ):
+        answer = shell.run(*command)
+        assert answer.returncode == 0, answer.stderr
+        assert "replace" not in answer.stdout
     assert launched.member("App/1")["pid"] == before
 
 

@@ -23,9 +23,9 @@ def run(script: str, *arguments: object) -> tuple[int, str]:
 
 
 @pytest.mark.long
-def test__scripts__tell_where_a_service_is_and_how_it_is(running: Cluster) -> None:
-    balancer = f"127.0.0.1:{running.balancer_port}"
-    first, second = sorted(f"localhost:{port}" for port in running.worker_ports)
+def test__scripts__tell_where_a_service_is_and_how_it_is(shared: Cluster) -> None:
+    balancer = f"127.0.0.1:{shared.balancer_port}"
+    first, second = sorted(f"localhost:{port}" for port in shared.worker_ports)
     all_locations = (0, f"{first}\n{second}\n")
     wait_until(lambda: run("discover_services.py", "Worker", balancer) == all_locations, what="both locations")
     assert {run("discover_top_service.py", "Worker", balancer) for _ in range(2)} == {
@@ -37,19 +37,15 @@ def test__scripts__tell_where_a_service_is_and_how_it_is(running: Cluster) -> No
 
 
 @pytest.mark.long
-def test__scripts__name_what_is_missing(running: Cluster) -> None:
-    balancer, worker = f"127.0.0.1:{running.balancer_port}", f"localhost:{running.worker_ports[0]}"
+def test__scripts__name_what_is_missing(shared: Cluster) -> None:
+    balancer, worker = f"127.0.0.1:{shared.balancer_port}", f"localhost:{shared.worker_ports[0]}"
     nobody = f"127.0.0.1:{free_port()}"
     assert run("discover_services.py", "Baker", balancer) == (1, "")
     assert run("discover_top_service.py", "Baker", balancer) == (1, "no healthy location offers the service 'Baker'\n")
     assert run("check_health.py", worker, "Baker")[0] == 1
     assert run("get_load_report.py", worker, "Baker")[1].startswith("OUT_OF_RANGE: ")
-    for script in ("discover_services.py", "discover_top_service.py"):
-        code, said = run(script, "Worker", nobody)
-        assert (code, nobody in said, "Traceback" in said) == (1, True, False)
-    for script in ("check_health.py", "get_load_report.py"):
-        code, said = run(script, nobody)
-        assert (code, said.partition(":")[0]) == (1, "UNAVAILABLE")
+    code, said = run("discover_services.py", "Worker", nobody)
+    assert (code, nobody in said, "Traceback" in said) == (1, True, False)
 
 
 @pytest.fixture

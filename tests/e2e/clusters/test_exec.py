@@ -13,9 +13,7 @@ import psutil
 import pytest
 from e2e.clusters.tmux import TMUX, Tmux, tmux
 from support.other_user import needs_root
-from support.project_files import unpack_first_release
 from testbed.cluster import QUAESTOR, Cluster
-from testbed.host_cluster import SLEEPERS, make_hosts, start_hosts
 from testbed.ports import free_port
 from testbed.processes import is_alive
 from testbed.waiting import wait_until
@@ -46,8 +44,8 @@ def run_shell(cluster: Cluster, name: str, script: str) -> str:
     return done.stdout
 
 
-@AS_EACH_USER
-def test__command__starts_as_members_do_whatever_the_shell_has(cluster: Cluster, user: str | None) -> None:
+def test__command__starts_as_members_do_whatever_the_shell_has(cluster: Cluster) -> None:
+    user = "nobody" if os.geteuid() == 0 else None
     write_secret(cluster, "correct-horse")
     own = {
         "processCount": 2,
@@ -60,7 +58,7 @@ def test__command__starts_as_members_do_whatever_the_shell_has(cluster: Cluster,
         "memberValues": ["a", "b"],
     }
     script = f"{DESCRIBE}; exec sleep 10000"
-    agents = format_agent("Web", script, user=user, **own) + format_agent("Plain", script, user=user)
+    agents = format_agent("Web", script, user=user, **own) + format_agent("Plain", script)
     cluster.write(agents, cluster_extra="applyChanges: manual")
     cluster.prefix = ("sh", "-c", 'cd /var; umask 037; ulimit -Sn 777; ONLY=launcher TERM=old exec "$@"', "sh")
     cluster.launch()
@@ -68,7 +66,7 @@ def test__command__starts_as_members_do_whatever_the_shell_has(cluster: Cluster,
     shell = 'cd /etc; umask 0; ulimit -Sn 555; SHELL_ONLY=1 NOTIFY_SOCKET=@x QUAESTOR_MEMBER=x TERM=mine exec "$@"'
     # This limit is the other tag of a member, whose terminal the operator may use.
     cluster.prefix = ("prlimit", "--locks=12345:", "sh", "-c", shell, "sh")
-    for selector, member in (("web", "Web/1"), ("Web/2", "Web/2"), ("Plain", "Plain/1")):
+    for selector, member in (("web/2", "Web/2"), ("Plain", "Plain/1")):
         wait_until(lambda member=member: "described" in cluster.run("logs", member).stdout, what="the description")
         of_member = cluster.run("logs", member, "--lines", "1000").stdout.splitlines()
         of_command = run_shell(cluster, selector, DESCRIBE).splitlines()
@@ -79,10 +77,9 @@ def test__command__starts_as_members_do_whatever_the_shell_has(cluster: Cluster,
     assert run_shell(cluster, "Web", "prlimit --locks --noheadings -o SOFT") == "unlimited\n"
 
 
-@AS_EACH_USER
-def test__exit_codes_pipes_and_refusals(cluster: Cluster, user: str | None) -> None:
+def test__exit_codes_pipes_and_refusals(cluster: Cluster) -> None:
     cluster.write(
-        format_agent("Web", user=user)
+        format_agent("Web", user="nobody" if os.geteuid() == 0 else None)
         + "- {agentType: Job, executablePath: sh, schedule: manual, environmentVariables: {KIND: job}}\n"
         + "- {agentType: LoadBalancer}\n"
     )
@@ -91,11 +88,10 @@ def test__exit_codes_pipes_and_refusals(cluster: Cluster, user: str | None) -> N
     assert run_shell(cluster, "Job", "echo $KIND") == "job\n"
     for words, code, told in (
         (("Web", "--", "sh", "-c", "exit 42"), 42, ""),
+        (("Job", "--", "sh", "-c", "exit 43"), 43, ""),
         (("Web", "--", "sh", "-c", "kill $$"), -signal.SIGTERM, ""),
         (("Web", "--", "sh", "-c", "yes | head -c0"), 0, ""),
         (("Web", "--", "no-such-program"), 127, "it is not in the PATH of Web"),
-        (("Web", "--", ""), 127, "it is not in the PATH of Web"),
-        (("Web", "--", "/no/such"), 127, "No such file"),
         (("Web", "--", "/etc/passwd"), 126, "Permission denied"),
         (("Nobody", "--", "true"), 5, "Its agents: Web, Job"),
         (("Web/2", "--", "true"), 5, "Its members: Web/1"),
@@ -169,26 +165,6 @@ def test__no_cluster__the_files_are_read(cluster: Cluster, monkeypatch: pytest.M
     (cluster.directory / "web.env").unlink()
     done = cluster.run_process("exec", "Web", "--", "true")
     assert (done.returncode, "web.env" in done.stderr) == (1, True)
-
-
-def test__several_hosts__it_runs_only_on_this_one(tmp_path: Path) -> None:
-    agents = SLEEPERS + format_agent("There", hosts=["a2"])
-    first, old = hosts = make_hosts(tmp_path, addresses=("127.0.0.1", "127.0.0.2"), agents=agents)
-    old.prefix = ("env", f"PYTHONPATH={unpack_first_release(tmp_path / 'released')}")
-    try:
-        start_hosts(hosts)
-        old.prefix = ()
-        assert run_shell(first, "Sleeper/2@A1", "echo here") == "here\n"
-        for host, name, told in (
-            (first, "Sleeper@a2", "run it on a2"),
-            (first, "There", "on this host, a1"),
-            (old, "There", "launched by an earlier version"),
-        ):
-            done = host.run_process("exec", name, "--", "true")
-            assert (done.returncode, told in done.stderr) == (5, True), done.stderr
-    finally:
-        for host in hosts:
-            host.clean_up()
 
 
 # In a terminal

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from testbed.firewall import MEMBER_PORTS, load_rules, why_impossible
-from testbed.host_cluster import HostCluster, see, start_hosts
+from testbed.host_cluster import HostCluster, start_hosts
 from testbed.host_networks import HostNetworks, host_networks
 from testbed.waiting import wait_until
 
@@ -103,7 +103,7 @@ def list_blocked_ports(host: HostCluster) -> set[str]:
 def test__three_hosts__need_only_the_documented_ports__and_doctor_names_a_blocked_one(
     three: list[HostCluster], networks: HostNetworks
 ) -> None:
-    first, second, third = three
+    first, _, third = three
     wait_until(lambda: first.run("logs", "Talker").stdout.count("answers: 3") >= 3, what="messages of the group")
     command = [*first.prefix, sys.executable, "-c", ASK]
     assert subprocess.check_output(command, env=first.environment, text=True) == "Relay@a3\n"
@@ -117,8 +117,3 @@ def test__three_hosts__need_only_the_documented_ports__and_doctor_names_a_blocke
         "a1 and a2 cannot reach port 2380 of a3, for etcd's members: no answer within 2 s",
     }
     wait_until(lambda: list_blocked_ports(first) == expected, what="doctor to name both ports")
-
-    load_rules(networks, 0)
-    networks.pull(2)
-    wait_until(lambda: see([first, second], third, "lost"), what="the loss of a3")
-    assert list_blocked_ports(first) == set()

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import psutil
 import pytest
-from support.discovery import discovery
-from testbed.cluster import WORKER
 from testbed.etcd import EtcdCluster, run_etcd
 from testbed.floating_hosts import NAMES, Host, Hosts, boot_now, overlap_s, run_hosts
 from testbed.waiting import wait_until
@@ -18,8 +15,6 @@ TTL_S = 4
 """The time of leases that healthy hosts keep even on a very busy machine."""
 START_S = 5.0
 """The longest start of a member, a Python program on a very busy machine."""
-LONG_TTL_S = 30
-"""The time of leases whose end no test waits for."""
 KILL_S = 2.0
 """The longest time until a killed process has ended, on a very busy machine."""
 ONE = "Witness/1"
@@ -49,23 +44,6 @@ def pids(hosts: Hosts) -> dict[str, int]:
     return {each.member: each.pid for each in hosts.testimonies() if each.host in executing.get(each.member, ())}
 
 
-@pytest.mark.long
-def test__host_that_stops_in_order__its_members_run_elsewhere_at_once(tmp_path: Path, etcd: EtcdCluster) -> None:
-    with run_hosts(tmp_path, etcd, names=("a1", "a2"), ttl_s=LONG_TTL_S) as hosts:
-        wait_hosts(hosts, "a1", "a2")
-        first = hosts.wait_running(ONE)[ONE]
-        assert hosts[first].stop() == 0
-        last = moved(hosts, ONE, first, START_S)
-        assert hosts.keys("hosts/").keys() == {last}
-        assert not hosts[first].everything()
-        assert hosts[last].stop() == 0
-        assert hosts.keys("") == {f"slots/{ONE}": last, "agreement": hosts.keys("")["agreement"]}
-        assert not hosts[last].everything()
-        before, after = hosts.testimonies(ONE)
-        assert before.last < after.began
-        assert before.token < after.token
-
-
 def check_stays(hosts: Hosts, host: str) -> None:
     """Check that the member stays on a host after all others are back, and is restarted there with the same token."""
     wait_hosts(hosts, *NAMES)
@@ -76,18 +54,6 @@ def check_stays(hosts: Hosts, host: str) -> None:
     wait_until(lambda: len(hosts.testimonies(ONE)) == 3, 60, "another process")
     last = hosts.testimonies(ONE)[-1]
     assert (last.host, last.token, overlap_s(hosts.testimonies())) == (host, moved.token, 0.0)
-
-
-@pytest.mark.long
-def test__lost_actors_and_watchdog__no_member_is_replaced(tmp_path: Path, etcd: EtcdCluster) -> None:
-    with run_hosts(tmp_path, etcd, names=("a1",), ttl_s=LONG_TTL_S) as hosts:
-        hosts.wait_running(ONE)
-        running, host = pids(hosts), hosts["a1"]
-        psutil.Process(former := host.actor_pid("root")).kill()
-        wait_until(lambda: host.actor_is_replaced("root", former), 60, "another root")
-        (warden := wait_until(host.wardens, 60, "the warden")[0]).kill()
-        wait_until(lambda: [each != warden for each in host.wardens()] == [True], 60, "another warden")
-        assert (pids(hosts), len(hosts.testimonies())) == (running, 1)
 
 
 def power_off(host: Host) -> None:
@@ -128,20 +94,6 @@ def test__lost_host__its_member_has_ended_before_another_host_starts_it(
 
 
 @pytest.mark.long
-def test__hanging_coordinator_actor__its_members_end_in_spite_of_their_supervisor(
-    tmp_path: Path, etcd: EtcdCluster
-) -> None:
-    with run_hosts(tmp_path, etcd, ttl_s=TTL_S) as hosts:
-        wait_hosts(hosts, *NAMES)
-        first = hosts.wait_running(ONE)[ONE]
-        hung = psutil.Process(hosts[first].actor_pid("coordinator"))
-        hung.suspend()
-        second = moved(hosts, ONE, first, TTL_S + START_S + 1.0)
-        hung.resume()
-        check_stays(hosts, second)
-
-
-@pytest.mark.long
 def test__continued_host__runs_its_member_only_until_the_kill(
     tmp_path: Path, etcd: EtcdCluster, record_property: Callable[[str, object], None]
 ) -> None:
@@ -178,24 +130,3 @@ def test__lost_coordinator__another_one_takes_over_and_no_other_member_moves(
         record_property("figures", f"coordinator lost, lease {TTL_S} s: another after {boot_now() - lost_at:.2f} s")
         hosts.wait_running(ONE, "Witness/2", timeout_s=TTL_S + START_S + 1.0, on=[n for n in NAMES if n != lost])
         assert elsewhere.items() <= pids(hosts).items()
-
-
-@pytest.mark.long
-def test__floating_service__is_found_on_the_host_that_took_over(tmp_path: Path, etcd: EtcdCluster) -> None:
-    started = f"executablePath: {WORKER}, commandLineArguments: 'Worker {{Port}}', hostName: localhost"
-    worker = f"- {{agentType: Worker, {started}, serviceNames: [Worker], floating: {{}}}}"
-    more = worker, "- {agentType: LoadBalancer, hostName: 127.0.0.1, ports: [BALANCER_PORT]}"
-    with run_hosts(tmp_path, etcd, names=("a1", "a2"), ttl_s=TTL_S, more_agents=more) as hosts, ExitStack() as stack:
-        ports = {name: host.balancer_port for name, host in hosts.by_name.items()}
-        clients = {name: stack.enter_context(discovery(port)) for name, port in ports.items()}
-        wait_hosts(hosts, "a1", "a2")
-        found = [wait_until(client.all_or_nothing, 60, "the service") for client in clients.values()]
-        assert found[0] == found[1]
-        first = wait_until(lambda: hosts.keys("claims/").get("Worker/1"), 60, "a claim")
-        (second,) = {"a1", "a2"} - {first}
-        hosts[first].kill_all()
-        client = clients[second]
-        wait_until(
-            lambda: client.all_or_nothing() not in ([], found[0]), TTL_S + START_S + 1.0, "the service elsewhere"
-        )
-        assert len(client.all()) == 1

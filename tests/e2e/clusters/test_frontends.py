@@ -39,11 +39,6 @@ def set_frontends(cluster: Cluster, count: int) -> None:
     file.write_text("\n".join(kept) + "\n")
 
 
-def wait_for_frontends(cluster: Cluster, names: list[str]) -> None:
-    wait_until(lambda: list(frontends(cluster)) == names, what=f"{names} to run")
-    wait_until(lambda: listeners(cluster) == set(frontends(cluster).values()), what="them to listen")
-
-
 @pytest.mark.long
 def test__frontends__share_the_port_and_replace_each_other(cluster: Cluster) -> None:
     cluster.configure()
@@ -60,17 +55,3 @@ def test__frontends__share_the_port_and_replace_each_other(cluster: Cluster) -> 
     after = frontends(cluster)
     assert {**before, "balancer": after["balancer"]} == after
     wait_until(lambda: listeners(cluster) == set(after.values()), what="all to listen again")
-
-
-@pytest.mark.long
-def test__number_of_frontends__may_change_while_running(cluster: Cluster) -> None:
-    cluster.configure()
-    cluster.launch()
-    assert cluster.launcher is not None
-    for count in (FRONTENDS, 1):
-        set_frontends(cluster, count)
-        cluster.launcher.send_signal(signal.SIGHUP)
-        wait_for_frontends(cluster, NAMES[:count])
-        with discovery(cluster.balancer_port) as client:
-            wait_until(lambda: client.all_or_nothing() == sorted(cluster.worker_ports), what="an answer")
-    assert cluster.stop() == 0

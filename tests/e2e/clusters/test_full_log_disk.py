@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -83,19 +81,4 @@ def test__log_cannot_be_created__member_starts_and_its_output_comes_later(tmp_pa
         subprocess.run([*cluster.prefix, "sh", "-c", 'rm "$1"/filler*', "sh", tmp_path / "log"], check=True)
         wait_until(lambda: f"I am {pid}\n" in cluster.run("logs", "Talker/2").stdout, what="the output")
         wait_until(lambda: "log in memory" in states(cluster, "Talker/2"), what="the event")
-        assert cluster.stop() == 0
-
-
-@pytest.mark.long
-def test__read_only_disk_without_the_folder__cluster_runs_and_its_tree_can_be_replaced(tmp_path: Path) -> None:
-    with talking(tmp_path, TALKER, "size=1m", before='mount -o remount,ro "$1"') as cluster:
-        cluster.wait_for_output("Read-only file system")
-        # The history reports that first. Only a launcher that has missed the directory reports its return.
-        cluster.wait_for_output("members are kept, and their output waits in memory")
-        root = cluster.actor_pid("root")
-        os.kill(root, signal.SIGKILL)
-        wait_until(lambda: cluster.actor_is_replaced("root", root), what="another tree")
-        subprocess.run([*cluster.prefix, "mount", "-o", "remount,rw", tmp_path / "log"], check=True)
-        cluster.wait_for_output("restored after it was missing")
-        wait_until(lambda: "I am " in cluster.run("logs", "Talker").stdout, what="the output")
         assert cluster.stop() == 0

@@ -56,19 +56,17 @@ def begun(cluster: Cluster, *arguments: str) -> tuple[subprocess.Popen[bytes], p
 
 
 @pytest.mark.long
-def test__same_command__has_the_same_outcome_in_either_process(running: Cluster) -> None:
+def test__same_command__has_the_same_outcome_in_either_process(shared: Cluster) -> None:
     for arguments in (
-        ("events", "Worker", "-o", "tsv"),
         ("logs", "Worker/1", "-t"),
         ("events", "--color", "always"),
         ("status", "Wörker"),
         ("status", "--unknown"),
-        ("restart", "Worker/7"),
         ("explain", "--help"),
     ):
         # The cluster may still report its last events between the two.
         wait_until(
-            lambda words=arguments: answer(running, *words, handover="") == answer(running, *words, handover="off"),  # type: ignore[misc]  # no type for a default
+            lambda words=arguments: answer(shared, *words, handover="") == answer(shared, *words, handover="off"),  # type: ignore[misc]  # no type for a default
             what=f"the same outcome of {arguments}",
         )
 

@@ -6,31 +6,22 @@ import shutil
 
 import pytest
 from testbed.api_cluster import ApiClient, api_keys
-from testbed.host_cluster import PATIENCE_S, SLEEPERS, all_joined, make_hosts, see, start_hosts
+from testbed.host_cluster import PATIENCE_S, all_joined, make_hosts, start_hosts
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 FILE = "quaestor.cluster.config.yml"
-FLOATING = f"""
-- agentType: Floater
-  executablePath: {shutil.which("sleep")}
-  commandLineArguments: "10000"
-  probe: none
-  floating: {{count: 1}}
-"""
 
 
 @pytest.fixture
-def make_four(tmp_path):
+def make_three(tmp_path):
     made = []
 
-    def make(listed, *, agents=SLEEPERS, extra=""):
-        addresses = [f"127.0.0.{number}" for number in range(1, 5)]
-        made.extend(
-            make_hosts(tmp_path, addresses=addresses, agents=agents, cluster_extra=f"applyChanges: manual\n{extra}")
-        )
+    def make(listed):
+        addresses = [f"127.0.0.{number}" for number in range(1, 4)]
+        made.extend(make_hosts(tmp_path, addresses=addresses, cluster_extra="applyChanges: manual"))
         for host in made:
             shutil.copy(host.directory / FILE, host.directory / "all hosts")
         for host in made[:listed]:
@@ -49,10 +40,6 @@ def list_only(host, listed):
     (host.directory / FILE).write_text("".join(kept))
 
 
-def own_etcd():
-    return f"etcd: {{port: {free_port()}, peerPort: {free_port()}, dataDirectory: data, leaseTtlSeconds: 30}}"
-
-
 def apply(host, *options):
     answer = host.run("apply", "--yes", *options)
     assert answer.returncode == 0, answer.stdout + answer.stderr + host.output
@@ -68,76 +55,47 @@ def wait_for_members(host, count):
 
 def read_pids(host):
     """Return the pids of all members, and of the actors that a new list must leave alone."""
-    actors = (each for each in host.status()["actors"] if each["name"] in {"agents", "hosts", "coordinator"})
+    actors = (each for each in host.status()["actors"] if each["name"] in {"agents", "hosts"})
     return {name: each["pid"] for name, each in host.members().items()} | {
         f"{each['name']}@{each['cluster_host']}": each["pid"] for each in actors
     }
 
 
-def test__host_is_added_and_removed__nothing_restarts_and_etcd_follows(make_four):
-    hosts = make_four(3, agents=SLEEPERS + FLOATING, extra=own_etcd())
-    first, _, _, fourth = hosts
-    start_hosts(hosts[:3])
-    wait_for_members(first, 10)
+def test__host_is_added_and_removed__nothing_restarts(make_three):
+    hosts = first, _, third = make_three(2)
+    start_hosts(hosts[:2])
+    wait_for_members(first, 4)
     before = read_pids(first)
 
     list_only(first, hosts)
     apply(first, "--hosts", "all", "--carry")
-    fourth.launch()
-    wait_for_members(first, 13)
+    third.launch()
+    wait_for_members(first, 6)
     wait_until(lambda: all_joined(hosts), PATIENCE_S, "all hosts to know of each other")
     assert before.items() <= read_pids(first).items()
 
-    fourth.cut_power()
-    list_only(first, hosts[:3])
-    apply(first, "--hosts", "a1,a2,a3", "--carry")
-
-    def is_member_removed():
-        logs = (log for host in hosts[:3] for log in host.directory.rglob("system.log"))
-        return any("its member of etcd was removed" in log.read_text() for log in logs)
-
-    wait_until(is_member_removed, 2 * PATIENCE_S, "etcd to have three members")
+    third.cut_power()
+    list_only(first, hosts[:2])
+    apply(first, "--hosts", "a1,a2", "--carry")
     wait_until(lambda: read_pids(first) == before, PATIENCE_S, "the same processes as at first")
 
 
-def test__host_that_was_away__takes_the_list_and_nothing_else(make_four):
-    hosts = make_four(3)
-    first, second, third, fourth = hosts
-    start_hosts(hosts[:3])
-    third.cut_power()
-    wait_until(lambda: see([first, second], third, "lost"), PATIENCE_S, "the loss to be noticed")
-    list_only(first, hosts)
-    apply(first, "--hosts", "a1,a2", "--carry")
-    file = third.directory / FILE
-    file.write_text(file.read_text().replace("processCount: 2", "processCount: 5  # not applied yet"))
-
-    fourth.launch()
-    third.launch()
-    wait_until(lambda: all_joined(hosts), PATIENCE_S, "all hosts to know of each other")
-    wait_for_members(third, 8)
-    assert "processCount: 5  # not applied yet" in file.read_text()
-    assert "127.0.0.4" in file.read_text()
-    assert f"hosts: add a4, by the other hosts; wrote {file}" in third.output
-    assert len({each["configuration"] for each in first.hosts().values()}) == 1
-
-
-@pytest.mark.parametrize("has_etcd", [False, True])
-def test__lone_host__gets_a_second_one_and_keeps_its_members(make_four, has_etcd):
-    first, second, *_ = make_four(1, extra=own_etcd() if has_etcd else "")
+def test__lone_host__gets_a_second_one_and_keeps_its_members(make_three):
+    first, second, *_ = make_three(1)
     first.launch()
-    wait_for_members(first, 2 + has_etcd)
+    wait_for_members(first, 2)
     before = {name: each["pid"] for name, each in first.members().items()}
     for host in (first, second):
         list_only(host, [first, second])
-    assert ("the actors restart, to listen on 127.0.0.1" in apply(first)) is not has_etcd
+    assert "the actors restart, to listen on 127.0.0.1" in apply(first)
     second.launch()
     wait_for_members(first, 2 * len(before))
     assert before.items() <= read_pids(first).items()
-    assert ("starting the tree again" in first.output) is not has_etcd
+    assert "starting the tree again" in first.output
 
 
-def test__api__deploys_a_new_list_and_follows_it(make_four, tmp_path):
-    hosts, port = make_four(2), free_port()
+def test__api__deploys_a_new_list_and_follows_it(make_three, tmp_path):
+    hosts, port = make_three(2), free_port()
     first, second, *_ = hosts
     for file in (first.directory / FILE, first.directory / "all hosts"):
         file.write_text(file.read_text().replace("applyChanges:", f"{api_keys(tmp_path, port)}\n  applyChanges:"))

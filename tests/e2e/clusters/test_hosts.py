@@ -293,6 +293,12 @@ def test__completion__knows_members_of_other_hosts(three: list[HostCluster]) -> 
     assert names == {"Sleeper/1@a1", "Sleeper/1@a2", "Sleeper/1@a3"}
 
 
+def test__exec__runs_only_on_this_host(three: list[HostCluster]) -> None:
+    assert three[0].run_warm("exec", "Sleeper/2@A1", "--", "echo", "here").stdout == "here\n"
+    refused = three[0].run_warm("exec", "Sleeper@a2", "--", "true")
+    assert (refused.returncode, "run it on a2" in refused.stderr) == (5, True)
+
+
 def test__wait__for_all_hosts(three: list[HostCluster]) -> None:
     assert three[2].run("wait").returncode == 0
     answer = three[2].run("wait", "--stopped", "Sleeper/1@a1", "--timeout", "0")

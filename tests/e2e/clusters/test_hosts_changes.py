@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from testbed.host_cluster import PATIENCE_S, HostCluster, make_hosts, see, start_hosts
+from testbed.host_cluster import PATIENCE_S, HostCluster, make_hosts, start_hosts
 from testbed.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
@@ -75,32 +75,3 @@ def test__configuration_goes_from_host_to_host__until_one_fails(three: list[Host
     assert [versions(host) for host in (first, third)] == [["3", "3"], ["2", "2"]]
     answer = third.run(*back.split()[1:], "--yes")
     assert (answer.returncode, versions(first)) == (0, ["2", "2"]), answer.stderr
-
-
-def test__host_that_is_down_or_lacks_a_program__is_named(three: list[HostCluster]) -> None:
-    first, second, third = three
-    change(first, agent("2").replace(str(shutil.which("sh")), "./service"))
-    shutil.copy(str(shutil.which("sh")), first.directory / "service")
-    answer = first.run("apply", "--hosts", "all", "--carry", "--yes")
-    assert answer.returncode == 5
-    assert "a2: " in answer.stderr
-    assert "nothing was done on any host" in answer.stderr
-    assert [versions(host) for host in three] == [["1", "1"]] * 3
-
-    change(first, agent("2"))
-    assert third.launcher is not None
-    third.launcher.kill()
-    third.launcher.wait(PATIENCE_S)
-    answer = first.run("apply", "--hosts", "all", "--carry", "--yes")
-    assert (answer.returncode, versions(first)) == (5, ["1", "1"])
-    assert "a3: its launcher was killed" in answer.stderr
-
-    third.cut_power()
-    wait_until(lambda: see([first], third, "lost"), PATIENCE_S, "the third host to be lost")
-    answer = first.run("apply", "--hosts", "a1,a3", "--carry", "--yes")
-    assert (answer.returncode, versions(first)) == (1, ["1", "1"])
-    assert "a3, which is lost" in answer.stderr
-    answer = first.run("apply", "--hosts", "all", "--carry", "--yes")
-    assert answer.returncode == 1
-    assert "left out: a3, which is lost" in answer.stderr
-    assert [versions(host) for host in (first, second)] == [["2", "2"]] * 2

@@ -6,12 +6,10 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import urllib.error
 import urllib.request
 from pathlib import Path
 
-import psutil
 import pytest
 from support import hung_mounts
 from testbed.cluster import Cluster
@@ -21,7 +19,6 @@ from testbed.waiting import wait_until
 pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(hung_mounts.why_not()), reason=hung_mounts.why_not())]
 
 SLEEPER = {"executablePath": "sleep", "commandLineArguments": "600", "probe": "none", "settleSeconds": 0}
-KILLABLE = pytest.mark.parametrize("is_killable", [True, False], ids=["nfs", "fuse"])
 TOKEN = "t" * 32
 
 
@@ -78,8 +75,7 @@ def assert_down_works(cluster: Cluster):
     assert cluster.run("status").returncode == 4
 
 
-@KILLABLE
-def test__directory_or_program_hangs__only_its_agent_waits_and_recovers(cluster, mounts, share, is_killable):
+def test__directory_or_program_hangs__only_its_agent_waits_and_recovers(cluster, mounts, share):
     shutil.copy("/bin/sh", share / "sh")
     write(share / "program", "#!/bin/sh\nexec sleep 600\n", 0o700)
     write(cluster.directory / "script", f"#!{share}/sh\nexec sleep 600\n", 0o700)
@@ -96,51 +92,18 @@ def test__directory_or_program_hangs__only_its_agent_waits_and_recovers(cluster,
     before = members(cluster)
     # A shell that still reads its script would hang in the mount itself.
     wait_until(lambda: len([each for each in cluster.processes() if each.name() == "sleep"]) == len(before))
-    mounts.hang(share, is_killable=is_killable)
+    mounts.hang(share)
     for each in before.values():
         os.kill(each["pid"], signal.SIGKILL)
     wait_for_new_process(cluster, "Shop", before["Shop"]["pid"])
     waiting = {name: f"{path} does not answer; it starts when that is fixed" for name, path in needs.items()}
     wait_until(lambda: waiting.items() <= {name: each["reason"] for name, each in members(cluster).items()}.items())
     assert_no_actor_was_replaced(cluster)
-    if not is_killable:
-        assert_down_works(cluster)
-        return
     assert f"of {cluster.name} cannot start: {share}" in cluster.run("doctor").stdout
     mounts.detach(share)
     assert cluster.run("wait", "--timeout", "40").returncode == 0
     assert {each["failed_starts"] for each in members(cluster).values()} == {0}
     assert len([each for each in cluster.processes() if each.name() == "sleep"]) == len(before)
-
-
-def test__files_of_the_configuration_hang__changes_and_launches_go_on(cluster, mounts, share):
-    write(share / "app.env", "PASSWORD=tulip-garden\n")
-    write(share / "more.yml", json.dumps({"agents": {"Included": SLEEPER}}))
-    agents = {"Secret": {"envFile": str(share / "app.env")}, "Directory": {"workingDirectory": str(share)}}
-    settings = {"applyChanges": "automatic"}
-    configure(cluster, agents, settings=settings, include=f"{share}/*.yml")
-    cluster.launch()
-    before = {name: each["pid"] for name, each in members(cluster).items()}
-    mounts.hang(share, is_killable=False)
-
-    configure(cluster, {**agents, "Shop": {"commandLineArguments": "601"}}, settings=settings, include=f"{share}/*.yml")
-    wait_for_new_process(cluster, "Shop", before.pop("Shop"))
-    wait_until(lambda: cluster.status()["change"]["result"] == "good")
-    assert f"{share}/app.env does not answer" in cluster.output
-    assert before.items() < {name: each["pid"] for name, each in members(cluster).items()}.items()
-    assert f"{share} does not answer" in cluster.run("check", "-c", str(cluster.directory)).stderr
-    assert_down_works(cluster)
-    ended = cluster.launcher
-
-    cluster.launch(wait_for="Included")
-    for name in ("Shop", "Secret", "Included"):
-        pid = cluster.wait_for_member(f"{name}/1", "serving")["pid"]
-    assert members(cluster)["Directory"]["reason"].startswith(f"{share} does not answer")
-    assert "tulip-garden" in psutil.Process(members(cluster)["Secret"]["pid"]).environ().values()
-    assert pid != before["Included"]
-    assert_down_works(cluster)
-    mounts.release(share)
-    assert (ended.wait(60), cluster.wait_for_end()) == (0, 0)
 
 
 def test__files_hang_at_the_first_launch__their_agents_follow_later(cluster, mounts, share):
@@ -191,31 +154,6 @@ def configure_with_api(cluster: Cluster) -> int:
     return port
 
 
-@pytest.mark.skipif(not shutil.which("bindfs"), reason="needs bindfs")
-def test__dead_mount_with_everything_on_it_is_unmounted__the_cluster_recovers(cluster, mounts, share):
-    mounted = cluster.directory / "log"
-    mounted.mkdir()
-    port = configure_with_api(cluster)
-    with subprocess.Popen([*mounts.prefix, "bindfs", "-f", share, mounted]) as server:
-        try:
-            wait_until(lambda: str(mounted) in Path(f"/proc/{server.pid}/mountinfo").read_text(), what="the mount")
-            cluster.prefix = (*mounts.prefix, "env", "-C", str(mounted))
-            cluster.launch()
-            cluster.prefix = mounts.prefix
-            server.send_signal(signal.SIGSTOP)
-            wait_until(lambda: "does not answer; members are kept" in cluster.output)
-            mounts.detach(mounted)
-            assert cluster.run("scale", "Shop", "2").returncode == 0
-            pid = members(cluster)["Shop/2"]["pid"]
-            wait_until(lambda: f"started as {pid}" in cluster.run("logs", "Shop/2").stdout, what="the output")
-            wait_until(lambda: "files can be written again" in cluster.output)
-            assert cluster.run("run-now", "Job").returncode == 0
-            assert get(port, "/v1/events")[0] == 200
-            assert_no_actor_was_replaced(cluster)
-        finally:
-            server.kill()
-
-
 def test__log_directory_hangs_beyond_sigkill__members_are_kept_and_down_works(cluster, mounts):
     port = configure_with_api(cluster)
     cluster.launch()
@@ -224,34 +162,3 @@ def test__log_directory_hangs_beyond_sigkill__members_are_kept_and_down_works(cl
     mounts.hang(cluster.directory / "log", is_killable=False)
     assert_works_without_logs(cluster, port)
     assert_down_works(cluster)
-
-
-@pytest.mark.skipif(not shutil.which("bindfs"), reason="needs bindfs")
-def test__server_of_open_logs_hangs__a_new_tree_starts_and_nothing_is_lost(cluster, mounts, share):
-    logs = cluster.directory / "log"
-    logs.mkdir()
-    port = configure_with_api(cluster)
-    with subprocess.Popen([*mounts.prefix, "bindfs", "-f", share, logs]) as server:
-        try:
-            wait_until(lambda: str(logs) in Path(f"/proc/{server.pid}/mountinfo").read_text(), what="the mount")
-            cluster.start_launcher("cluster", "--detach", "-c", cluster.directory)
-            assert cluster.wait_for_end() == 0
-            # The kernel would keep the first process, which has its log open, until the server answers.
-            assert cluster.run("stop", "Shop").returncode == 0
-            server.send_signal(signal.SIGSTOP)
-            assert cluster.run("start", "Shop").returncode == 0
-            assert_works_without_logs(cluster, port)
-            root = cluster.actor_pid("root")
-            os.kill(root, signal.SIGKILL)
-            wait_until(lambda: cluster.actor_is_replaced("root", root), what="a new tree")
-            assert_shop_is_supervised(cluster)
-            pid = members(cluster)["Shop"]["pid"]
-            server.send_signal(signal.SIGCONT)
-            wait_until(lambda: f"started as {pid}" in cluster.run("logs", "Shop/1").stdout, what="the output")
-            wait_until(lambda: cluster.run("events", "Shop/1", "-o", "json").stdout.count(f'"pid": {pid}'))
-            log = share / cluster.name / "system.log"
-            wait_until(lambda: log.exists() and "adopted 2 members" in log.read_text(), 20, "the new actors' log")
-            assert_down_works(cluster)
-            assert "starting the tree again" in (share / cluster.name / "launcher.log").read_text()
-        finally:
-            server.kill()

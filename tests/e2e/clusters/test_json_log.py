@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 from testbed.cluster import Cluster
-from testbed.waiting import wait_until
 
 
 def lines(text: str) -> list[dict[str, Any]]:
@@ -23,6 +22,8 @@ def test__life_of_a_cluster__is_one_json_object_a_line(cluster: Cluster) -> None
     cluster.launch()
     os.kill(cluster.member("Worker/1")["pid"], signal.SIGKILL)
     cluster.wait_for_output("killed by SIGKILL")
+    cluster.configure(agent_extra="    processCuont: 1")
+    cluster.wait_for_output("everything continues as before")
     assert cluster.stop() == 0
     told = lines(cluster.output)
     assert all(line.keys() >= {"time", "level", "logger", "message"} for line in told)
@@ -42,12 +43,3 @@ def test__failed_start__is_a_json_object_too(cluster: Cluster) -> None:
     (line,) = lines(answer.stderr)
     assert line["level"] == "error"
     assert "processCuont: unknown key" in line["message"]
-
-
-@pytest.mark.long
-def test__invalid_configuration__is_reported_in_json(cluster: Cluster) -> None:
-    cluster.environment_extra["QUAESTOR_LOG_FORMAT"] = "json"
-    cluster.launch()
-    cluster.configure(agent_extra="    processCuont: 1")
-    wait_until(lambda: "processCuont" in cluster.output, 30.0, "the complaint")
-    assert any("everything continues as before" in line["message"] for line in lines(cluster.output))

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import signal
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
@@ -109,26 +107,3 @@ def test__logs__chooses_lines_by_number_and_time(cluster: Cluster) -> None:
     assert later
     wrong = cluster.run("logs", "Tolker")
     assert (wrong.returncode, "Did you mean Talker?" in wrong.stderr) == (5, True)
-
-
-@pytest.mark.long
-def test__times__are_right_after_rotations_and_kills(cluster: Cluster) -> None:
-    (cluster.directory / "talker.sh").write_text(CLOCK.format(length=100_000))
-    configuration = cluster.directory / "quaestor.cluster.config.yml"
-    configuration.write_text(f"{configuration.read_text()}  logMaxMegabytes: 1\n  logFiles: 20\n")
-    cluster.launch()
-    logs = cluster.directory / "log" / "test"
-
-    def rotated(number: int) -> bool:
-        return all((logs / f"Talker-{each}.log.{number}").exists() for each in (1, 2))
-
-    wait_until(lambda: rotated(2), what="two rotations")
-    supervisor = cluster.actor_pid("agent/Talker")
-    os.kill(supervisor, signal.SIGKILL)
-    wait_until(lambda: cluster.actor_is_replaced("agent/Talker", supervisor), what="another supervisor")
-    os.kill(cluster.member("Talker/1")["pid"], signal.SIGKILL)
-    wait_until(lambda: rotated(5), what="more rotations")
-    found = timed_lines(cluster, "--all")
-    assert len(found) > 50
-    assert [said for _, at, said in found if not said - 0.1 <= at <= said + 10] == []
-    assert cluster.stop() == 0

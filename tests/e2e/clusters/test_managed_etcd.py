@@ -74,7 +74,7 @@ def workers(cluster: Cluster) -> str:
 """
 
 
-def test__etcd__serves_before_a_worker_starts(cluster: Cluster, etcd: Etcd) -> None:
+def test__etcd__serves_before_a_worker_starts__and_keeps_its_data(cluster: Cluster, etcd: Etcd) -> None:
     etcd.configure(workers=workers(cluster))
     cluster.launch()
     told = [line.split()[1:3] for line in cluster.output.splitlines()]
@@ -85,29 +85,15 @@ def test__etcd__serves_before_a_worker_starts(cluster: Cluster, etcd: Etcd) -> N
     listening = {each.laddr.ip for each in etcd.process.net_connections("tcp") if each.status == psutil.CONN_LISTEN}
     assert listening == {"127.0.0.1"}
 
-
-@pytest.mark.long
-def test__etcd_that_runs_on__is_adopted_by_the_next_start_with_its_data(cluster: Cluster, etcd: Etcd) -> None:
-    etcd.configure()
-    cluster.launch()
-    before = etcd.process
     etcd.ctl("put", "key", "value")
+    etcd.process.kill()
+    wait_until(lambda: cluster.member("KeyValueStore/1")["restarts"] == 1, what="the restart")
+    cluster.wait_for_member("KeyValueStore/1", "serving")
+    restarted = etcd.process
     assert cluster.stop() == 0
     assert etcd.ctl("get", "key", "--print-value-only") == "value\n"
     cluster.launch()
-    assert etcd.process == before
-
-
-def test__etcd_that_was_killed__is_restarted_with_its_data(cluster: Cluster, etcd: Etcd) -> None:
-    etcd.configure()
-    cluster.launch()
-    before = etcd.process
-    etcd.ctl("put", "key", "value")
-    before.kill()
-    wait_until(lambda: cluster.member("KeyValueStore/1")["restarts"] == 1, what="the restart")
-    cluster.wait_for_member("KeyValueStore/1", "serving")
-    assert etcd.process != before
-    assert etcd.ctl("get", "key", "--print-value-only") == "value\n"
+    assert etcd.process == restarted
 
 
 def test__password_and_variables_of_another_etcd__do_not_reach_ours__which_ends_with_kill(

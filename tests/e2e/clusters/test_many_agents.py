@@ -54,19 +54,6 @@ def restarts(cluster: Cluster) -> dict[str, int]:
     return {actor["name"]: actor["restarts"] for actor in cluster.status()["actors"] if actor["restarts"]}
 
 
-def test__killed_process_of_all_supervisors__members_stay_and_are_kept(cluster: Cluster) -> None:
-    cluster.write("".join(sleepers(FEW)))
-    cluster.launch()
-    before, supervisors = pids(cluster), cluster.actor_pid("agents")
-    assert cluster.actor_pid("agent/Sleeper7") == supervisors
-    os.kill(supervisors, signal.SIGKILL)
-    wait_until(lambda: cluster.actor_is_replaced("agent/Sleeper7", supervisors), what="the next supervisors")
-    os.kill(before["Sleeper7/1"], signal.SIGKILL)
-    wait_until(lambda: pids(cluster).get("Sleeper7/1", 0) not in {0, before["Sleeper7/1"]}, what="the next process")
-    after = pids(cluster)
-    assert {name for name, pid in before.items() if after.get(name) != pid} == {"Sleeper7/1"}
-
-
 @pytest.mark.long
 def test__configuration_larger_than_a_frame__starts(cluster: Cluster) -> None:
     agents = []

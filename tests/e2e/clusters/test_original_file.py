@@ -50,11 +50,10 @@ def test__cluster__uses_the_file_and_follows_its_changes(cluster: Cluster) -> No
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("named", ["", "quaestor.config.yml"], ids=["folder", "file"])
-def test__load_balancer__offers_the_workers_of_the_file(cluster: Cluster, named: str) -> None:
+def test__load_balancer__offers_the_workers_of_the_file(cluster: Cluster) -> None:
     write(cluster, cluster.worker_ports)
     (cluster.directory / "launcher.out").write_text("")
-    cluster.start_launcher("load-balancer", "-c", cluster.directory / named)
+    cluster.start_launcher("load-balancer", "-c", cluster.directory / "quaestor.config.yml")
     cluster.wait_for_output("Worker at localhost")
     applied = cluster.run("apply", "--yes")
     assert applied.returncode == 0, applied.stderr

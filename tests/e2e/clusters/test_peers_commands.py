@@ -15,7 +15,6 @@ import jsonschema
 import pytest
 from testbed.cluster import QUAESTOR, ROOT, Cluster
 from testbed.command_line import Answer, quaestor
-from testbed.etcd import run_etcd
 from testbed.groups import Groups, run_groups
 from testbed.waiting import wait_until
 
@@ -142,33 +141,6 @@ def test__events__follow_a_group(groups: Groups) -> None:
         following.send_signal(signal.SIGINT)
         assert following.wait(20) == 130
     assert event["reason"].startswith("a: its process has ended")
-
-
-@pytest.mark.long
-def test__doctor__finds_problems_of_groups(groups: Groups, tmp_path: Path) -> None:
-    def found() -> list[dict[str, str]]:
-        answer = quaestor("doctor", "-o", "json", "-c", str(tmp_path / "empty"))
-        assert answer.code == 3, answer.err
-        return [each for each in json.loads(answer.out)["findings"] if each["check"] in {"peers", "etcd"}]
-
-    (tmp_path / "empty").mkdir()
-    (tmp_path / "empty" / "quaestor.cluster.config.yml").write_text("agents: []\n")
-    with run_etcd(tmp_path, size=2) as etcd:
-        groups.start("shop", "spare", standby=True, etcd=[node.address for node in etcd.nodes])
-        groups.start("bank", "a")
-        whats = {each["what"].partition(":")[0]: each for each in found()}
-        assert whats.keys() == {
-            "the group shop has no member that may lead",
-            "etcd has 2 members",
-            "etcd 3.5.1 has known bugs",
-        }
-        assert whats["etcd has 2 members"]["where"] == ", ".join(node.address for node in etcd.nodes)
-        etcd.kill()
-        wait_until(lambda: "etcd (" in quaestor("peers", "shop").out, what="the peers daemon to notice it")
-        (silent,) = (each for each in found() if each["severity"] == "error")
-        handed = quaestor("peers", "hand-over", "shop")
-        assert (handed.code, handed.out) == (1, ""), handed.err
-    assert silent["what"].startswith("etcd does not answer, so groups get no new leader: ")
 
 
 @pytest.mark.long

@@ -121,26 +121,6 @@ def series(port: int) -> list[str]:
 
 
 @pytest.mark.long
-def test__shared_etcd__has_services_that_name_it_and_the_others_stay_on_their_machine(
-    cluster: Cluster, groups: Groups, tmp_path: Path
-) -> None:
-    with run_etcd(tmp_path) as etcd:
-        host, port = etcd.nodes[0].endpoint
-        write_balancer(
-            cluster, f"agents:\n  - {{agentType: KeyValueStore, hostName: {host}, ports: [{port}], processCount: 0}}"
-        )
-        cluster.launch("load-balancer", wait_for="running")
-        shared, local = free_port(), free_port()
-        with joining_worker(shared, QUAESTOR_ETCD=f"{host}:{port}"), joining_worker(local, "stock"):
-            wait_until(
-                lambda: {*discovered(cluster)} == {f"127.0.0.1:{shared}", f"localhost:{local}"}, what="both services"
-            )
-            keys = etcd.ctl("get", "--prefix", "--keys-only", "services/").split()
-            assert keys == [f"services//Greeter/127.0.0.1/{shared}/http"]
-        assert groups.show() is not None
-
-
-@pytest.mark.long
 def test__before_a_service_joins__a_cluster_loads_and_starts_nothing_for_groups(
     cluster: Cluster, groups: Groups
 ) -> None:

@@ -75,6 +75,10 @@ def test__members_on_two_hosts_reach_each_other_also_after_a_restart(
     # One host has the cookie only in its environment.
     first.environment_extra[COOKIE_VARIABLE] = (tmp_path / "cookie").read_bytes().hex()
     start(hosts)
+    for host in hosts:
+        daemon = psutil.Process(groups_of(host).daemon())
+        doors = [each.laddr.ip for each in daemon.net_connections("tcp") if each.status == psutil.CONN_LISTEN]
+        assert [door.removeprefix("::ffff:") for door in doors] == [host.address]
     monkeypatch.setenv("QUAESTOR_PEERS_DIR", str(tmp_path / "outside"))
     with (
         run_groups(tmp_path / "outside"),
@@ -92,11 +96,3 @@ def test__members_on_two_hosts_reach_each_other_also_after_a_restart(
             what="the next process of the same name",
         )
         assert outside.ask("Worker/1@a1", {"ask": "Worker/1@a2"}, timeout_s=30)["pid"] == after
-
-
-def test__the_daemon_listens_only_at_the_address_of_its_host(hosts: list[HostCluster]) -> None:
-    start(hosts)
-    for host in hosts:
-        daemon = psutil.Process(groups_of(host).daemon())
-        doors = [each.laddr.ip for each in daemon.net_connections("tcp") if each.status == psutil.CONN_LISTEN]
-        assert [door.removeprefix("::ffff:") for door in doors] == [host.address]

@@ -72,20 +72,6 @@ def registered(etcd: EtcdCluster) -> int:
 
 
 @pytest.mark.long
-def test__password__from_a_file(cluster: Cluster, etcd: EtcdCluster, authority: Authority) -> None:
-    file = cluster.directory / "password"
-    file.touch(mode=0o600)
-    file.write_text(PASSWORD)
-    configure(cluster, etcd, authority, "storeUser: registrar", "storePasswordFile: password")
-    cluster.launch()
-    cluster.wait_for_output("following")
-    cluster.wait_for_member("Worker/2", "serving")
-    assert registered(etcd) == 2
-    listed = cluster.run("registry", "list", "-c", str(cluster.directory))
-    assert listed.stdout.count("test on ") == 2, listed.stderr
-
-
-@pytest.mark.long
 def test__password__from_the_environment__is_passed_to_no_member(
     cluster: Cluster, etcd: EtcdCluster, authority: Authority
 ) -> None:

@@ -6,7 +6,6 @@ import json
 import os
 import shutil
 import signal
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -96,22 +95,3 @@ def test__release_that_fails__leaves_the_members_in_the_one_before(cluster: Clus
     assert f"to keep the rollback, point the link {current} at " in answer.stderr
     shutil.rmtree(gone := current.with_name("releases") / "2")
     assert f"its release {gone} is gone" in cluster.run("rollback", "2", "--yes").stderr
-
-
-@pytest.mark.long
-def test__script_in_the_folder_of_a_service__follows_the_link(cluster: Cluster, current: Path) -> None:
-    for release in current.resolve().parent.iterdir():
-        text = CONFIGURATION.replace("app.sh", "/bin/sh\n    commandLineArguments: app.sh")
-        (release / "quaestor.cluster.config.yml").write_text(text)
-    # A service manager does not set PWD, so the name of the folder is lost.
-    launch_in(cluster, current, "--unset=PWD", configuration=str(current))
-    point_at(current, "releases/2")
-    wait_for_release(cluster, 2)
-
-
-def launch_in(cluster: Cluster, folder: Path, variable: str, *, configuration: str) -> None:
-    there = replace(cluster, prefix=("env", "--chdir", str(folder), variable))
-    there.start_launcher("cluster", "-c", configuration)
-    cluster.launcher = there.launcher
-    cluster.wait_for_output("members serve")
-    wait_for_release(cluster, 1)

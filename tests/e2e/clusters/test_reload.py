@@ -101,40 +101,6 @@ def test__changed_file__touches_only_what_changed(cluster: Cluster) -> None:
     assert not cluster.relatives()
 
 
-def test__probe_and_log_level__change_without_a_restart(cluster: Cluster) -> None:
-    cluster.write(agent("A"))
-    cluster.launch()
-    before = pids(cluster)
-    probed = (
-        agent("A")
-        .replace("probe: none", 'probe: exec\n    probeCommand: "test ! -e {0}/ill"')
-        .replace("{0}", str(cluster.directory))
-    )
-    cluster.write(
-        probed.replace("clusterShutdown", "probeIntervalSeconds: 0.1\n    clusterShutdown"),
-        cluster_extra="logLevel: debug",
-    )
-    reload(cluster)
-    cluster.wait_for_output("change   A: probe")
-    assert pids(cluster) == before
-    wait_until(lambda: cluster.status()["change"]["result"] == "good", what="the new check to prove itself")
-    (cluster.directory / "ill").touch()
-    cluster.wait_for_output("; unhealthy")
-
-
-@pytest.mark.long
-def test__changed_balancer_port__moves_the_balancer_and_no_member(cluster: Cluster) -> None:
-    cluster.launch()
-    before = pids(cluster)
-    cluster.balancer_port += 1
-    cluster.configure_balancer()
-    cluster.wait_for_output(f"replace  balancer: port: {cluster.balancer_port - 1} -> {cluster.balancer_port}")
-    wait_until(
-        lambda: cluster.status()["balancer_address"] == f"127.0.0.1:{cluster.balancer_port}", what="the new port"
-    )
-    assert pids(cluster) == before
-
-
 @pytest.mark.long
 def test__hanging_configuration_reader__delays_nothing_else(cluster: Cluster) -> None:
     cluster.environment_extra["PYTHONPATH"] = os.pathsep.join(

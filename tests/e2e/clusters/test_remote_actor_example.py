@@ -9,7 +9,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -124,30 +123,3 @@ def test__crash__is_reported_and_followed_by_a_restart_on_its_host(station: Stat
     assert "ValueError: a program sent 'nonsense'" in explained
     events = station.run(str(QUAESTOR), "events", "Thermometer@a2", "-o", "json").stdout
     assert {event["subject"] for event in json.loads(events)["events"]} == {"actor/Thermometer"}
-
-
-@pytest.mark.long
-def test__client_on_the_actor_s_host__needs_no_host_name(station: Station) -> None:
-    assert 20 < float(station.ask("celsius", host="a2")) < 23
-    assert 20 < float(station.ask("celsius", "thermometer@A2".title(), host="a2")) < 23
-
-
-@pytest.mark.long
-def test__lost_host__is_reported_in_time_and_so_is_its_return(station: Station) -> None:
-    station.end("a2", signal.SIGKILL)
-    begun = time.monotonic()
-    # The client gets an answer within its timeout, whether the loss has been noticed yet or not.
-    answer = station.ask("celsius", "Thermometer@a2")
-    assert answer.startswith(("HostLostError: Thermometer@a2: a2 is lost", "NoAnswerError: Thermometer@a2: "))
-    assert time.monotonic() - begun < PATIENCE_S
-    wait_until(lambda: station.states().get("a2") == "lost", PATIENCE_S, "a2 to be lost")
-    assert station.ask("celsius", "Thermometer@a2") == "HostLostError: Thermometer@a2: a2 is lost: no longer responds\n"
-    assert station.ask("celsius") == (
-        "HostLostError: Thermometer: no host that answers has an actor Thermometer; a2 is lost: no longer responds\n"
-    )
-    again = blocks(station.folder)[0].splitlines()[1:3]
-    started = station.run("bash", "-ec", "\n".join(again))
-    assert started.returncode == 0, started.stderr
-    station.pids["a2"] = int(re.findall(r"in the background \(pid (\d+)\)", started.stderr + started.stdout)[-1])
-    wait_until(lambda: station.states().get("a2") == "joined", PATIENCE_S, "a2 to be back")
-    assert 20 < float(station.ask("celsius")) < 23

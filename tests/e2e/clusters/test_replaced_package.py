@@ -37,32 +37,13 @@ def find_restarts(cluster: Cluster) -> list[str]:
 
 
 @pytest.mark.long
-def test__replaced_package__a_change_goes_on_and_a_restart_is_due(cluster: Cluster) -> None:
-    package = install(cluster.directory / "site")
-    cluster.prefix = ("env", f"PYTHONPATH={package.parent}")
-    cluster.write(sleeper(600))
-    cluster.launch()
-    cluster.prefix = ()
-    assert cluster.status()["restart_due"] is False
-    before = cluster.member("Sleeper/1")["pid"]
-
-    spoil(package)
-    cluster.write(sleeper(601))
-    assert cluster.run("apply", "--yes").returncode == 0
-    assert cluster.member("Sleeper/1")["pid"] != before
-    assert cluster.status()["restart_due"] is True
-    assert "restart due: " in cluster.run("status").stdout
-    (remedy,) = find_restarts(cluster)
-    assert f"`quaestor cluster -c {cluster.directory}`" in remedy
-
-
-@pytest.mark.long
 def test__replaced_package__a_new_tree_starts_with_parts_that_were_never_loaded(cluster: Cluster) -> None:
     package = install(cluster.directory / "site")
     cluster.prefix = ("env", f"PYTHONPATH={package.parent}")
     cluster.write(sleeper(600))
     cluster.launch()
     cluster.prefix = ()
+    assert cluster.status()["restart_due"] is False
     spoil(package)
 
     (cluster.directory / "counter.py").write_text("from quaestor_actors.actor import Actor\nclass Counter(Actor): ...")
@@ -82,6 +63,9 @@ def test__replaced_package__a_new_tree_starts_with_parts_that_were_never_loaded(
 
     assert cluster.run("run-now", "Job").returncode == 0
     assert api.get("/v1/status").document["restart_due"] is True
+    assert "restart due: " in cluster.run("status").stdout
+    (remedy,) = find_restarts(cluster)
+    assert f"`quaestor cluster -c {cluster.directory}`" in remedy
     assert [api.get(path).status for path in ("/v1/openapi.json", "/v1/plan")] == [200, 200]
     with api.opened("GET", "/page/main.js", None) as page:
         assert page.status == 200

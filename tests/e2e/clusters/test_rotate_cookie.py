@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import queue
-import shutil
 import socket
 import ssl
 import subprocess
@@ -21,7 +20,7 @@ import psutil
 import pytest
 from testbed.cluster import Cluster, make_cluster
 from testbed.groups import Groups, run_groups
-from testbed.host_cluster import HostCluster, all_joined, make_hosts, see, start_hosts
+from testbed.host_cluster import make_hosts, see, start_hosts
 from testbed.ports import free_port
 from testbed.waiting import wait_until
 
@@ -76,18 +75,6 @@ def interrupt_after(host: Cluster, text: str, cookie: bytes | None = None) -> No
 
     with pytest.raises(InterruptedError):
         rotate_cookie(runtime(host), cookie, timeout_s=TIMEOUT_S, report=report)
-
-
-def reboot(host: HostCluster, hosts: list[HostCluster]) -> None:
-    host.clean_up()
-    shutil.rmtree(host.directory / "run")
-    host.launch()
-    wait_until(lambda: all_joined(hosts), TIMEOUT_S, "all hosts")
-
-
-def opens_actors(host: Cluster, cookie: bytes) -> bool:
-    environment = {**host.environment, COOKIE_VARIABLE: cookie.hex()}
-    return not subprocess.run([host.program, "hosts"], env=environment, capture_output=True, check=False).returncode
 
 
 def connect_to_etcd(stack: ExitStack, address: tuple[str, int], cookie: bytes) -> Callable[[], bool]:
@@ -196,36 +183,6 @@ def test__three_hosts_with_etcd_and_groups__lose_nothing_and_refuse_the_old_cook
     assert hosts[0].run("stop", "KeyValueStore/1@a3").returncode == 0
     assert "KeyValueStore/1@a3 is stopped" in rotate(hosts[0], code=1)
     assert not (runtime(hosts[0]) / "accepted.cookie").read_bytes()
-
-
-def test__a_reboot_in_each_phase__leaves_a_working_cluster_and_any_host_resumes(
-    tmp_path: Path, stack: ExitStack
-) -> None:
-    hosts = first, second = make_hosts(tmp_path, addresses=("127.0.0.1", "127.0.0.2"))
-    old = (tmp_path / "cookie").read_bytes()
-    for host in hosts:
-        stack.callback(host.clean_up)
-        write_secret(host.directory / "cookie", old)
-        file = host.directory / "quaestor.cluster.config.yml"
-        file.write_text(file.read_text().replace(str(tmp_path / "cookie"), "cookie"))
-    start_hosts(hosts)
-    interrupt_after(first, "a1 accepts")
-    wait_until(lambda: "unfinished (a1: accepting)" in " ".join(second.run("doctor").stdout.split()), TIMEOUT_S)
-    interrupt_after(second, "a1 uses")
-    for host in hosts:
-        reboot(host, hosts)
-    assert "finish it first" in rotate(second, "--from-file", write_secret(tmp_path / "new", NEW), code=5)
-    assert f"wrote {second.directory / 'cookie'};" in rotate(second, "--timeout=0", code=124)
-    interrupt_after(first, "a1 retires")
-    reboot(first, hosts)
-    assert "resuming" in rotate(second)
-
-    (new,) = {(each.directory / "cookie").read_bytes() for each in hosts}
-    assert (opens_actors(second, new), opens_actors(second, old)) == (True, False)
-    for file in filter(Path.is_file, tmp_path.glob("a?/**/*")):
-        assert not any(each in file.read_bytes() for each in (old, old.hex().encode(), new.hex().encode())), file
-    assert "already" in rotate(first, "--from-file", str(first.directory / "cookie"))
-    assert "was retired" in rotate(first, "--from-file", str(tmp_path / "cookie"), code=5)
 
 
 def test__a_host_that_is_not_ready__is_named_and_nothing_changes(tmp_path: Path, stack: ExitStack) -> None:

@@ -44,10 +44,10 @@ def test__apply__reads_the_configuration_as_the_launchers_host(cluster: Cluster)
     hosts = f"a1: {{address: 127.0.0.1, adminPort: {free_port()}}}, a2: {{address: 127.0.0.2}}"
     two = f"applyChanges: manual\ncookieFile: cookie\nhosts: {{{hosts}}}"
     cluster.write(JOBS.format(seconds=100000), cluster_extra=two)
-    for command in ("check", "plan", "notify"):
-        for options in (("-c", str(cluster.directory)), ("--cluster", cluster.name)):
-            answer = cluster.run(command, *options)
-            assert answer.returncode == 0, answer.stderr
+    here, named = ("-c", str(cluster.directory)), ("--cluster", cluster.name)
+    for command in (("check", *here), ("plan", *named), ("notify", *here)):
+        answer = cluster.run(*command)
+        assert answer.returncode == 0, answer.stderr
     applied = cluster.run("apply", "--yes")
     assert (applied.returncode, "to listen on 127.0.0.1" in applied.stdout) == (0, True), applied.stderr
 

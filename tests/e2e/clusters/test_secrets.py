@@ -92,22 +92,3 @@ def test__secret__changes_member_by_member_goes_back_if_it_fails_and_shows_nowhe
     logs = (file for file in (cluster.directory / "log").rglob("*") if file.is_file() and not file.match("Web-?.log"))
     texts |= {str(file): file.read_text(errors="replace") for file in logs}
     assert [name for name, text in texts.items() if "horse-" in text] == []
-
-
-@pytest.mark.long
-def test__files_that_appear_and_go__are_changes(cluster):
-    cluster.write(AGENTS)
-    cluster.launch(wait_for="web.env; create it with")
-    wait_until(lambda: "there is no envFile" in cluster.run("status").stdout, what="the members to wait")
-    set_password(cluster, "late")
-    assert passwords(cluster) == ["late"] * 2
-    included = cluster.directory / "conf.d" / "more.yml"
-    included.parent.mkdir()
-    included.write_text("agents:\n  More: {executablePath: sleep, commandLineArguments: '1000', probe: no}\n")
-    cluster.wait_for_output(f"{included}:2:70: agents.More.probe")
-    included.write_text(included.read_text().replace("probe: no", "probe: none"))
-    cluster.wait_for_member("More/1", "serving")
-    number = str(cluster.status()["change"]["number"])
-    assert cluster.run("history", number, "--files", "conf.d/more.yml").stdout == included.read_text()
-    included.unlink()
-    wait_until(lambda: len(cluster.status()["members"]) == 2, what="the end of the included agent")

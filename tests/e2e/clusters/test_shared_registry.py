@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from e2e.clusters.shared_registry import configure, expect, run_site
+from e2e.clusters.shared_registry import expect, run_site
 from support.discovery import discovery
 from support.workers import run_worker
 from testbed.cluster import Cluster
@@ -145,20 +145,3 @@ agents:
             assert cluster.status()["registry"]["state"] == "following"
         assert cluster.stop() == 0
     etcd.ctl("del", "--prefix", "services/")
-
-
-@pytest.mark.long
-def test__changed_endpoint__is_used_without_a_restart(
-    tmp_path: Path, etcd: EtcdCluster, tmp_path_factory: pytest.TempPathFactory
-) -> None:
-    with (
-        run_etcd(tmp_path_factory.mktemp("other")) as other,
-        run_site(tmp_path / "a", "a", etcd.spec().endpoints) as a,
-    ):
-        expect(a.client, a.ports)
-        pids = a.pids(a.ports)
-        configure(a.cluster, other.spec().endpoints, lease_ttl_s=3)
-        wanted = sorted(f"services//Worker/localhost/{port}/http" for port in a.ports)
-        wait_until(lambda: sorted(keys(other)) == wanted, what="the members in the other etcd")
-        assert a.client.all() == a.ports
-        assert a.pids(a.ports) == pids

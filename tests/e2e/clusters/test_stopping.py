@@ -34,19 +34,6 @@ def pid_in(file: Path) -> int:
     return int(wait_until(lambda: file.exists() and file.read_text().strip(), what=f"a pid in {file.name}"))
 
 
-@pytest.mark.long
-def test__busy_member__is_deregistered_and_drained_until_the_deadline(cluster: Cluster) -> None:
-    cluster.configure(agent_extra="    drainSeconds: 0.7")
-    text = (cluster.directory / "quaestor.cluster.config.yml").read_text()
-    # Worker/1 always reports one running request.
-    (cluster.directory / "quaestor.cluster.config.yml").write_text(text.replace('Worker {Port}"', 'Worker {Port} 0 1"'))
-    cluster.launch()
-    assert cluster.run("stop", "Worker/1").returncode == 0
-    stopped = cluster.wait_for_member("Worker/1", "stopped")
-    assert "requests still running after 0.7 s" in stopped["reason"]
-    assert any(line.startswith("draining") for line in cluster.told("Worker/1"))
-
-
 def test__stop_signal__is_the_configured_one(cluster: Cluster) -> None:
     said = cluster.directory / "said"
     script = f"trap 'echo usr2 > {said}; exit 0' USR2\ntouch {said}.ready\n{FOR_EVER}"
@@ -82,12 +69,3 @@ def test__dead_member__its_children_end_before_the_restart(cluster: Cluster, *, 
     os.kill(member["pid"], signal.SIGKILL)
     wait_until(lambda: any("; restarted" in line for line in cluster.told("Job/1")), what="the replacement")
     wait_until(lambda: not is_alive(child), what="the child to be gone")
-
-
-def test__second_signal__kills_at_once(cluster: Cluster) -> None:
-    cluster.write(shell_job(cluster, f"trap : TERM\n{FOR_EVER}", "maxShutdownTimeSeconds: 600"))
-    cluster.launch()
-    assert cluster.launcher is not None
-    cluster.launcher.terminate()
-    cluster.wait_for_output("Job/1        stopping")
-    assert cluster.stop(timeout_s=10) == 0

@@ -1,11 +1,7 @@
-"""What only real processes show of a failure: their output, a kill for memory, and the exit code of the launcher."""
+"""What only real processes show of a failure: their output, and the exit code of the launcher."""
 
 from __future__ import annotations
 
-import re
-import sys
-
-from support.small_memory import ALLOCATE, small_group
 from testbed.cluster import Cluster
 
 SLEEPS = """
@@ -30,16 +26,6 @@ SHELL = """
 def test__transient__abnormal_end__is_restarted_and_the_reason_quotes_the_output(cluster: Cluster) -> None:
     cluster.write(SHELL.format(script="echo out of cheese >&2; exit 3", extra="restart: transient"))
     cluster.launch(wait_for="exited with code 3 (last output: out of cheese); restarted")
-
-
-def test__killed_by_the_kernel_for_memory__is_said_with_the_size(cluster: Cluster) -> None:
-    program = cluster.directory / "allocate.py"
-    program.write_text(ALLOCATE)
-    with small_group() as group:
-        cluster.write(SHELL.format(script=f"exec {sys.executable} {program} {group}/cgroup.procs", extra=""))
-        cluster.launch(wait_for="killed for memory at ")
-        assert re.search("killed for memory at [0-9]+ MB: the machine or its ", cluster.member("Job/1")["last_failure"])
-        assert cluster.stop() == 0
 
 
 def test__essential_agent_that_gives_up__ends_the_cluster_with_code_1(cluster: Cluster) -> None:

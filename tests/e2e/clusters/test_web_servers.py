@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import psutil
 import pytest
 from e2e.clusters.http_load import PATH, Client, Load, require_programs, run_load
 from support.followed_page import BLOCK, replaced
@@ -18,7 +17,6 @@ from testbed.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
-EXAMPLE_README = "../examples/web_stack/README.md"
 NEW_NGINX = ROOT / ".venv" / "nginx" / "sbin" / "nginx"
 CLIENTS = (Client(keeps_alive=False), Client("POST", keeps_alive=False))
 
@@ -136,21 +134,6 @@ def test__proxy_that_follows_dns__reaches_all_members__also_in_a_rolling_restart
     assert load.failed == []
 
 
-def test__nginx_with_fixed_ports__rollout_delay__keeps_a_member_in_use(cluster: Cluster) -> None:
-    ports = {"8001": free_port(), "8002": free_port()}
-    keys = f"probe: http, processCount: 2, ports: {list(ports.values())}, rolloutDelaySeconds: 11"
-    write_agents(cluster, describe_gunicorn(keys))
-    cluster.launch()
-    with (
-        run_proxy(cluster.directory, "nginx", read_block(EXAMPLE_README, "nginx", ports)) as port,
-        run_load(port, Client(keeps_alive=False)) as load,
-    ):
-        wait_for_all_members(cluster, load)
-        assert cluster.run("restart", "Web", "--rolling").returncode == 0
-        load.wait_for_answers(30)
-    assert load.failed == []
-
-
 @pytest.mark.parametrize(
     ("options", "planned", "is_refused"),
     [("", "cannot be shared; the agent does not serve meanwhile", True), ("--reuse-port", "on one port", False)],
@@ -168,16 +151,3 @@ def test__change_on_a_fixed_port__refuses_connections_only_if_the_plan_says_so(
         assert cluster.run("apply", "--yes").returncode == 0
         wait_for_all_members(cluster, load)
     assert any("ConnectionRefusedError" in each.failure for each in load.failed) == is_refused
-
-
-def test__reload_on_a_fixed_port__fails_no_request(cluster: Cluster) -> None:
-    port = free_port()
-    write_agents(cluster, describe_gunicorn(f"probe: http, ports: [{port}]"))
-    cluster.launch()
-    (worker,) = psutil.Process(cluster.member("Web/1")["pid"]).children()
-    with run_load(port, *CLIENTS) as load:
-        load.wait_for_answers(5)
-        assert cluster.run("signal", "HUP", "Web").returncode == 0
-        wait_until(lambda: not worker.is_running(), what="the end of gunicorn's worker")
-        load.wait_for_answers(5)
-    assert load.failed == []

@@ -32,8 +32,8 @@ def loaded_by(cluster: Cluster, *arguments: str, handover: str = "off") -> set[s
     return set(ended.stderr.split())
 
 
-def test__status__loads_neither_grpc_nor_the_machines(running: Cluster) -> None:
-    loaded = loaded_by(running, "status")
+def test__status__loads_neither_grpc_nor_the_machines(shared: Cluster) -> None:
+    loaded = loaded_by(shared, "status")
     assert "quaestor_actors.actors.messages.view" in loaded
     heavy = {"grpc", "yaml", "pydantic", "psutil"}
     assert heavy & loaded == set()
@@ -45,9 +45,9 @@ def test__status__loads_neither_grpc_nor_the_machines(running: Cluster) -> None:
     assert "quaestor_actors.adapters.members.environment_tags" not in ours
 
 
-def test__status_that_the_launcher_runs__loads_next_to_nothing_itself(running: Cluster) -> None:
+def test__status_that_the_launcher_runs__loads_next_to_nothing_itself(shared: Cluster) -> None:
     def found() -> set[str] | None:
-        loaded = loaded_by(running, "status", handover="")
+        loaded = loaded_by(shared, "status", handover="")
         # On a very busy machine the launcher may be too late, and the command runs in its own process.
         return None if "quaestor_actors.cli.dispatch" in loaded else loaded
 

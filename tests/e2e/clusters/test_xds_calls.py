@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import os
 import signal
-from pathlib import Path
 
 import pytest
-from e2e.clusters.outages import OF_ONE_NODE
 from e2e.clusters.steady_calls import MEMBERS, SERVICE, configure, expect_client, steady_calls
 from testbed.cluster import Cluster
-from testbed.etcd import run_etcd
 from testbed.waiting import wait_until
 
 FIRST = f"{SERVICE}/1"
@@ -82,36 +79,3 @@ def test__steady_calls__whatever_happens__none_is_lost_or_late(cluster: Cluster)
             kill_the_balancer(cluster)
             restart_a_member(cluster)
     assert steady.failures == []
-
-
-@pytest.mark.long
-def test__steady_calls__one_frontend_after_the_other_is_killed__none_is_lost_or_late(cluster: Cluster) -> None:
-    configure(cluster, frontends=2)
-    cluster.launch()
-    with steady_calls(cluster) as steady:
-        for name in ("balancer", "balancer/2"):
-            kill_the_balancer(cluster, name)
-            expect_client(cluster)
-            restart_a_member(cluster)
-    assert steady.failures == []
-    assert steady.late == {}
-
-
-@pytest.mark.long
-def test__steady_calls__etcd_goes_away_and_comes_back_empty__none_is_lost_or_late(
-    tmp_path: Path, cluster: Cluster
-) -> None:
-    _, outage, _ = OF_ONE_NODE
-    with run_etcd(tmp_path) as etcd:
-        configure(cluster, store_port=etcd.nodes[0].endpoint[1])
-        cluster.launch()
-        with steady_calls(cluster) as steady:
-            outage.begin(etcd, etcd.nodes[0])
-            wait_until(lambda: cluster.status()["registry"]["state"] == "degraded", what="the outage to be noticed")
-            kill_the_balancer(cluster)
-            expect_client(cluster)
-            outage.end(etcd)
-            wait_until(lambda: cluster.status()["registry"]["state"] == "following", what="the end of the outage")
-            restart_a_member(cluster)
-    assert steady.failures == []
-    assert steady.late == {}

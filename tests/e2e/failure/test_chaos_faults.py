@@ -26,24 +26,28 @@ def test__full_disk__member_and_supervisor_killed__no_member_has_two_processes(t
 
 
 @pytest.mark.long
-def test__no_descriptors__actor_continues_or_is_replaced(tmp_path: Path) -> None:
-    actors = (FaultTargetRole.BALANCER, FaultTargetRole.AGENT)
+def test__faults_of_ports_descriptors_and_processes__one_cluster_recovers_from_each(tmp_path: Path) -> None:
     # After a kill the actors must open files and connections.
     kill = PlannedFault(fault=FaultKind.KILL, target_role=FaultTargetRole.MEMBER)
-    steps = [(PlannedFault(fault=FaultKind.NO_DESCRIPTORS, target_role=role, duration_s=0.5), kill) for role in actors]
+    hang = PlannedFault(fault=FaultKind.HANG, target_role=FaultTargetRole.LAUNCHER, duration_s=0.5)
+    steps = [
+        [PlannedFault(fault=FaultKind.STOLEN_PORT, target_role=FaultTargetRole.MEMBER, target_or_variant_index=1)],
+        [PlannedFault(fault=FaultKind.NO_DESCRIPTORS, target_role=FaultTargetRole.BALANCER, duration_s=0.5), kill],
+        [PlannedFault(fault=FaultKind.NO_DESCRIPTORS, target_role=FaultTargetRole.AGENT, duration_s=0.5), kill],
+        [hang, PlannedFault(fault=FaultKind.KILL, target_role=FaultTargetRole.ACTOR_SYSTEM)],
+    ]
     outcome = carry_out(tmp_path, *steps)
     assert outcome.failed_checks == ()
-    assert [len(each.done) for each in outcome.steps] == [2] * len(actors)
+    assert "take its port" in outcome.steps[0].done[0]
+    assert [len(each.done) for each in outcome.steps[1:]] == [2, 2, 2]
 
 
 @pytest.mark.long
-def test__stolen_port__reason_names_the_other_program_and_the_member_recovers(tmp_path: Path) -> None:
-    outcome = carry_out(
-        tmp_path,
-        [PlannedFault(fault=FaultKind.STOLEN_PORT, target_role=FaultTargetRole.MEMBER, target_or_variant_index=1)],
-    )
+def test__garbage_and_slow_peers_on_every_port__clients_still_get_answers(tmp_path: Path) -> None:
+    steps = ([PlannedFault(fault=kind, duration_s=2.5, seed=1)] for kind in (FaultKind.GARBAGE, FaultKind.SLOW_PEERS))
+    outcome = carry_out(tmp_path, *steps)
     assert outcome.failed_checks == ()
-    assert "take its port" in outcome.steps[0].done[0]
+    assert outcome.answer_count >= outcome.request_count - 1 > 0
 
 
 @pytest.mark.long
@@ -64,28 +68,6 @@ def test__configuration_replaced_while_read__only_valid_changes_apply(tmp_path: 
     outcome = carry_out(tmp_path, *steps)
     assert outcome.failed_checks == ()
     assert [each.faults for each in outcome.steps] == [("config",)] * len(steps)
-
-
-@pytest.mark.long
-def test__garbage_on_every_port__clients_still_get_answers(tmp_path: Path) -> None:
-    outcome = carry_out(tmp_path, [PlannedFault(fault=FaultKind.GARBAGE, duration_s=2.0, seed=1)])
-    assert outcome.failed_checks == ()
-    assert outcome.answer_count >= outcome.request_count - 1 > 0
-
-
-@pytest.mark.long
-def test__slow_peers_on_every_port__clients_still_get_answers(tmp_path: Path) -> None:
-    outcome = carry_out(tmp_path, [PlannedFault(fault=FaultKind.SLOW_PEERS, duration_s=2.5, seed=1)])
-    assert outcome.failed_checks == ()
-    assert outcome.answer_count >= outcome.request_count - 1 > 0
-
-
-@pytest.mark.long
-def test__hung_launcher_and_killed_actors__everything_runs_once_afterwards(tmp_path: Path) -> None:
-    hang = PlannedFault(fault=FaultKind.HANG, target_role=FaultTargetRole.LAUNCHER, duration_s=0.5)
-    outcome = carry_out(tmp_path, [hang, PlannedFault(fault=FaultKind.KILL, target_role=FaultTargetRole.ACTOR_SYSTEM)])
-    assert outcome.failed_checks == ()
-    assert len(outcome.steps[0].done) == 2
 
 
 @pytest.mark.long

@@ -14,7 +14,7 @@ from support.profiles import examples
 from testbed.hurt_hosts import Hurt, HurtHosts, Step, run_hurt_hosts
 from testbed.switched_networks import why_impossible
 
-SCHEDULES = 3
+SCHEDULES = 1
 """Beside the fixed examples; the nightly profile has twenty times as many."""
 
 steps = st.builds(

@@ -55,17 +55,17 @@ def test__first_service__works_as_the_page_says(empty: Shell, checkout: Path, tm
 
 
 def install_from_the_other_sources(reader: Shell, checkout: Path) -> None:
-    """Replace the package, whose dependencies stay, and run the sample with each installation."""
+    """Replace the package in each way, while its dependencies stay, and run the sample."""
     from_git, *others = re.findall(r"(?m)^\| [a-z ]+ \| `(pip .*)` \|$", INSTALL)
     assert (f"{from_git.replace('install', 'install -q')} grpcio-tools" in INSTALL, len(others)) == (True, 2)
     type_in(reader, "mkdir ../sample && cd ../sample")
     for way in others:
         type_in(reader, "pip uninstall -qy quaestor-actors")
         type_in(reader, replaced(way, {"CHECKOUT": str(checkout)}))
-        with sample_ports():
-            outputs = [type_in(reader, f"quaestor {each}") for each in ("cluster --detach", "status", "down")]
-        assert "cluster hello-world: 4/4 members serving" in "".join(outputs), way
         assert str(checkout) not in type_in(reader, "python -c 'import quaestor_actors as q; print(q.__file__)'")
+    with sample_ports():
+        outputs = [type_in(reader, f"quaestor {each}") for each in ("cluster --detach", "status", "down")]
+    assert "cluster hello-world: 4/4 members serving" in "".join(outputs)
     # A whole minute of faults proves no more about the installation.
     (chaos,) = re.findall(r"`(quaestor chaos --minutes) 1`", INSTALL)
     type_in(reader, f"{chaos} 0.1")

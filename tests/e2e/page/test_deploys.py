@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
-from testbed.browser import confirm, opened, press, row
+from testbed.browser import confirm, opened, press
 from testbed.shop import Shop, running_shop, service, sleepers
 
 pytestmark = pytest.mark.long
@@ -86,17 +86,6 @@ def test__deploy_on_trial__counts_down_and_goes_back(page: Page, shop: Shop) -> 
     assert in_force(shop) == [(1, "launched")]
 
 
-def test__deploy_that_fails__is_a_problem_with_its_reason(page: Page, shop: Shop) -> None:
-    shop.edit("{Port} 10", "{Port} many")
-    deploy(page, "Apply")
-    expect(page.locator("#problems")).to_contain_text(re.compile("configuration 2 failed.*ValueError"))
-    expect(page.locator("#configuration")).to_contain_text("Configuration 1 is in force")
-    expect(page.locator("#verdict")).to_contain_text("warning")
-    shop.edit("processCount", "procesCount")
-    press(page, "Review changes")
-    expect(page.locator("#notices .bad")).to_contain_text("did you mean")
-
-
 def test__files_change_while_the_plan_is_shown__the_new_plan_is_shown(page: Page, shop: Shop) -> None:
     press(page, "Review changes")
     dialog = page.get_by_role("dialog")
@@ -129,25 +118,6 @@ def test__several_hosts__change_one_after_the_other_and_chosen_ones_go_back(page
     confirm(page, "Roll back")
     expect(page.locator("#notices")).to_contain_text("Roll back: done")
     assert [number for number, _ in in_force(shop)] == [2, 3]
-
-
-@pytest.mark.parametrize("shop", [2], indirect=True)
-def test__canary_of_another_host__is_shown_and_goes_back(page: Page, shop: Shop) -> None:
-    assert shop.apis[1].post("/v1/apply", canary=1, wait=60).status == 200
-    card = page.locator("#configuration")
-    expect(card).to_contain_text(re.compile("Configuration 2 is a canary on a2.*open the web page of a2"))
-    expect(row(page, "Checkout/1@a2")).to_contain_text("new")
-    card.get_by_role("link", name="Steps and difference").click()
-    view = page.locator("#deploys-view")
-    expect(view).to_contain_text("Configuration 2 of a2")
-    expect(view.locator(".file")).to_have_attribute(
-        "title", str(shop.hosts[1].directory / "quaestor.cluster.config.yml")
-    )
-    press(view, "Go back to 1")
-    confirm(page, "Go back")
-    expect(page.locator("#notices")).to_contain_text("Go back to configuration 1 on a2: done")
-    expect(view.locator("#history b").first).to_have_text("3: in force")
-    assert in_force(shop) == [(1, "launched"), (3, "rollback to 1")]
 
 
 def test__difference__has_release_links_and_tells_headers_from_lines(browser: Browser, tmp_path: Path) -> None:

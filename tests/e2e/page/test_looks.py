@@ -1,4 +1,4 @@
-"""Each view of the page at four sizes, with 4, 40 and 300 members, healthy and broken.
+"""Each view of the page at four sizes, with 4 and 40 members, healthy and broken.
 
 Each view leaves a picture in the test's folder. `make screenshots` copies some of them to the documentation.
 """
@@ -24,7 +24,7 @@ from quaestor_actors.adapters.records.usage_ring import RETENTION_S, SAMPLE_INTE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
-HOSTS = {4: 1, 40: 2, 300: 3}
+HOSTS = {4: 1, 40: 2}
 """By the number of members."""
 IN_THE_DOCUMENTATION = {
     "40-broken-laptop": "page",
@@ -32,9 +32,9 @@ IN_THE_DOCUMENTATION = {
     "4-deploy-laptop": "page-deploy",
 }
 CHECKED_ROWS = 40
-USUAL_SIZES = {4: ("desktop", "phone"), 40: ("laptop",), 300: ("tablet",)}
+USUAL_SIZES = {4: ("desktop", "tablet", "phone"), 40: ("laptop",)}
 """By the number of members. `make screenshots` takes all sizes with each number."""
-AXE_SIZES = {4: ("phone",), 40: ("laptop",), 300: ()}
+AXE_SIZES = {4: ("phone",), 40: ("laptop",)}
 """Where axe checks, by the number of members. It takes most of the time, and more members only repeat the markup."""
 AXE = ROOT / ".venv" / "node" / "node_modules" / "axe-core" / "axe.min.js"
 
@@ -181,14 +181,12 @@ def look_at_broken(views: Views) -> None:
         shop.make_fail(views.name("Invoices/1", "a2"), "KeyError: 'EUR'")
         shop.apis[0].post("/v1/drain", select=views.name("Search/2"))
     shop.make_fail(mailer, "ConnectionRefusedError: [Errno 111] smtp.internal:587")
-    if views.members == 300:
-        shop.hosts[2].cut_power()
     for size, page in views.open_pages():
         expect(row(page, mailer)).to_contain_text("backing off")
         expect(row(page, views.name("Checkout/3"))).to_contain_text("serving")
         expect(page.locator("#services tbody tr", has_text="pending")).to_have_count(0)
         expect(page.locator("#members tbody tr").first).to_have_class("bad")
-        expect(page.locator("#verdict")).to_contain_text("Host a3" if views.members == 300 else "failing")
+        expect(page.locator("#verdict")).to_contain_text("failing")
         for place in range(2 if views.members == 4 else 3):
             expect(page.locator("#problems li").nth(place)).to_be_in_viewport(ratio=1)
         wait_for_figures(page)

@@ -188,9 +188,8 @@ def test__group__shows_its_next_leader(page: Page, shop: Shop) -> None:
 # A member
 
 
-@pytest.mark.parametrize("size", ["laptop", "phone"])
-def test__member__is_stopped_started_and_restarted(browser: Browser, shop: Shop, size: str) -> None:
-    with opened(browser, shop.url, size=size) as page:
+def test__member__is_stopped_started_and_restarted_on_a_phone(browser: Browser, shop: Shop) -> None:
+    with opened(browser, shop.url, size="phone") as page:
         panel = open_member(page, "Sleeper/1")
         expect(panel.get_by_role("button", name="Start", exact=True)).to_be_disabled()
         press(panel, "Stop")

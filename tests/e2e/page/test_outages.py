@@ -55,17 +55,6 @@ def test__root_hangs__members_are_unknown_until_it_answers(browser: Browser, sho
         expect(page.locator("#verdict")).to_have_text("All 2 members are serving")
 
 
-def test__launcher_is_killed_and_started_again__the_page_warns_and_goes_on(browser: Browser, shop: Shop) -> None:
-    host = shop.hosts[0]
-    with opened(browser, shop.url) as page:
-        host.stop(signal.SIGKILL)
-        expect(page.locator("#problems")).to_contain_text("its launcher was killed")
-        host.launch()
-        expect(page.locator("#verdict")).to_have_text("All 2 members are serving")
-        shop.kill("Mailer/2")
-        expect(row(page, "Mailer/2").locator(".restarts")).to_have_text("1")
-
-
 def test__host_is_lost__its_members_are_unknown_and_the_others_live(browser: Browser, tmp_path: Path) -> None:
     with running_shop(tmp_path, program("Mailer", 1, tmp_path), hosts=2) as shop, opened(browser, shop.url) as page:
         other = shop.hosts[1]

@@ -43,15 +43,16 @@ def page(browser: Browser, shop: Shop) -> Iterator[Page]:
         assert found.locator("body :is(img, i, script)").count() == 0
 
 
-@pytest.mark.parametrize("agent", NAMES)
-def test__name__is_shown_opened_and_commanded(page: Page, agent: str) -> None:
-    expect(row(page, f"{agent}/1").get_by_role("link")).to_have_text(f"{agent}/1")
-    panel = open_member(page, f"{agent}/1")
-    expect(panel.get_by_role("log")).to_contain_text("started")
-    press(panel, "Restart")
-    expect(page.get_by_role("dialog").get_by_role("heading")).to_have_text(f"Restart {agent}/1?")
-    confirm(page, "Restart")
-    expect(panel.locator("#events")).to_contain_text("restarted by deploy-bot")
+def test__names__are_shown_opened_and_commanded(page: Page) -> None:
+    for agent in NAMES:
+        expect(row(page, f"{agent}/1").get_by_role("link")).to_have_text(f"{agent}/1")
+        panel = open_member(page, f"{agent}/1")
+        expect(panel.get_by_role("log")).to_contain_text("started")
+        press(panel, "Restart")
+        expect(page.get_by_role("dialog").get_by_role("heading")).to_have_text(f"Restart {agent}/1?")
+        confirm(page, "Restart")
+        expect(panel.locator("#events")).to_contain_text("restarted by deploy-bot")
+        press(panel, "Close")
 
 
 def test__reason__is_text_in_each_place(page: Page) -> None:

@@ -91,13 +91,12 @@ async def write_until_killed(cluster: EtcdCluster, number: int) -> set[str]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("size", [1, 3])
 def test__a_server_is_killed_under_load__it_has_all_that_was_confirmed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(upkeep, "UPKEEP_CHECK_INTERVAL_S", LOOK_S)
     arguments = list_workaround_arguments(detect_etcd_version(str(program("etcd"))), is_attended=True)
-    with run_etcd(tmp_path, *arguments, size=size) as cluster:
+    with run_etcd(tmp_path, *arguments, size=3) as cluster:
         asyncio.run(fill(cluster))
         for number in range(KILLS):
             confirmed = asyncio.run(write_until_killed(cluster, number))

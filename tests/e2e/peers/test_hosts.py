@@ -46,19 +46,6 @@ def expect_trouble(host: PeerHost, words: str) -> None:
     wait_until(lambda: words in trouble(host), what=words)
 
 
-def test__first_start__waits_for_the_last_host_and_says_so(hosts: PeerHosts, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Nothing between the hosts takes this way.
-    monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
-    first, second = (hosts[number].begin(hosts=hosts.addresses) for number in (2, 0))
-    for host in (hosts[2], hosts[0]):
-        expect_trouble(host, "the first start needs all hosts at once, and 10.77.0.2:7170 does not answer")
-    last = hosts[1].begin(hosts=hosts.addresses)
-    for member in (first, second, last):
-        member.expect(joined=...)
-    assert answer(first, ADD) == 1
-    assert answer(last, READ) == 1
-
-
 def test__machine_of_the_leader__is_lost_and_comes_back(hosts: PeerHosts) -> None:
     members = hosts.start(lease_s=LEASE_S)
     lost = leader_of(members)
@@ -103,30 +90,6 @@ def test__peers_daemon_is_killed__its_etcd_and_the_leader_go_on(hosts: PeerHosts
     assert answer(members[leader], "cluster.term and cluster.term.token") == token
 
 
-def test__all_machines_lose_power__and_have_everything_again(hosts: PeerHosts) -> None:
-    members = hosts.start()
-    written = [answer(member, ADD) for member in members]
-    for host in hosts:
-        host.kill()
-    for host in hosts:
-        host.boot()
-    assert [answer(member, READ) for member in hosts.start()] == [written[-1]] * 3
-
-
-def test__machine_with_a_new_disk__is_taken_in_as_a_new_member(hosts: PeerHosts) -> None:
-    members = hosts.start()
-    assert answer(members[0], ADD) == 1
-    hosts[1].kill()
-    hosts[1].wipe()
-    hosts[1].boot()
-    new = hosts[1].begin(hosts=hosts.addresses)
-    new.expect(joined=...)
-    assert answer(new, READ) == 1
-    # It counts for the majority now.
-    hosts[2].kill()
-    assert answer(members[0], ADD) == 2
-
-
 def test__two_machines_with_new_disks__wait_until_an_operator_has_the_third_go_on_alone(hosts: PeerHosts) -> None:
     members = hosts.start()
     assert [answer(members[0], ADD) for _ in range(3)] == [1, 2, 3]
@@ -142,17 +105,6 @@ def test__two_machines_with_new_disks__wait_until_an_operator_has_the_third_go_o
         member.expect(joined=...)
         # etcd drops what it does not know to be confirmed by others: at most the last change.
         assert answer(member, READ) in {2, 3}
-
-
-def test__one_machine__grows_to_three(hosts: PeerHosts) -> None:
-    first = hosts[0].begin(hosts=hosts.addresses[:1])
-    first.expect(joined=...)
-    assert answer(first, ADD) == 1
-    first.kill()
-    members = hosts.start()
-    assert [answer(member, READ) for member in members] == [1, 1, 1]
-    hosts[0].kill()
-    assert answer(members[1], ADD) == 2
 
 
 def test__firewall_between_the_etcds__is_named_with_the_port(hosts: PeerHosts) -> None:

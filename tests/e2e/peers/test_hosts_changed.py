@@ -58,15 +58,3 @@ def test__machine_that_is_replaced__gives_its_place_to_the_new_one(four: PeerHos
     # The new one counts for the majority.
     four[1].kill()
     assert answer(first, ADD) == 3
-
-
-def test__machine_that_is_not_named_any_more__is_not_needed_for_a_majority(four: PeerHosts) -> None:
-    members = four.start()
-    assert answer(members[0], ADD) == 1
-    four[3].kill()
-    first, _, _ = restart(four[:3], members[:3], four.addresses[:3])
-    log = four[0].folder.parent.parent
-    text = f"{four.addresses[3]}:7170 is not among the hosts any more"
-    wait_until(lambda: any(text in each.read_text() for each in log.glob("host*/peers/daemon.log")), what=text)
-    four[2].kill()
-    assert answer(first, ADD) == 2

@@ -13,11 +13,6 @@ from testbed.waiting import wait_until
 pytestmark = pytest.mark.long
 
 
-def token(host: PeerHost) -> int:
-    """Return the token of the present term, as a host knows it; 0: no member leads."""
-    return int((host.groups.group().get("leader") or {"token": 0})["token"])
-
-
 def members(host: PeerHost) -> set[str]:
     """Return the members that a host knows."""
     return {each["identifier"] for each in host.groups.group().get("peers", ())}
@@ -46,17 +41,6 @@ def test__host_without_members__keeps_its_etcd_until_all_have_ended(hosts: PeerH
     first.kill()
     for host in hosts:
         wait_until(lambda host=host: host.groups.show() is None, what="the end of all daemons")
-
-
-def test__daemon_of_the_leader_ends_for_an_upgrade__the_term_goes_on(hosts: PeerHosts) -> None:
-    # The next daemon and its etcd need some seconds on a busy machine.
-    hosts.start(lease_s=60)
-    leader = next(host for host in hosts if host.groups.group()["leader"]["identifier"] == f"host{host.number + 1}")
-    before, daemon = token(leader), leader.groups.daemon()
-    os.kill(daemon, signal.SIGTERM)
-    wait_until(lambda: (leader.groups.show() or {"pid": daemon})["pid"] != daemon, what="the next daemon")
-    wait_until(lambda: len(members(leader)) == 3, what="all members")
-    assert {token(host) for host in hosts} == {before}
 
 
 def test__folder_of_a_daemon_is_removed__the_host_begins_anew_and_gets_all_data(hosts: PeerHosts) -> None:

@@ -27,7 +27,11 @@ def read_changes(host: PeerHost, other: PeerHost) -> list[str]:
     return [each["after"] for each in events if each["subject"] == f"host at {other.address}:7170"]
 
 
-def test__hosts_that_are_missing__are_named_with_the_consequence(hosts: PeerHosts) -> None:
+def test__hosts_that_are_missing__are_named_with_the_consequence(
+    hosts: PeerHosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Nothing between the hosts takes this way.
+    monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     first, second, third = hosts
     members = [host.begin(hosts=hosts.addresses, lease_s=2) for host in (first, second)]
     expect(first, f"the first start needs all hosts at once, and {third.address}:7170 does not answer")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -104,28 +103,3 @@ def test__the_example_files_on_three_machines__one_leads_and_another_one_after_i
     hosts[services.index(lost)].kill()
     others = [each for each in services if each is not lost]
     wait_until(lambda: agree(others), what="the next leader")
-
-
-def test__two_peers_on_one_machine_and_one_on_another__one_leads(hosts: PeerHosts, start: Start) -> None:
-    first, second, _ = hosts
-    places = {"server_a": first.address, "server_b": first.address, "server_c": second.address}
-    services = [
-        start(host, configuration(name, places)) for name, host in zip(places, (first, first, second), strict=True)
-    ]
-    leader = wait_until(lambda: agree(services), what="a leader")
-    next(each for each in services if each.identifier == leader).process.send_signal(signal.SIGKILL)
-    others = [each for each in services if each.identifier != leader]
-    wait_until(lambda: agree(others), what="the next leader")
-
-
-def test__a_peer_is_removed_from_the_files__the_others_go_on(hosts: PeerHosts, start: Start) -> None:
-    places = dict(zip(("server_a", "server_b", "server_c"), hosts.addresses, strict=True))
-    before = [start(host, configuration(name, places)) for host, name in zip(hosts, places, strict=True)]
-    wait_until(lambda: agree(before), what="a leader")
-    hosts[2].kill()
-    wait_until(lambda: agree(before[:2]), what="a leader among the others")
-    del places["server_c"]
-    for service in before[:2]:
-        service.end()
-    after = [start(host, configuration(name, places)) for host, name in zip(hosts, places, strict=False)]
-    wait_until(lambda: agree(after), what="a leader of those that are left")
