@@ -8,6 +8,7 @@ import signal
 import sys
 import tempfile
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 
@@ -40,14 +41,9 @@ os.environ["QUAESTOR_SECRETS_DIR"] = _SECRETS.name
 collect_ignore = ["e2e/limits"]
 """These change the control groups and services of their machine, so they run only if they are named: `make limits`."""
 
-LONG = (
-    *("repo/packaging", "e2e/guides", "e2e/clusters", "e2e/page", "e2e/peers", "e2e/failure", "e2e/xds"),
-    *("unit/actors/alerts", "unit/daemon/launcher", "unit/transport", "unit/cli", "unit/client"),
-)
-"""Directories of the files that take longest: they begin first, so that no process is left with one at the end.
-
-The installations of `packaging` keep a CPU busy. So they run beside `clusters`, which mostly waits, not beside `page`.
-"""
+LONGEST = ("repo/packaging", "e2e/guides")
+LONG = ("e2e", "unit/actors/alerts", "unit/daemon/launcher")
+"""Directories of the files that take longest: they begin first, so that no process is left with one at the end."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -97,8 +93,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.getoption("--not-quick"):
         quick = tuple(path if path.endswith(".py") else f"{path}/" for path in config.getini("testpaths"))
         items[:] = [each for each in items if each.get_closest_marker("long") or not each.nodeid.startswith(quick)]
-    items.sort(key=lambda item: _rank(item.path.as_posix()))
+    items.sort(key=lambda item: _rank(item.path))
 
 
-def _rank(path: str) -> int:
-    return next((rank for rank, directory in enumerate(LONG) if f"/tests/{directory}/" in path), len(LONG))
+def _rank(path: Path) -> tuple[int, str]:
+    for rank, directories in enumerate((LONGEST, LONG)):
+        if any(f"/tests/{each}/" in str(path) for each in directories):
+            # The order of their names mixes directories that mostly wait with those that keep a CPU busy.
+            return rank, f"{path.name} {path}"
+    return 2, ""

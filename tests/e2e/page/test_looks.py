@@ -1,4 +1,4 @@
-"""Each view of the page at four sizes, with 4 and 40 members, healthy and broken.
+"""Each view of the page at three sizes, with 4 and 40 members, healthy and broken.
 
 Each view leaves a picture in the test's folder. `make screenshots` copies some of them to the documentation.
 """
@@ -32,7 +32,7 @@ IN_THE_DOCUMENTATION = {
     "4-deploy-laptop": "page-deploy",
 }
 CHECKED_ROWS = 40
-USUAL_SIZES = {4: ("desktop", "tablet", "phone"), 40: ("laptop",)}
+USUAL_SIZES = {4: ("tablet", "phone"), 40: ("laptop",)}
 """By the number of members. `make screenshots` takes all sizes with each number."""
 AXE_SIZES = {4: ("phone",), 40: ("laptop",)}
 """Where axe checks, by the number of members. It takes most of the time, and more members only repeat the markup."""
