@@ -121,7 +121,15 @@ class LoopThread:
             return
         with runner:
             self._loop.set_exception_handler(self._on_loop_exception)
-            runner.run(self._run_until_stopped(running))
+            main = self._loop.create_task(self._run_until_stopped(running))
+            while not main.done():
+                try:
+                    self._loop.run_until_complete(main)
+                except ValueError as error:
+                    # If another thread deletes gRPC's last channel, asyncio may find a closed socket among those that
+                    # are readable. It notices the others again.
+                    if "_process_events" not in _list_functions(error):
+                        raise
 
     async def _run_until_stopped(self, running: Future[None]) -> None:
         self._stop_event = asyncio.Event()

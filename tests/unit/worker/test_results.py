@@ -153,9 +153,17 @@ def test__synchronous_server__counts_responses_that_cannot_be_serialized_and_int
         server.stop(None).wait()
 
 
-@pytest.mark.parametrize("methods", [(respond, respond_twice), (respond_on_the_loop, respond_twice_on_the_loop)])
-def test__asyncio_server__counts_responses_that_cannot_be_serialized_and_interceptors_that_raise(methods):
+@pytest.mark.parametrize("is_on_a_thread", [True, False])
+def test__asyncio_server__counts_responses_that_cannot_be_serialized_and_interceptors_that_raise(is_on_a_thread):
     load = ServiceLoad()
+
+    def respond_and_stay(request, context):
+        # A thread runs ahead of the serializer. If it ended first, its call would count as answered.
+        before = load.report().failed_requests
+        yield from respond_twice(request, context)
+        wait_until(lambda: request == b"OK" or load.report().failed_requests > before)
+
+    methods = (respond, respond_and_stay) if is_on_a_thread else (respond_on_the_loop, respond_twice_on_the_loop)
 
     async def serve():
         interceptors = [aio.CountRequests(load), RaisingOnTheLoop()]

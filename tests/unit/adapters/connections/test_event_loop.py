@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import socket
 import subprocess
 import sys
 import threading
@@ -231,3 +232,32 @@ def test__late_event_of_grpc_for_a_loop_that_has_ended__is_no_crash_of_the_next_
     command = [sys.executable, "-c", EVENT_OF_AN_ENDED_LOOP]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert (ended.returncode, ended.stdout) == (0, ""), ended.stderr
+
+
+def test__socket_is_closed_just_after_it_became_readable__the_loop_goes_on(
+    loop: LoopThread, crashes: list[BaseException]
+) -> None:
+    reader, writer = socket.socketpair()
+    is_closed = threading.Event()
+
+    def read_like_grpc() -> None:
+        running = asyncio.get_running_loop()
+        select = running._selector.select
+
+        def select_and_close(timeout):
+            events = select(timeout)
+            # What the garbage collector does, on any thread, with gRPC's last channel.
+            running.remove_reader(reader)
+            reader.close()
+            running._selector.select = select
+            is_closed.set()
+            return events
+
+        running.add_reader(reader, reader.recv, 1)
+        running._selector.select = select_and_close
+
+    with reader, writer:
+        writer.send(b"1")
+        loop.post(read_like_grpc)
+        assert is_closed.wait(DEADLINE_S)
+    assert (loop.call(asyncio.sleep(0, "awake")).result(DEADLINE_S), crashes) == ("awake", [])
