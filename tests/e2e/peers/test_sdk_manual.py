@@ -74,5 +74,5 @@ def test__a_program_of_the_manual_does_what_it_says(
             assert (code, re.sub(r"cannot join .+ yet: .+\n", "", errors)) == (0, "")
             return
         program.signal(signal.SIGINT)
-        # Some programs end by themselves.
-        assert (program.end()[1].strip() or "KeyboardInterrupt").endswith("KeyboardInterrupt")
+        # Some programs end by themselves. If Python is already exiting, it prints a colon after the exception.
+        assert (program.end()[1].strip(": \n") or "KeyboardInterrupt").endswith("KeyboardInterrupt")

@@ -335,7 +335,8 @@ def test__launch__while_a_file_is_written__never_starts_it(site: Site, monkeypat
         file.write(WEB.replace("Web", "Shop"))
         file.flush()
         site.watch = ConfigurationWatcher(replace(site.source, refusal=start.refusal), lambda _: None)
-    assert "Shop" in list_agents(site.poll())
+    # The readers are forks of this process, so each has the file open until it has ended.
+    assert "Shop" in list_agents(wait_until(site.poll, what="the closed file to be read"))
 
 
 def test__launch__waits_for_a_file_that_was_just_removed(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
