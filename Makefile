@@ -136,9 +136,10 @@ nightly: $(TEST_READY)
 	  tests/unit/core tests/unit/actors tests/unit/config tests/unit/daemon tests/unit/transport tests/e2e/failure tests/scenarios \
 	  tests/unit/adapters/balancing/test_fuzz_requests.py
 
+# Measuring loads modules into every process, and delays its exit. A few tests fail by that, so the report goes on.
 coverage: $(TEST_READY)  ## Show which lines and branches the tests run
 	$(BIN)/coverage erase
-	$(BIN)/coverage run -m $(PYTEST_WITH_PROCESSES) -m "not long" tests
+	-$(BIN)/coverage run -m $(PYTEST_WITH_PROCESSES) -m "not long" tests
 	$(BIN)/coverage combine -q
 	$(BIN)/coverage report
 
