@@ -139,9 +139,8 @@ nightly: $(TEST_READY)
 # Measuring loads modules into every process, and delays its exit. A few tests fail by that, so the report goes on.
 coverage: $(TEST_READY)  ## Show which lines and branches the tests run
 	$(BIN)/coverage erase
-	-$(BIN)/coverage run -m $(PYTEST_WITH_PROCESSES) -m "not long" tests
-	$(BIN)/coverage combine -q
-	$(BIN)/coverage report
+	$(BIN)/coverage run -m $(PYTEST_WITH_PROCESSES) -m "not long" tests; status=$$?; \
+	  $(BIN)/coverage combine -q && $(BIN)/coverage report && exit $$status
 
 soak: $(TEST_READY)
 	$(BIN)/quaestor chaos --minutes 60 --report soak.json
