@@ -8,7 +8,7 @@ clusterConfig:
   # heartBeatIntervalSeconds: 30           # period of the health sweep
   # memberResponseTimeOutSeconds: 5        # deadline of one health check
   # memberMaxShutdownTimeSeconds: 45       # from the stop signal to the kill; 0 kills at once
-  # memberMaxStartupRetries: 25            # failed starts in a row before a member is given up
+  # memberMaxStartupRetries: 25            # failed starts in a row before a member is given up, or never
   # strategy: one_for_one                  # which agents start afresh with one that gave up
   # autoShutdown: never                    # or any_significant, all_significant: stops when their work is done
   # logLevel: info                         # debug, info, warning, error
@@ -33,7 +33,7 @@ agents:
     # startConcurrency: 8                  # members that start at the same time; default: 4 per CPU
     # dependsOn: {Database: serving}       # another agent: started, serving or completed
     # probe: grpc                          # or tcp, http (probePath), exec (probeCommand), none
-    # failureThreshold: 1                  # failed checks in a row that make a member unhealthy
+    # failureThreshold: 1                  # failed checks in a row before a member is replaced, or never
     # maxBusySeconds: 600                  # how long a busy member may answer no check before it is replaced
     # restart: permanent                   # transient: after abnormal ends only; temporary: never
     # strategy: one_for_one                # which members restart with one that ended

@@ -41,6 +41,9 @@ UNLIMITED = -1
 From Python 3.15 on, `resource.RLIM_INFINITY` is another number.
 """
 
+NEVER = 2**31 - 1
+"""The value of a limit of failures that is written `never`. As a number, it means the same to earlier versions."""
+
 BYTES_PER_MEGABYTE = 1_000_000
 SECONDS_PER_HOUR = 3600
 

@@ -22,9 +22,11 @@ from quaestor_actors.actors.messages.view import (
     add_error_rates,
     map_loads_to_members,
 )
+from quaestor_actors.actors.problems import ProblemKind
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import (
+    ActorState,
     AgentPhase,
     ConfigurationOutcome,
     HostConnectionState,
@@ -37,7 +39,7 @@ from quaestor_actors.operations.views.changes import (
 )
 from quaestor_actors.operations.views.jobs import build_job_document
 from quaestor_actors.operations.views.next_step import describe_next_step
-from quaestor_actors.operations.views.problems import find_member_problems
+from quaestor_actors.operations.views.problems import MemberProblem, find_member_problems, find_placement_problems
 from quaestor_actors.operations.views.silences import build_silence_documents
 from quaestor_actors.operations.views.status import (
     MemberWithHost,
@@ -163,6 +165,7 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
     trees = [view.tree for view in views if view.is_current and view.tree is not None]
     problems = [
         *(problem for part in parts for problem in part.problems),
+        *map(_build_member_problem_entry, find_placement_problems(views)),
         *(
             _build_problem_entry(ProblemSeverity.WARNING, line)
             for tree in trees[:1]
@@ -453,6 +456,19 @@ def _build_problem_entry(
     }
 
 
+def _build_member_problem_entry(problem: MemberProblem) -> OverviewProblemEntry:
+    is_mild = problem.first.is_harmless or problem.first.kind is ProblemKind.LATE
+    return _build_problem_entry(
+        ProblemSeverity.WARNING if is_mild else ProblemSeverity.ERROR,
+        f"{problem.member_names_text} {problem.symptom}",
+        why=problem.reason,
+        remedy="" if problem.has_recovered else problem.remedy,
+        members=() if problem.first.member is None else problem.members,
+        is_given_up=problem.is_given_up,
+        host=problem.host,
+    )
+
+
 def _build_problem_sort_key(problem: OverviewProblemEntry) -> tuple[int, bool, int]:
     return _SEVERITY_RANKS[problem["severity"]], not problem["is_host"], -len(problem["members"])
 
@@ -465,29 +481,21 @@ def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[Over
     members = add_error_rates(
         sort_members(tree), () if observation.usage_measurement is None else observation.usage_measurement.loads
     )
-    for problem in find_member_problems(members, tree.agents, host=view.name):
-        yield _build_problem_entry(
-            ProblemSeverity.WARNING if problem.has_recovered else ProblemSeverity.ERROR,
-            f"{problem.member_names_text} {problem.symptom}",
-            why=problem.reason,
-            remedy="" if problem.has_recovered else problem.remedy,
-            members=problem.members,
-            is_given_up=problem.is_given_up,
-            host=view.name,
-        )
+    yield from map(_build_member_problem_entry, find_member_problems(members, tree.agents, tree.actors, host=view.name))
     failure = (
         tree.change.differs if tree.change is not None and tree.change.result in _CONFIG_OUTCOMES_TO_WARN_ABOUT else ""
     )
     facts = observation.host_facts or HostFacts()
+    ended_actors = tuple(each for each in tree.actors if each.state in {ActorState.STOPPED, ActorState.DONE})
     warnings = [
         *([failure] if failure else []),
-        *list_tree_warnings(replace(tree, agents=()), now),
+        *list_tree_warnings(replace(tree, agents=(), actors=ended_actors), now),
         *facts.warnings,
         *([view.reason] if view.reason else []),
     ]
-    # The members of an agent that gave up are a problem already.
+    # The members of an agent that waits or gave up are a problem already.
     remarks = list_agent_warnings(
-        each for each in tree.agents if each.phase not in {AgentPhase.DONE, AgentPhase.GAVE_UP}
+        each for each in tree.agents if not each.waits_for and each.phase not in {AgentPhase.DONE, AgentPhase.GAVE_UP}
     )
     prefix = f"{view.name}: " if view.name else ""
     for line in warnings:

@@ -27,6 +27,7 @@ from support.simple_machine import SimpleMachine
 from support.simple_traffic import SimpleTraffic
 from testbed.command_line import Answer, quaestor
 
+from quaestor_actors.cli.doctor.clusters import _check_running_cluster
 from quaestor_actors.core.configuration import CLUSTER_FILE
 from quaestor_actors.core.member import Health
 from quaestor_actors.operations.queries import hosts
@@ -248,6 +249,13 @@ class Simulation:
         return self.status()["change"]
 
     @property
+    def findings(self) -> list[str]:
+        """What `doctor` finds about the members. Its checks of the machine would look at the real one."""
+        self._machine.settle()
+        found = (each for each in _check_running_cluster(self.runtime) if each.check == "members")
+        return [f"{each.severity.value}: {each.what}; {each.remedy}" for each in found]
+
+    @property
     def output(self) -> str:
         """What the launcher has said about itself and about configurations."""
         return "\n".join(self._machine.log)
@@ -308,11 +316,11 @@ class Simulation:
     # The connection of commands
 
     @contextmanager
-    def _connect(self, directory: Path) -> Iterator[tuple[_Connection, object]]:
-        yield _Connection(self._machine, self.meanwhile), hosts.require_system_record(directory)
+    def _connect(self, directory: Path) -> Iterator[tuple[Connection, object]]:
+        yield Connection(self._machine, self.meanwhile), hosts.require_system_record(directory)
 
 
-class _Connection:
+class Connection:
     def __init__(self, machine: SimpleMachine, meanwhile: list[Callable[[], object]]) -> None:
         self._machine, self._meanwhile = machine, meanwhile
 

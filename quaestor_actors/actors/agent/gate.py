@@ -28,17 +28,16 @@ class AgentStartGate:
     Its methods return events for the agent's state machine.
     """
 
-    def __init__(self, owner: TreeActor, specs: AgentSpecifications, *, is_open: bool) -> None:
+    def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
         """Create the gate without checking the machine.
 
         Args:
             owner: the agent's supervisor, which gets `PREREQUISITE_POLL_WAKE_KEY` while something is missing.
             specs: the agent's specifications.
-            is_open: whether the agent's dependencies are met.
         """
         self._supervisor = owner
         self._agent_specs = specs
-        self._are_dependencies_met = is_open
+        self._are_dependencies_met = False
         self.blocking_reason = ""
         """The reason why the agent's members may not start, or empty if nothing blocks them.
 
@@ -52,7 +51,7 @@ class AgentStartGate:
         return self._are_dependencies_met and not self.blocking_reason
 
     def open(self) -> tuple[Event, ...]:
-        """Record that the agent's dependencies are met, and return the resulting events."""
+        """Record for good that the agent's dependencies are met, and return the resulting events."""
         self._are_dependencies_met = True
         return () if self.blocking_reason else (MemberStartsAllowed(),)
 
@@ -133,7 +132,8 @@ class AgentStartGate:
             and member.should_run
             and member.state in {MemberState.PENDING, MemberState.BACKING_OFF}
         ):
-            return replace(member, reason=f"{self.blocking_reason}; it starts when that is fixed")
+            end = "fixed" if self._is_host_prerequisite_missing else "over"
+            return replace(member, reason=f"{self.blocking_reason}; it starts when that is {end}")
         if self.blocking_reason and list_outdated_members({member.member_id: member}, configured):
             return replace(member, reason=f"{member.reason}; not replaced yet, because {self.blocking_reason}")
         return member

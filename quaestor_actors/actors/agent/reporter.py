@@ -129,6 +129,7 @@ class AgentReporter:
         )
         return (
             is_other_trial
+            or last.is_one_off != report.is_one_off
             or self._start_gate.blocking_reason != self._last_blocking_reason
             or objections != self._last_not_offered_reasons
             or (agent.job is not None and agent != self._last_summary)
@@ -146,6 +147,7 @@ class AgentReporter:
             epoch_of_zero=epoch_of_zero,
             successor=group.successors.get(member.member_id),
             is_changed=group.trial.is_member_running_new_spec(member),
+            is_step=self._agent_specs.plan.member_rules.is_one_off,
         )
         if objection := self._last_not_offered_reasons.get(member.member_id):
             view = replace(view, reason=f"{view.reason}; its new process is not offered yet: {objection}")

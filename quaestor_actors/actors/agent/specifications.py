@@ -120,6 +120,7 @@ class AgentSpecifications:
             last_good_fingerprints=previous if plan.previous_spec is None else self._last_good_launch_settings_hashes,
             previous_ports={} if plan.previous_spec is None else build_spec_changed_event(plan.previous_spec).ports,
             stage=plan.stage,
+            is_rollback=plan.is_rollback,
             moved_states=plan.moved_states,
             members_stopped_for_conflict=plan.members_to_stop_early,
             change_stop_reason=plan.config_change_failure_reason,

@@ -8,6 +8,7 @@ from pathlib import Path
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.event_ring import EventRecorder
+from quaestor_actors.adapters.records import success_file
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_counter_files_of_agent
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.agent import restart_kind
@@ -18,7 +19,7 @@ from quaestor_actors.core.metrics.counter_files import build_restart_counter_fil
 
 
 class AgentStateAndEventWriter:
-    """Writes the state file, the event log and the restart counters of one agent."""
+    """Writes the state file, the event log, the restart counters and the successful runs of one agent."""
 
     def __init__(
         self, owner: CarriedActor, specs: AgentSpecifications, *, state_path: Path, log_directory: Path
@@ -35,6 +36,8 @@ class AgentStateAndEventWriter:
         self._state_file = owner.env.create_adapter(AgentStateFile, state_path)
         self._restart_counters = MetricCounterFile(state_path.with_name(build_restart_counter_file_name(agent)))
         owner.hold(MetricCounterFile, self._restart_counters.close)
+        self._success_path = log_directory / f"{agent}.succeeded"
+        self._saved_runs: frozenset[str] = frozenset()
         self._last_saved_state = AgentState()
         self._has_write_failed = False
 
@@ -49,7 +52,12 @@ class AgentStateAndEventWriter:
         The next `save` compares the new state with this one, and writes the differences to the event log.
         """
         self._last_saved_state = self._state_file.load()
-        return self._last_saved_state
+        if self._agent_specs.plan.member_rules.is_one_off:
+            try:
+                self._saved_runs = success_file.read_successful_runs(self._success_path)
+            except OSError as error:
+                self._supervisor.log.warning("cannot read %s: %s", self._success_path, error.strerror or error)
+        return replace(self._last_saved_state, successful_runs=self._saved_runs)
 
     def save(self, group: AgentState) -> None:
         """Save the agent's state, and then the events and restarts that happened since the last save.
@@ -57,11 +65,15 @@ class AgentStateAndEventWriter:
         If the state cannot be written, members keep running all the same. The next supervisor then finds them by their
         environment tags.
         """
+        path = self._state_file.path
         try:
             self._state_file.save(group)
+            if runs := group.successful_runs - self._saved_runs:
+                success_file.add_successful_runs(path := self._success_path, runs)
+                self._saved_runs = group.successful_runs
         except OSError as error:
             if not self._has_write_failed:
-                self._supervisor.log.error("cannot write %s: %s", self._state_file.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+                self._supervisor.log.error("cannot write %s: %s", path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
             self._has_write_failed = True
         else:
             self._has_write_failed = False

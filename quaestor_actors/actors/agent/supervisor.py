@@ -42,7 +42,6 @@ from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.agent.state_recorder import AgentStateAndEventWriter
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.messages.agent import (
-    AgentDependenciesMet,
     ConfigureAgent,
     MemberCommandMessage,
     RegistryAvailable,
@@ -53,18 +52,19 @@ from quaestor_actors.actors.messages.offers import OffersReply
 from quaestor_actors.actors.messages.prober import HealthUpdate, ProberAvailable
 from quaestor_actors.actors.messages.signals import SignalMembers
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
-from quaestor_actors.core.agent.group import are_all_members_stopped, mark_agent_unsupervised
+from quaestor_actors.core.agent.group import are_all_members_stopped, has_met_dependencies, mark_agent_unsupervised
 from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.agent.state import (
     AgentRestartRequested,
     AgentStartRequested,
     AgentStopRequested,
     DeadlineCheckDue,
+    Dependencies,
     Event,
     MemberEventReported,
 )
 from quaestor_actors.core.hosts.grants import StoredFloatingJobHistory
-from quaestor_actors.core.member.state import Effect, ProcessSpawned, SupervisedMember
+from quaestor_actors.core.member.state import Effect, ProcessSpawned, RetryRequested, SupervisedMember
 from quaestor_actors.core.spec import ShutdownAction
 from quaestor_actors.core.states import AgentPhase, MemberState
 
@@ -97,7 +97,7 @@ class AgentSupervisor(CarriedActor):
         state_path, logs, tag = message.state_path, message.log_directory, str(message.state_path)
         environment = self.cache_result_during_message("environment", lambda: dict(message.environment))
         self._agent_specs = specs = AgentSpecifications(message.plan, state_path.parent.parent)
-        self._start_gate = AgentStartGate(self, specs, is_open=message.are_dependencies_met)
+        self._start_gate = AgentStartGate(self, specs)
         self._state_recorder = AgentStateAndEventWriter(self, specs, state_path=state_path, log_directory=logs)
         ring = self._state_recorder.event_recorder
         self._notifications = MemberNotifications(self, specs, tag=tag, on_report=self._apply_events)
@@ -132,8 +132,10 @@ class AgentSupervisor(CarriedActor):
         self._agent_state, effects = adopt_members(
             self, specs, self._processes, self._state_recorder.load(), reconfiguration
         )
+        if message.dependencies.are_met or has_met_dependencies(self._agent_state):
+            self._start_gate.open()
         start = AgentStartRequested(can_start_members=self._start_gate.is_open, is_fresh_launch=message.is_fresh_launch)
-        self._apply_events(reconfiguration, start, *gate_events, effects=effects)
+        self._apply_events(reconfiguration, start, message.dependencies, *gate_events, effects=effects)
         self._run_periodic_check()
         monitor = self.get_shared_part(SharedHostMonitor)
         monitor.follow_directory(self, state_path.parent, self._run_periodic_check, file_name=state_path.name)
@@ -147,11 +149,12 @@ class AgentSupervisor(CarriedActor):
         match message:
             case StartAgent():
                 self._start_agent(message)
-            case AgentDependenciesMet():
-                self._apply_events(*self._start_gate.open())
+            case Dependencies():
+                gate_events = self._start_gate.check_prerequisites()
+                self._apply_events(*gate_events, *(self._start_gate.open() if message.are_met else ()), message)
             case ConfigureAgent():
                 self._apply_new_plan(message)
-            case AgentRestartRequested():
+            case AgentRestartRequested() | RetryRequested():
                 self._apply_events(*self._start_gate.check_prerequisites(), message)
             case MemberCommandMessage():
                 self._reporter.last_command_number = message.number

@@ -9,7 +9,6 @@ from itertools import takewhile
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.loads import LoadsReply
 from quaestor_actors.actors.messages.view import (
-    UNKNOWN_MEMBER_STATE,
     ActorView,
     AgentView,
     ConfigurationView,
@@ -22,8 +21,10 @@ from quaestor_actors.actors.messages.view import (
     add_error_rates,
     describe_error_rate,
 )
+from quaestor_actors.actors.problems import Problem, ProblemKind, find_absent_members, find_problems
 from quaestor_actors.core.alerts.crashes import CrashSeries, describe_crash_loop, update_crash_series
 from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, AlertCondition
+from quaestor_actors.core.alerts.message import WHOLE_CLUSTER_SUBJECT
 from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.member_name import MemberName
@@ -32,7 +33,6 @@ from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
     ConfigurationOutcome,
-    DisplayState,
     HostConnectionState,
     MemberState,
     StoreConnectionState,
@@ -57,6 +57,8 @@ _RESTING_STATES = frozenset(
     }
 )
 """The states of members and actors that end a series of crashes: it was given up, or taken out of service."""
+_INCIDENT_KINDS = {ProblemKind.GIVEN_UP: IncidentKind.GIVEN_UP, ProblemKind.JOB_FAILED: IncidentKind.JOB_FAILED}
+"""The kinds of problems that do not pass by themselves. All others are `unhealthy` once they have lasted."""
 _FAILED_OUTCOMES = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
 ConditionsOrUncertainSubjects = Iterator[AlertCondition | str]
@@ -86,8 +88,8 @@ class LatestClusterViews:
     silences: tuple[SilenceView, ...] = ()
     floating: tuple[str, ...] = ()
     """The floating members of the cluster, wherever they run."""
-    nowhere_since: dict[str, float] = field(default_factory=dict)
-    """Since when each floating member that runs nowhere does so, in seconds since the epoch."""
+    absences: dict[str, tuple[float, str]] = field(default_factory=dict)
+    """The floating members that run nowhere: since when, in seconds since the epoch, and why."""
 
     @property
     def floating_agents(self) -> frozenset[str]:
@@ -146,14 +148,14 @@ class LatestClusterViews:
     def update_floating_members(self, *, own: str, at: float) -> None:
         """Note which floating members run nowhere."""
         joined, coordination = self.joined_hosts, self.get_coordination(own)
-        absent = set(self.floating) - self.list_followed_members().keys()
-        if any(host.tree is None for host in joined.values()):
-            # Such a host may run them.
-            absent &= self.nowhere_since.keys()
-        if coordination is not None and not coordination.trouble:
-            # A host that this one does not hear runs its members for as long as it reaches etcd.
-            absent -= {each.member for each in coordination.places if each.claimed_by not in {"", own, *joined}}
-        self.nowhere_since = {name: self.nowhere_since.get(name, at) for name in absent}
+        absent = find_absent_members(self.floating, self.list_followed_members(), {own, *joined}, coordination)
+        # A host without a tree may run them.
+        is_unsure = any(host.tree is None for host in joined.values())
+        self.absences = {
+            name: (self.absences[name][0] if name in self.absences else at, reason)
+            for name, reason in absent.items()
+            if name in self.absences or not is_unsure
+        }
 
     def get_coordination(self, own: str) -> CoordinationView | None:
         """Return what this host last knew from etcd about the floating members."""
@@ -212,18 +214,18 @@ def _find_floating_conditions_elsewhere(
 def _find_conditions_of_absent_members(views: LatestClusterViews, *, own: str) -> ConditionsOrUncertainSubjects:
     """Yield the conditions of the floating members that no host is known to run."""
     coordination, followed = views.get_coordination(own), views.list_followed_members()
-    problem = f"; {own} cannot use etcd: {coordination.trouble}" if coordination and coordination.trouble else ""
     followers = _list_earlier_followers(own, views.hosts)
     for name in views.floating:
         if name in followed or (coordination is not None and name in coordination.withheld):
             continue
         yield name
-        if name in views.nowhere_since:
+        if name in views.absences:
+            since, reason = views.absences[name]
             condition = AlertCondition(
                 subject=name,
                 kind=IncidentKind.UNHEALTHY,
-                since=views.nowhere_since[name],
-                reason=f"no host that answers runs it{problem}",
+                since=since,
+                reason=reason,
                 agent=MemberName.parse(name).agent,
                 has_grace_period=True,
             )
@@ -264,44 +266,77 @@ def _find_conditions_on_host(views: LatestClusterViews, *, host: str, at: float)
 
 def _find_conditions_of_tree(views: LatestClusterViews, *, host: str, at: float) -> ConditionsOrUncertainSubjects:
     floating = views.floating_agents
-    given_up = {name for name, agent in views.agents.items() if agent.phase == AgentPhase.GAVE_UP}
-    moved_away = floating - {one.agent for one in views.members.values()}
-    for name in given_up - moved_away:
-        last = find_last_failed_member(one for one in views.members.values() if one.agent == name)
-        yield AlertCondition(
-            subject=_format_subject(name, host, is_floating=name in floating),
-            kind=IncidentKind.GIVEN_UP,
-            since=at if last is None else last.since,
-            reason=views.agents[name].reason,
-            agent=name,
-            member="" if last is None else last.member,
-        )
-    for one in views.members.values():
+    members = [
+        views.ejected_members.get(name, one) if one.state == MemberState.SERVING else one
+        for name, one in views.members.items()
+    ]
+    problems = {each.subject: each for each in find_problems(members, views.agents.values(), views.actors.values())}
+    gave_up = {name for name, agent in views.agents.items() if agent.phase == AgentPhase.GAVE_UP}
+    unwell: dict[str, list[MemberView]] = {}
+    for one in members:
         subject = _format_subject(one.member, host, is_floating=one.agent in floating)
-        # One message covers all members of an agent.
-        if one.agent in given_up or (one.job is not None and one.job.awaits_record):
-            yield subject
-        elif one.job is not None and one.state != UNKNOWN_MEMBER_STATE:
-            yield from _find_job_conditions(one, subject=subject)
+        problem = problems.pop(one.member, None)
+        if one.agent in gave_up and problem is not None:
+            # One message covers all members of an agent.
+            found: list[AlertCondition | str] = [subject]
         else:
-            yield from _find_service_conditions(one, views, subject=subject, at=at)
+            found = list(_find_member_conditions(one, problem, views, subject=subject, at=at))
+        yield from found
+        if found:
+            unwell.setdefault(one.agent, []).append(one)
+    for name, those in unwell.items():
+        # An agent or a cluster that was given up has not recovered just because it was started again.
+        subject = _format_subject(name, host, is_floating=name in floating)
+        yield _build_agent_condition(views.agents[name], those, subject, at=at) if name in gave_up else subject
+        if any(one.job is None and not one.is_excused for one in those):
+            yield WHOLE_CLUSTER_SUBJECT
+    for problem in problems.values():
+        yield _build_condition(problem, append_host_to_member_name(problem.subject, host), at=at)
     for actor in views.actors.values():
-        # The members of a supervisor keep running, and the next one reports them.
         if not actor.name.startswith("agent/"):
             yield from _find_actor_conditions(actor, views.crashes.get(actor.name), host=host, at=at)
 
 
-def _find_service_conditions(
-    one: MemberView, views: LatestClusterViews, *, subject: str, at: float
-) -> ConditionsOrUncertainSubjects:
-    if (series := views.crashes.get(one.member)) is not None and series.is_loop:
-        yield replace(_build_loop_condition(series, one.last_failure, subject, one.agent), member=one.member)
-        # The loop covers the earlier failures. Only an outage since the last crash is another condition.
-        one = replace(one, failing_since=one.failing_since and max(one.failing_since, one.crashed_at or 0.0))
-    if one.state == MemberState.SERVING and one.member in views.last_ejected_at:
-        yield _build_ejection_condition(views.ejected_members.get(one.member), subject=subject)
-    else:
-        yield from _find_member_conditions(one, views.agents.get(one.agent), subject=subject, at=at)
+def list_unreported_subjects(views: LatestClusterViews, subjects: Iterable[str]) -> set[str]:
+    """Return those subjects of incidents about which no supervisor has reported since the root's start."""
+    silent = {name for name, agent in views.agents.items() if agent.phase == AgentPhase.WAITING}
+    silent.difference_update(one.agent for one in views.members.values() if silent)
+    return {
+        each
+        for each in (subjects if silent else ())
+        if each == WHOLE_CLUSTER_SUBJECT or (MemberName.parse(each).agent or each.partition("@")[0]) in silent
+    }
+
+
+def _build_condition(problem: Problem, subject: str, *, at: float) -> AlertCondition:
+    one, kind, reason = problem.member, _INCIDENT_KINDS.get(problem.kind, IncidentKind.UNHEALTHY), problem.reason
+    if one is not None and problem.kind is ProblemKind.EJECTED:
+        rate = "" if one.error_rate is None else f" with an error rate of {describe_error_rate(one.error_rate)}"
+        reason = f"ejected{rate}: {reason}"
+    return AlertCondition(
+        subject=subject,
+        kind=kind,
+        since=at if problem.since is None else problem.since,
+        reason=reason,
+        agent=problem.agent,
+        has_grace_period=kind is IncidentKind.UNHEALTHY,
+        member="" if one is None else one.member,
+        number=one.job.verdict.number if one and one.job and one.job.verdict else None,
+    )
+
+
+def _build_agent_condition(
+    agent: AgentView, members: Iterable[MemberView], subject: str, *, at: float
+) -> AlertCondition:
+    last = find_last_failed_member(members)
+    return AlertCondition(
+        subject=subject,
+        kind=IncidentKind.GIVEN_UP,
+        since=at if last is None else last.since,
+        reason=agent.reason,
+        agent=agent.agent,
+        member="" if last is None else last.member,
+    )
 
 
 def _build_loop_condition(series: CrashSeries, last_failure: str, subject: str, agent: str) -> AlertCondition:
@@ -334,108 +369,38 @@ def find_last_failed_member(members: Iterable[MemberView]) -> MemberView | None:
     return max((one for one in members if one.failed_at), key=lambda one: one.failed_at or 0.0, default=None)
 
 
-def _find_job_conditions(one: MemberView, *, subject: str) -> ConditionsOrUncertainSubjects:
-    """Yield the alert condition of a failed job, which lasts until a run succeeds."""
-    if one.failed_at is not None:
-        yield AlertCondition(
-            subject=subject,
-            kind=IncidentKind.JOB_FAILED,
-            since=one.failed_at,
-            reason=one.last_failure,
-            agent=one.agent,
-            member=one.member,
-            number=one.job.verdict.number if one.job and one.job.verdict else None,
-        )
-
-
-def _build_ejection_condition(one: MemberView | None, *, subject: str) -> AlertCondition | str:
-    """Return the alert condition for a member that a balancer has ejected.
-
-    If `one` is None, the ejection has only just ended. The result is then the string `subject`, which means that
-    recovery is not certain yet.
-    """
-    if one is None:
-        return subject
-    rate = "" if one.error_rate is None else f" with an error rate of {describe_error_rate(one.error_rate)}"
-    return AlertCondition(
-        subject=subject,
-        kind=IncidentKind.UNHEALTHY,
-        since=one.display_state_since,
-        reason=f"ejected{rate}: {one.ejection}",
-        agent=one.agent,
-        has_grace_period=True,
-        member=one.member,
-    )
-
-
 def _find_member_conditions(
-    one: MemberView, agent: AgentView | None, *, subject: str, at: float
+    one: MemberView, problem: Problem | None, views: LatestClusterViews, *, subject: str, at: float
 ) -> ConditionsOrUncertainSubjects:
-    def build_condition(kind: IncidentKind, since: float, reason: str) -> AlertCondition:
-        is_delayed = kind is IncidentKind.UNHEALTHY
-        return AlertCondition(
-            subject=subject,
-            kind=kind,
-            since=since,
-            reason=reason,
-            agent=one.agent,
-            has_grace_period=is_delayed,
-            member=one.member,
-        )
+    """Yield a member's conditions, or its subject until it has served for a while, completed, or been stopped."""
+    if one.job is None and (series := views.crashes.get(one.member)) is not None and series.is_loop:
+        yield replace(_build_loop_condition(series, one.last_failure, subject, one.agent), member=one.member)
+        # The loop covers the earlier failures. Only an outage since the last crash is another condition.
+        problem = problem and replace(problem, since=max(problem.since or 0.0, one.crashed_at or 0.0))
+    is_unread = one.job is not None and one.job.awaits_record
+    if problem is not None and problem.kind is not ProblemKind.RECOVERED and not is_unread:
+        yield _build_condition(problem, subject, at=at)
+    elif is_unread or (one.job is None and not _has_recovered(one, views, at=at)):
+        yield subject
 
-    match one.state:
-        case MemberState.FAILED:
-            yield build_condition(IncidentKind.GIVEN_UP, one.since, one.reason)
-        case MemberState.STOPPED if one.last_failure and one.reason.startswith(one.last_failure):
-            # Its rule is `restart: temporary`.
-            yield build_condition(IncidentKind.GIVEN_UP, one.since, one.reason)
-        case MemberState.STOPPED | MemberState.DRAINED:
-            return
-        case MemberState.SERVING:
-            if one.failures or at < one.since + RECOVERY_PERIOD_S:
-                yield subject
-        case MemberState.DEGRADED | DisplayState.UNKNOWN:
-            yield build_condition(IncidentKind.UNHEALTHY, one.failing_since or one.since, one.reason)
-        case MemberState.PENDING if (
-            agent is not None
-            and agent.reason
-            and not agent.waits_for
-            and (agent.phase == AgentPhase.WAITING or one.reason.startswith(agent.reason))
-        ):
-            # A prerequisite of its start is missing on this machine.
-            yield build_condition(IncidentKind.UNHEALTHY, one.failing_since or one.since, agent.reason)
-        case _ if one.failures:
-            yield build_condition(
-                IncidentKind.UNHEALTHY, one.failing_since or one.since, one.last_failure or one.reason
-            )
-        case _:
-            yield subject
+
+def _has_recovered(one: MemberView, views: LatestClusterViews, *, at: float) -> bool:
+    if one.state != MemberState.SERVING or one.is_step:
+        return one.state in {MemberState.STOPPED, MemberState.DRAINED}
+    return not one.failures and at >= one.since + RECOVERY_PERIOD_S and one.member not in views.last_ejected_at
 
 
 def _find_actor_conditions(
     actor: ActorView, series: CrashSeries | None, *, host: str, at: float
 ) -> ConditionsOrUncertainSubjects:
+    """Yield an actor's crash loop, and its subject until it has run for a while."""
     name = actor.name.removeprefix("actor/")
     subject = append_host_to_member_name(name, host)
     if series is not None and series.is_loop:
         yield _build_loop_condition(series, actor.last_failure, subject, name)
-    match actor.state:
-        case ActorState.FAILED | ActorState.CRASHED | ActorState.BACKING_OFF:
-            is_delayed = actor.state != ActorState.FAILED
-            yield AlertCondition(
-                subject=subject,
-                kind=IncidentKind.UNHEALTHY if is_delayed else IncidentKind.GIVEN_UP,
-                since=actor.since,
-                reason=actor.reason,
-                agent=name,
-                has_grace_period=is_delayed,
-            )
-        case ActorState.RUNNING if at >= actor.since + RECOVERY_PERIOD_S:
-            return
-        case ActorState.STOPPED | ActorState.DONE:
-            return
-        case _:
-            yield subject
+    is_back = actor.state == ActorState.RUNNING and at >= actor.since + RECOVERY_PERIOD_S
+    if not is_back and actor.state not in {ActorState.STOPPED, ActorState.DONE}:
+        yield subject
 
 
 def find_cluster_conditions(

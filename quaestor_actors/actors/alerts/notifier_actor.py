@@ -233,6 +233,7 @@ class NotifierActor(ProcessActor):
             ),
             *alert_conditions.find_lost_host_conditions(self._views.hosts, self._expected_hosts, own=host, at=at),
             *self._list_expiring_certificates(at),
+            *alert_conditions.list_unreported_subjects(self._views, self._list_open_subjects()),
         ]
         self._notify_receivers(
             ConditionsObserved(

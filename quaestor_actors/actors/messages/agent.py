@@ -13,6 +13,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.agent.state import (
+    Dependencies,
     Event,
     JobRunDue,
     MemberEventReported,
@@ -66,6 +67,7 @@ class AgentPlan:
     """The name of this host in a multi-host cluster."""
     is_new: bool = False
     """Whether the agent is added by a configuration change that is still on trial."""
+    is_rollback: bool = False
     stage: TrialStage = TrialStage.REPLACE
     members_to_stop_early: frozenset[str] = frozenset()
     config_change_failure_reason: str = ""
@@ -97,18 +99,10 @@ class StartAgent:
     """The launcher's environment, which members inherit."""
     state_path: Path
     log_directory: Path
-    are_dependencies_met: bool = True
-    """Whether the agent's dependencies are met, so that its members may start at once.
-
-    Otherwise they wait for `AgentDependenciesMet`.
-    """
+    dependencies: Dependencies = field(default_factory=Dependencies)
+    """Their state at this moment. The root sends each change as a message."""
     is_fresh_launch: bool = True
     """Whether the cluster was just launched, so that members that were stopped or given up start again."""
-
-
-@dataclass(frozen=True, slots=True)
-class AgentDependenciesMet:
-    """The root's notice to a supervisor that the agent's dependencies are met, so its members may start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -125,14 +125,34 @@ class MemberView(WireMessage):
     ejection: str = ""
     crashed_at: float | None = None
     """The time at which a process that had served last ended abnormally, or None if none is known."""
+    is_step: bool = False
+    """Whether the member belongs to a one-off step."""
+    is_excused: bool = False
+    """Whether a one-off step has failed with settings that have succeeded before, so that nothing waits for it."""
+    will_restart: bool = False
+    """Whether the member's process is ending, and another one follows."""
+
+    @property
+    def is_running_step(self) -> bool:
+        """Whether the member is a one-off step that has not ended yet. Its `state` is `serving` meanwhile."""
+        return self.is_step and self.state == MemberState.SERVING
+
+    @property
+    def counts_as_completed(self) -> bool:
+        """Whether those who wait for the member's completion may go on."""
+        return self.completed or self.is_excused
 
     @property
     def display_state(self) -> str:
         """The member's state as it is shown to users.
 
-        It equals `state`, except that an ejected member is shown as `ejected`, and a job as `running`, `idle` or
-        `paused` instead of `serving` or `stopped`.
+        It equals `state`, except that an ejected member is shown as `ejected`. Instead of `serving` or `stopped`, a
+        one-off step is `running` or `done`, and a job `running`, `idle` or `paused`.
         """
+        if self.is_running_step:
+            return JobDisplayState.RUNNING.value
+        if self.is_step and self.completed:
+            return DisplayState.DONE.value
         if self.job is None:
             return self.state if self.ejected_at is None else DisplayState.EJECTED.value
         if self.state == MemberState.STOPPED:
@@ -176,7 +196,7 @@ class AgentView(WireMessage):
     reason: str
     waits_for: tuple[str, ...]
     startup_retries: int | None = None
-    """The number of consecutive failed starts that a member may have before it is given up."""
+    """The number of consecutive failed starts that a member may have before it is given up; None: no limit."""
     restart_limit: int | None = None
     """The number of member restarts allowed within `restart_period_s`, or None for no limit.
 
@@ -208,6 +228,8 @@ class AgentView(WireMessage):
     """After which exits a member is restarted: `permanent`, `transient` or `temporary`; empty if it is not known."""
     depends_on: tuple[str, ...] = ()
     """The agents in the agent's `dependsOn`."""
+    dependencies_away: tuple[str, ...] = ()
+    """Those of them that do not serve, or need one that does not. Meanwhile the agent is not given up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -508,6 +530,7 @@ def build_member_view(
     epoch_of_zero: float,
     successor: SupervisedMember | None = None,
     is_changed: bool = False,
+    is_step: bool = False,
 ) -> MemberView:
     """Return the view of a member.
 
@@ -517,6 +540,7 @@ def build_member_view(
         epoch_of_zero: the time at which the clock of its times was zero.
         successor: its second process; None: there is none.
         is_changed: whether it runs with the configuration that is on trial.
+        is_step: whether its agent is a one-off step.
     """
     return MemberView(
         member=member.member_id,
@@ -544,6 +568,9 @@ def build_member_view(
         crashed_at=None if member.crashed_at is None else epoch_of_zero + member.crashed_at,
         beside="" if successor is None else _describe_successor_or_old_process(member, successor),
         is_changed=is_changed,
+        is_step=is_step,
+        is_excused=member.is_excused,
+        will_restart=member.should_run and member.state in {MemberState.DRAINING, MemberState.STOPPING},
     )
 
 

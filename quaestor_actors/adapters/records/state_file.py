@@ -22,7 +22,7 @@ from quaestor_actors.core.agent.failing_calls import CallMonitorState
 from quaestor_actors.core.agent.member_map import list_member_changes
 from quaestor_actors.core.agent.offers import PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
-from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.agent.state import AgentState, Dependencies
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.member.state import Health, SupervisedMember, strip_successor_suffix, to_successor_id
@@ -136,6 +136,7 @@ if TYPE_CHECKING:
         former_calls: NotRequired[dict[str, list[int]]]
         kept: NotRequired[bool]
         has_completed: NotRequired[bool]
+        dependency_away: NotRequired[bool]
         has_time_limit: NotRequired[bool]
         trial: NotRequired[_TrialJson]
 
@@ -303,6 +304,7 @@ def _serialize_agent_state(group: AgentState) -> _AgentStateJson:
         },
         "kept": group.is_supervised,
         "has_completed": group.has_completed,
+        "dependency_away": group.dependencies.is_any_away,
         "has_time_limit": group.has_run_blocked_config_change,
         "trial": {
             "number": group.trial.change_number,
@@ -389,6 +391,7 @@ def _parse_agent_state(document: _AgentStateJson) -> AgentState:
         ),
         is_supervised=bool(document.get("kept")),
         has_completed=bool(document.get("has_completed")),
+        dependencies=Dependencies(is_any_away=bool(document.get("dependency_away"))),
         has_run_blocked_config_change=bool(document.get("has_time_limit")),
         trial=_parse_trial(document["trial"]) if "trial" in document else Trial(),
     )

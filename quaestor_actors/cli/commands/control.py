@@ -133,7 +133,7 @@ def restart(
 
     By default all members restart at once. With --rolling they restart one after another: each waits until the previous
     replacement is serving. If a replacement does not serve, the remaining members keep running unchanged. Each host
-    does its own rolling restart.
+    does its own rolling restart. Several agents restart in the order of `dependsOn`.
 
     The command waits until all members are serving. The default timeout is 60 seconds. With --rolling there is no
     default timeout.

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, TreeView
+from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.members.processes import is_stopped
 from quaestor_actors.adapters.output.member_output import build_log_path
@@ -18,15 +18,12 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.state_file import AgentStateFile
 from quaestor_actors.core.diagnosis.problems import Finding, Severity, build_kill_command
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.core.hosts.selector import format_member_list
-from quaestor_actors.core.states import (
-    MemberState,
-)
 from quaestor_actors.daemon.launcher.leftover_members import find_unconfigured_members
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.cookies import describe_unfinished_cookie_change
 from quaestor_actors.operations.queries.disks import find_disk_errors
-from quaestor_actors.operations.queries.hosts import fetch_local_tree
+from quaestor_actors.operations.queries.loads import fetch_status_with_loads
+from quaestor_actors.operations.views.status import ClusterStatus, list_problems
 from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME
 from quaestor_actors.transport.running_clusters import (
     find_orphans_under,
@@ -39,11 +36,6 @@ from quaestor_actors.transport.running_clusters import (
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, load_secret
 
-_FAILING_STATES = frozenset({MemberState.FAILED, MemberState.BACKING_OFF, MemberState.DEGRADED})
-"""The member states that `quaestor doctor` reports as failing.
-
-The other states are no problem: they are temporary, or an operator has asked for them.
-"""
 _OPEN_FILES_ALARM_FRACTION = 0.9
 """The fraction of its file descriptor limit at which a process is reported as a finding."""
 
@@ -171,7 +163,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             remedy=f"unset {COOKIE_VARIABLE}; or set it to the value with which the cluster was launched",
         )
     try:
-        tree = fetch_local_tree(directory)
+        status = fetch_status_with_loads(directory)
     except NotRunningError as error:
         yield Finding(
             check="answer",
@@ -191,11 +183,12 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             f"{_format_down_command(directory)}",
         )
     else:
+        tree = status.tree
         yield from _check_cookie_change(directory, cookie)
         yield from _check_orphans(directory, tree)
         yield from _check_descriptor_use(tree)
         yield from _check_suspended_members(tree)
-        yield from _check_failing_members(directory, tree)
+        yield from _report_problems(status)
         if tree.xds_address is not None:
             # Most clusters serve no xDS.
             from quaestor_actors.cli.doctor.xds import check_xds
@@ -216,39 +209,27 @@ def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
         )
 
 
-def _check_failing_members(directory: Path, tree: TreeView) -> Iterator[Finding]:
-    if unknown := [member.member for member in tree.members if member.state == UNKNOWN_MEMBER_STATE]:
+def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
+    cluster = status.tree.cluster
+    for problem in list_problems(status):
+        explain = shlex.join(("quaestor", "explain", problem.members[0], "--cluster", cluster))
         yield Finding(
             check="members",
-            severity=Severity.ERROR,
-            what=(
-                f"the state of {format_member_list(unknown)} of {directory.name} is unknown: an actor does not answer"
-            ),
-            where=directory.name,
-            remedy=f"{shlex.join(('quaestor', 'events', '--cluster', directory.name))} shows whether it is replaced",
+            severity=Severity.WARNING if problem.first.is_harmless else Severity.ERROR,
+            what=f"{problem.member_names_text} of {cluster} {problem.symptom}: {problem.reason}",
+            where=cluster,
+            remedy=f"{problem.remedy}; {explain} says more",
+            is_advice=problem.first.is_harmless,
         )
-    if waiting := [
-        each for each in tree.members if each.state == MemberState.PENDING and "does not answer;" in each.reason
-    ]:
-        yield Finding(
-            check="members",
-            severity=Severity.ERROR,
-            what=(
-                f"{format_member_list([each.member for each in waiting])} of {directory.name} cannot start: "
-                f"{waiting[0].reason}"
-            ),
-            where=directory.name,
-            remedy=f"see {shlex.join(('quaestor', 'explain', waiting[0].member, '--cluster', directory.name))}",
-        )
-    failing = [member.member for member in tree.members if member.state in _FAILING_STATES]
-    if failing:
-        yield Finding(
-            check="members",
-            severity=Severity.ERROR,
-            what=(f"{format_member_list(failing)} of {directory.name} {'fail' if len(failing) > 1 else 'fails'}"),
-            where=directory.name,
-            remedy=f"{shlex.join(('quaestor', 'status', '--cluster', directory.name))} says why, and what to do",
-        )
+    for host in status.hosts:
+        if not host.is_current:
+            yield Finding(
+                check="members",
+                severity=Severity.ERROR,
+                what=f"the members of {cluster} on {host.name} are unknown: {host.reason}",
+                where=host.address,
+                remedy=f"look at that machine and its network; `quaestor doctor` on {host.name} checks its cluster",
+            )
 
 
 def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:

@@ -141,7 +141,8 @@ def _build_value_schema(value_type: object) -> JsonObject:
     if origin is Mapping:
         return {"type": "object", "additionalProperties": _build_value_schema(parts[1])}
     if origin is Annotated and isinstance(parts[1], value_types.NumberBounds):
-        return _build_number_schema(parts[1], is_whole=parts[0] is int)
+        number = _build_number_schema(parts[1], is_whole=parts[0] is int)
+        return {"anyOf": [number, _build_enum_schema("never")]} if parts[1].allows_never else number
     return _build_value_schema(parts[0])
 
 

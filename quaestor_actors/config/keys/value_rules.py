@@ -24,14 +24,14 @@ from typing import Annotated, Final, Union, get_args, get_origin
 from urllib.parse import urlsplit
 
 from cronsim import CronSimError
-from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator
+from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator, WrapValidator
 from pydantic_core import PydanticCustomError
 
 from quaestor_actors.config.keys.placeholders import find_misspelt_placeholder
 from quaestor_actors.config.yaml.values import format_safe_excerpt, parse_boolean, parse_number
 from quaestor_actors.core.job.schedule import CRON_FIELD_COUNT, find_next_scheduled_time
 from quaestor_actors.core.keys import value_types
-from quaestor_actors.core.spec import UNLIMITED
+from quaestor_actors.core.spec import NEVER, UNLIMITED
 
 RLIMIT_NAMES: Final = tuple(
     name.removeprefix("RLIMIT_").lower() for name in dir(resource) if name.startswith("RLIMIT_")
@@ -502,6 +502,14 @@ def _parse_rlimit_value(value: object) -> int:
     return value
 
 
+def _parse_limit_of_failures(value: object, validate: Callable[[object], object]) -> object:
+    if isinstance(value, str) and value.lower() == "never":
+        return NEVER
+    if isinstance(_to_number(value), str):
+        raise _build_expected_value_error("a whole number, or never")
+    return validate(value)
+
+
 def _parse_frontend_count(value: object) -> int:
     if isinstance(value, str) and value.lower() == "auto":
         return min(len(os.sched_getaffinity(0)), MAX_FRONTENDS)
@@ -602,6 +610,8 @@ def _list_validators(value_type: object) -> Iterator[object]:
     yield from _VALIDATORS_BY_TYPE[value_type] if labels else ()
     # Quotes around a value do not matter, because the key determines its type.
     yield BeforeValidator(_to_whole_number if base is int else _to_number)
+    if bounds.allows_never:
+        yield WrapValidator(_parse_limit_of_failures)
 
 
 # `quaestor init` validates its arguments with these.

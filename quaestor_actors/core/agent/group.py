@@ -2,7 +2,7 @@
 
     waiting -> running -> stopping
                  |  ^
-                 |  +---- started by hand, or with a new configuration
+                 |  +---- started by hand, with a new configuration, or when its dependencies are back
                  +--> gave_up      too many restarts, or the failure of a member that the others need
                  +--> done         its members have done their work (auto shutdown)
 
@@ -39,6 +39,7 @@ from quaestor_actors.core.agent.state import (
     AgentStopRequested,
     CallCountsReceived,
     DeadlineCheckDue,
+    Dependencies,
     Event,
     JobRunDue,
     MemberEventReported,
@@ -60,6 +61,7 @@ from quaestor_actors.core.member.state import (
     DeadlinePassed,
     DrainRequested,
     Effect,
+    FailedRunAwaited,
     MemberEndedWithoutRestart,
     MemberEvent,
     MemberFailedAndWillRestart,
@@ -71,6 +73,7 @@ from quaestor_actors.core.member.state import (
     PromoteSuccessor,
     RegisterMember,
     ReplaceRequested,
+    RetryRequested,
     RulesChanged,
     SpawnFailed,
     StartAdmitted,
@@ -86,6 +89,7 @@ from quaestor_actors.core.member.state import (
 )
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.restart import AutoShutdown, Strategy
+from quaestor_actors.core.spec import NEVER
 from quaestor_actors.core.states import AgentPhase, MemberState
 
 AgentStateAndEffects = tuple[AgentState, tuple[Effect, ...]]
@@ -135,8 +139,9 @@ def resume_agent_state(
     decision = _AgentStateTransition(group, now, rules, draw)
     living = frozenset(alive)
     for member in group.all_processes:
+        is_alive, own_rules = member.member_id in living, decision.choose_rules(member)
         decision.store_member_state_and_effects(
-            lifecycle.resume_member(member, is_alive=member.member_id in living, now=now, rules=rules, random_draw=draw)
+            lifecycle.resume_member(member, is_alive=is_alive, now=now, rules=own_rules, random_draw=draw)
         )
     decision.apply_supervision_rules()
     return decision.build_result()
@@ -145,6 +150,18 @@ def resume_agent_state(
 def mark_agent_unsupervised(group: AgentState) -> AgentState:
     """Return the agent's state to save at a clean shutdown, so that the next launch starts afresh."""
     return replace(group, is_supervised=False)
+
+
+def has_met_dependencies(adopted: AgentState) -> bool:
+    """Return whether an adopted member, or one of a killed supervisor, shows that the dependencies were met.
+
+    A member with other settings does not: the configured ones may need a migration first.
+    """
+    return adopted.phase is not AgentPhase.STOPPING and any(
+        (adopted.is_supervised or each.process is not None)
+        and (each.completed or each.fingerprint == adopted.configured_fingerprints.get(name))
+        for name, each in adopted.members.items()
+    )
 
 
 def find_next_agent_deadline(group: AgentState) -> float | None:
@@ -238,9 +255,16 @@ class _AgentStateTransition:
             if (member := self._find_process(name)) is not None:
                 self.store_member_state_and_effects(
                     lifecycle.decide_member(
-                        member, fact, self._now, self._supervision_settings, self._random_number_for_jitter
+                        member, fact, self._now, self.choose_rules(member), self._random_number_for_jitter
                     )
                 )
+
+    def choose_rules(self, member: SupervisedMember) -> MemberRules:
+        rules, change = self._supervision_settings, self._agent_state.trial
+        if rules.failure_threshold == NEVER and not change.is_proven and change.is_process_running_new_spec(member):
+            # Otherwise the change would wait for it without end.
+            rules = replace(rules, failure_threshold=1)
+        return replace(rules, is_dependency_away=True) if self._agent_state.dependencies.is_any_away else rules
 
     def _enter_phase(self, phase: AgentPhase, reason: str) -> None:
         self._agent_state = replace(self._agent_state, phase=phase, reason=reason)
@@ -259,6 +283,13 @@ class _AgentStateTransition:
                 self._agent_state = replace(self._agent_state, can_start_members=False)
                 if self._agent_state.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}:
                     self._enter_phase(AgentPhase.WAITING, event.reason)
+            case Dependencies():
+                is_back = self._agent_state.dependencies.is_any_away and not event.is_any_away
+                self._agent_state = replace(self._agent_state, dependencies=event)
+                if is_back:
+                    self._retry(RetryRequested(reason="tried again, because its dependencies serve"))
+            case RetryRequested():
+                self._retry(event)
             case AgentStopRequested():
                 self._enter_phase(AgentPhase.STOPPING, event.reason)
                 stopped = [member.member_id for member in self._members_and_successors]
@@ -299,6 +330,10 @@ class _AgentStateTransition:
                 assert_never(event)
 
     @property
+    def _replacement_reason(self) -> str:
+        return self._agent_state.trial.replacement_reason
+
+    @property
     def _members_and_successors(self) -> tuple[SupervisedMember, ...]:
         return *self._members.values(), *self._successors.values()
 
@@ -321,6 +356,14 @@ class _AgentStateTransition:
             self._agent_state = replace(self._agent_state, restart_times=())
         if event.is_fresh_launch or self._agent_state.phase in {AgentPhase.WAITING, AgentPhase.RUNNING}:
             self._set_phase_to_running_or_waiting()
+
+    def _retry(self, event: RetryRequested) -> None:
+        """Forgive all failures, also of members that were given up: an outage is seen only after it has begun."""
+        if self._agent_state.phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
+            return
+        self._resume_given_up_or_done_agent()
+        self._agent_state = replace(self._agent_state, restart_times=())
+        self._send_event_to_member_state_machines(list(self._agent_state.configured_fingerprints), event)
 
     def _replace_all_members(self, event: AgentRestartRequested) -> None:
         if self._agent_state.phase is AgentPhase.STOPPING:
@@ -451,7 +494,7 @@ class _AgentStateTransition:
         failed = {MemberState.FAILED, MemberState.BACKING_OFF}
         down = (self._members[name] for name in changed)
         retry = [m.member_id for m in down if m.state in failed or m.completed or m.has_failed_without_restart]
-        self._send_event_to_member_state_machines(retry, StartRequested(reason="its configuration changed"))
+        self._send_event_to_member_state_machines(retry, StartRequested(reason=self._replacement_reason))
 
     def _handle_member_event(self, event: MemberEventReported) -> None:
         if event.member_id not in self._members:
@@ -468,7 +511,7 @@ class _AgentStateTransition:
             self._idle_members.add(event.member_id)
         if isinstance(event.fact, StartDeferred) and event.fact.outdated_holder:
             self._send_event_to_member_state_machines(
-                [event.fact.outdated_holder], ReplaceRequested(reason=rolling.CONFIGURATION_CHANGED_REASON)
+                [event.fact.outdated_holder], ReplaceRequested(reason=self._replacement_reason)
             )
         if isinstance(event.fact, StopRequested):
             self._agent_state = replace(
@@ -613,7 +656,7 @@ class _AgentStateTransition:
             # It is part of a common restart that is already under way and already counted.
             return
         intensity = self._supervision_settings.intensity
-        if intensity is not None:
+        if intensity is not None and not self._agent_state.dependencies.is_any_away:
             recent = (*intensity.recent(self._agent_state.restart_times, self._now), self._now)
             self._agent_state = replace(self._agent_state, restart_times=recent)
             if len(recent) > intensity.limit:
@@ -728,6 +771,7 @@ class _AgentStateTransition:
             members_with_successor=frozenset(self._successors),
             unconfirmed_members=self._agent_state.pending_balancer_offers.members_not_yet_offered,
             recent_members=self._list_rollout_delay_ends().keys(),
+            outdated_reason=self._replacement_reason,
         )
         begun = {**choice.stop_first_members, **choice.successor_first_members}
         rollout = rolling.begin_member_restarts(
@@ -801,9 +845,7 @@ class _AgentStateTransition:
         outdated = rolling.list_outdated_members(self._members, self._agent_state.configured_fingerprints)
         if not self._successors and blocked.issuperset(outdated):
             # Each has the port of the next one.
-            self._send_event_to_member_state_machines(
-                outdated, ReplaceRequested(reason=rolling.CONFIGURATION_CHANGED_REASON)
-            )
+            self._send_event_to_member_state_machines(outdated, ReplaceRequested(reason=self._replacement_reason))
         return self._exclude_members_from_replacement(self._agent_state.configured_fingerprints, blocked)
 
     def _exclude_members_from_replacement(self, goals: Mapping[str, str], names: Iterable[str]) -> Mapping[str, str]:
@@ -930,16 +972,17 @@ class _AgentStateTransition:
         known = [name for name in names if name in self._members]
         self._assign_new_config_to_members(names)
         down = [name for name in known if self._members[name].state not in LIVE_STATES]
-        self._send_event_to_member_state_machines(down, StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON))
+        self._send_event_to_member_state_machines(down, StartRequested(reason=self._replacement_reason))
 
     def _advance_one_off_step(self) -> None:
-        """Advance a one-off step, such as a migration, during a configuration change.
+        """Advance a one-off step, such as a migration.
 
         Record whether its runs have succeeded or failed, stop those that exceed their time limit, and start those that
         are due.
         """
         if self._agent_state.phase is AgentPhase.STOPPING:
             return
+        self._judge_one_off_runs()
         self._update_configuration_trial(one_off.apply_step_result_to_trial(self._agent_state.trial, self._members))
         change, configured = self._agent_state.trial, self._agent_state.configured_fingerprints
         if configured and one_off.have_all_members_completed(configured, self._members):
@@ -962,9 +1005,19 @@ class _AgentStateTransition:
                 if self._agent_state.has_completed:
                     self._store_member(one_off.restore_completed_state(self._members[name], self._now))
                 else:
-                    self._send_event_to_member_state_machines(
-                        [name], StartRequested(reason=rolling.CONFIGURATION_CHANGED_REASON)
-                    )
+                    self._send_event_to_member_state_machines([name], StartRequested(reason=self._replacement_reason))
+        if self._agent_state.dependencies.is_awaited:
+            awaited = [name for name in configured if name in self._members and not self._members[name].is_excused]
+            self._send_event_to_member_state_machines(awaited, FailedRunAwaited())
+
+    def _judge_one_off_runs(self) -> None:
+        """Remember the runs that have succeeded, and excuse the failures of such runs."""
+        group = self._agent_state
+        if new := one_off.list_successful_runs(self._members) - group.successful_runs:
+            self._agent_state = group = replace(group, successful_runs=group.successful_runs | new)
+        for member in list(self._members.values()):
+            if (is_excused := one_off.is_failure_excused(member, group)) != member.is_excused:
+                self._store_member(replace(member, is_excused=is_excused))
 
     def _list_one_off_step_deadlines(self) -> dict[str, float]:
         return (

@@ -1,7 +1,8 @@
-"""Decides when a one-off step, such as a migration, runs during a configuration change.
+"""Decides when a one-off step, such as a migration, runs, and what follows from its failure.
 
-A one-off step is an agent on which others depend with `completed`. The root actor tells it when to run, and if it
-fails, the change fails.
+A one-off step is an agent on which others depend with `completed`. In a change, the root actor tells it when to run,
+and if it fails, the change fails. Outside a change, a failed run is repeated while others wait for it. Nothing waits
+for one whose settings have succeeded before: after a rollback, a migration may refuse the newer data for good.
 
 A running step is never replaced by a newer one. A rollback never runs the step, because the older version may not
 understand what the newer one has done to the data.
@@ -14,8 +15,10 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from quaestor_actors.core.agent import trial
+from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, SupervisedMember
+from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import MemberState
 
 DEFAULT_ONE_OFF_TIMEOUT_S = MemberRules().max_run_s
@@ -78,15 +81,37 @@ def apply_step_result_to_trial(change: Trial, members: Mapping[str, SupervisedMe
     if (
         change.is_in_progress
         and change.new_fingerprints.keys() <= change.switch_time_by_member.keys()
-        and have_all_members_completed(change.new_fingerprints, members)
+        and all(name in members and members[name].completed for name in change.new_fingerprints)
     ):
         return replace(change, is_proven=True, switch_time_by_unproven_member=MappingProxyType({}))
     return change
 
 
 def have_all_members_completed(names: Mapping[str, str], members: Mapping[str, SupervisedMember]) -> bool:
-    """Return whether all of the named members have exited successfully."""
-    return all(name in members and members[name].completed for name in names)
+    """Return whether all of the named members have exited successfully, now or with the same settings before."""
+    return all(name in members and members[name].counts_as_completed for name in names)
+
+
+def identify_run(member: SupervisedMember) -> str:
+    """Return one word for a member and the settings of its last process. Files hold it."""
+    return f"{MemberName.parse(member.member_id).number_text}:{member.fingerprint}"
+
+
+def list_successful_runs(members: Mapping[str, SupervisedMember]) -> set[str]:
+    """Return the runs of the members whose last process has succeeded."""
+    return {identify_run(each) for each in members.values() if each.completed and each.failed_at is None}
+
+
+def is_failure_excused(member: SupervisedMember, group: AgentState) -> bool:
+    """Return whether a member has failed outside a change, with configured settings that have succeeded before."""
+    change, name = group.trial, member.member_id
+    return (
+        member.failed_at is not None
+        and not member.completed
+        and not (change.is_in_progress and not change.is_proven)
+        and member.fingerprint == group.configured_fingerprints.get(name)
+        and identify_run(member) in group.successful_runs
+    )
 
 
 def find_last_completed_change_stage(change: Trial) -> TrialStage:
@@ -114,4 +139,5 @@ def restore_completed_state(member: SupervisedMember, now: float) -> SupervisedM
     """
     reason = f"completed earlier, but failed in the last change: {member.cause or member.reason}"
     done = replace(member, state=MemberState.STOPPED, reason=reason, since=now, state_deadline=None, should_run=False)
-    return replace(done, completed=True, consecutive_failures=0, failing_since=None, failed_starts=0)
+    done = replace(done, completed=True, failed_at=now if member.failed_at is None else member.failed_at)
+    return replace(done, consecutive_failures=0, failing_since=None, failed_starts=0, has_failed_without_restart=False)

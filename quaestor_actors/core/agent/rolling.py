@@ -60,6 +60,7 @@ def choose_replacements(  # noqa: PLR0913 - the limits, and what counts against 
     members_with_successor: AbstractSet[str] = frozenset(),
     unconfirmed_members: AbstractSet[str] = frozenset(),
     recent_members: AbstractSet[str] = frozenset(),
+    outdated_reason: str = CONFIGURATION_CHANGED_REASON,
 ) -> MembersToReplace:
     """Choose the members to replace now, within the limits of `max_unavailable` and `max_surge`.
 
@@ -76,11 +77,12 @@ def choose_replacements(  # noqa: PLR0913 - the limits, and what counts against 
         members_with_successor: members that have a second process.
         unconfirmed_members: members that the balancers do not offer again yet.
         recent_members: members that have not served for the rollout's delay yet. Each holds up the others.
+        outdated_reason: the reason of the members whose settings have changed.
     """
     stop_first_members: dict[str, str] = {}
     successor_first_members: dict[str, str] = {}
     for name, member in members.items():
-        reason = _find_replacement_reason(member, configured_members, by_hand)
+        reason = _find_replacement_reason(member, configured_members, by_hand, outdated_reason)
         if member.state in MEMBER_STATES_WITHOUT_REQUESTS and name not in members_with_successor and reason is not None:
             stop_first_members[name] = reason
     slots = max_unavailable - sum(
@@ -97,7 +99,7 @@ def choose_replacements(  # noqa: PLR0913 - the limits, and what counts against 
             or name in unfinished
         ):
             continue
-        reason = _find_replacement_reason(member, configured_members, by_hand)
+        reason = _find_replacement_reason(member, configured_members, by_hand, outdated_reason)
         if max_surge and reason is not None:
             if len(occupied) - (name in recent_members) + len(successor_first_members) < max_surge:
                 successor_first_members[name] = reason
@@ -146,12 +148,12 @@ def _is_outdated_or_due(member: SupervisedMember, configured_members: Mapping[st
 
 
 def _find_replacement_reason(
-    member: SupervisedMember, configured_members: Mapping[str, str], by_hand: Mapping[str, str]
+    member: SupervisedMember, configured_members: Mapping[str, str], by_hand: Mapping[str, str], outdated_reason: str
 ) -> str | None:
     if member.member_id not in configured_members:
         # It has to stop, which a new supervisor may not have begun yet.
         return None
-    return CONFIGURATION_CHANGED_REASON if _is_outdated(member, configured_members) else by_hand.get(member.member_id)
+    return outdated_reason if _is_outdated(member, configured_members) else by_hand.get(member.member_id)
 
 
 def _is_outdated(member: SupervisedMember, configured_members: Mapping[str, str]) -> bool:

@@ -12,9 +12,21 @@ from quaestor_actors.core.agent.member_map import MemberMap, MemberPredicate, in
 from quaestor_actors.core.agent.offers import BalancerOfferAnswer, PendingOffers
 from quaestor_actors.core.agent.rolling import MANUAL_RESTART_REASON, Rollout
 from quaestor_actors.core.agent.trial import Trial, TrialStage
-from quaestor_actors.core.member.state import MemberEvent, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.member.state import MemberEvent, RetryRequested, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.states import AgentPhase
 from quaestor_actors.util.data_classes import dataclass
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Dependencies:
+    """What the root knows about the agents that one agent needs, and that need it. A change of it is an event."""
+
+    are_met: bool = True
+    """Whether the conditions of `dependsOn` have been met once, so that the members may start."""
+    is_any_away: bool = False
+    """Whether an agent that this one needs, directly or not, does not serve now."""
+    is_awaited: bool = False
+    """Whether another agent cannot start until this one has completed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,6 +44,7 @@ class AgentState:
     """A readable explanation of why the agent is in its current phase."""
     can_start_members: bool = True
     """Whether members may start: the agent's dependencies have been met since its start."""
+    dependencies: Dependencies = field(default_factory=Dependencies)
     retired_incarnations: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The last incarnation of each removed member. A member that comes back continues from that number."""
     restart_times: tuple[float, ...] = ()
@@ -63,6 +76,8 @@ class AgentState:
     """Whether old processes must end before new ones start, because they hold a port that those need."""
     has_completed: bool = False
     """Whether all members of a one-off step have completed once since the cluster's start."""
+    successful_runs: frozenset[str] = frozenset()
+    """The runs of a one-off step that have ever succeeded, by `one_off.identify_run`. They outlive a boot."""
     has_run_blocked_config_change: bool = False
     """Whether the current run of a one-off step has blocked a configuration change."""
     settles_at: float | None = None
@@ -187,6 +202,7 @@ class AgentSpecChanged:
     """The maximum number of members that get the new specification, or None for all members."""
     has_new_health_check: bool = False
     """Whether the new specification changes the members' health check."""
+    is_rollback: bool = False
     moved_states: Mapping[str, MovedMemberState] = field(default_factory=lambda: MappingProxyType({}))
     """The states in which floating members come from other hosts."""
 
@@ -202,6 +218,7 @@ class AgentSpecChanged:
             change_stop_reason=self.change_stop_reason,
             max_members=self.max_members,
             has_new_health_check=self.has_new_health_check,
+            is_rollback=self.is_rollback,
         )
 
 
@@ -270,6 +287,8 @@ Event = (
     AgentStartRequested
     | MemberStartsAllowed
     | MemberStartsBlocked
+    | Dependencies
+    | RetryRequested
     | AgentStopRequested
     | AgentRestartRequested
     | AgentSpecChanged

@@ -15,6 +15,7 @@ from enum import IntEnum
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.member_map import index_members
+from quaestor_actors.core.agent.rolling import CONFIGURATION_CHANGED_REASON
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
@@ -70,6 +71,14 @@ class Trial:
     """
     change_stop_reason: str = ""
     """The reason why the configuration change has stopped, or "" if it has not."""
+    is_rollback: bool = False
+    """Whether the new specification is an earlier one, to which an operator or a failed change returns."""
+
+    @property
+    def replacement_reason(self) -> str:
+        """The reason of a member that gets a process with other settings."""
+        goes_back = self.is_rollback or self.change_stop_reason
+        return "its configuration was rolled back" if goes_back else CONFIGURATION_CHANGED_REASON
 
     @property
     def fingerprints_to_run_now(self) -> Mapping[str, str]:
@@ -186,8 +195,13 @@ def begin_trial(before: Trial, members: Mapping[str, SupervisedMember], incoming
     is_same = incoming.change_number == before.change_number
     if incoming.last_good_fingerprints is None:
         everyone = dict.fromkeys(incoming.new_fingerprints if incoming.change_number else (), now)
+        # Without a trial, `before` may be the same rollback.
+        restored = before.last_good_fingerprints or (before.new_fingerprints if before.is_rollback else None)
         return replace(
-            incoming, switch_time_by_member=MappingProxyType(everyone), is_proven=is_same and before.is_proven
+            incoming,
+            switch_time_by_member=MappingProxyType(everyone),
+            is_proven=is_same and before.is_proven,
+            is_rollback=incoming.new_fingerprints == restored,
         )
     if not is_same:
         running = (

@@ -26,6 +26,7 @@ from quaestor_actors.core.secrets.configuration_masking import (
 )
 from quaestor_actors.core.spec import (
     KEY_VALUE_STORE,
+    NEVER,
     UNLIMITED,
     ActorSpec,
     AgentSpec,
@@ -125,6 +126,7 @@ _VALUE_CONVERTER_BY_DISPLAY_STYLE: Final[Mapping[ValueDisplayStyle, _Converter |
     ValueDisplayStyle.SECRET_BY_NAME: _mark_values_as_secret,
     ValueDisplayStyle.ENV_FILE: _mark_env_file_variables_as_secret,
     ValueDisplayStyle.RLIMITS: _format_rlimits,
+    ValueDisplayStyle.LIMIT_OF_FAILURES: lambda limit: "never" if limit == NEVER else limit,
     ValueDisplayStyle.ENDPOINTS: lambda endpoints: tuple(join_address(*each) for each in endpoints),
     ValueDisplayStyle.BY_NAME: _index_by_name,
 }

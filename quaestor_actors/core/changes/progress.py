@@ -210,7 +210,7 @@ def _find_reasons_agents_are_stuck(cluster: ClusterAgents, names: Iterable[str])
         waiting = [name]
         while waiting:
             agent = cluster.agents[waiting.pop()]
-            for other, condition in () if agent.may_start else agent.depends_on:
+            for other, condition in () if agent.dependencies.are_met else agent.depends_on:
                 found = cluster.agents.get(other)
                 if found is None or other in seen or condition in found.report.met_conditions:
                     continue

@@ -109,6 +109,7 @@ class ConfigurationChange:
     steps: tuple[ChangeStep, ...] = ()
     failure_reason: str = ""
     """The reason why the change has failed and is paused, or "" if it has not."""
+    is_rollback: bool = False
 
 
 def apply_edit_to_last_good_spec(

@@ -360,9 +360,10 @@ class AgentKeys(SectionKeys):
     )
     failure_threshold: ConfigKey[CheckCount] = ConfigKey(
         1,
-        "a member is unhealthy after this many failed checks in a row",
+        "a member is replaced after this many failed checks in a row, or `never`",
         details="It leaves discovery after the first",
         fills={ProbeSpec: "failure_threshold"},
+        display=ValueDisplayStyle.LIMIT_OF_FAILURES,
         only_for=AgentKind.SERVICE,
     )
     max_busy_seconds: ConfigKey[PositiveSeconds] = ConfigKey(

@@ -235,8 +235,9 @@ class ClusterKeys(SectionKeys):
     )
     member_max_startup_retries: ConfigKey[RetryCount] = ConfigKey(
         25,
-        "a member is given up after this many failed starts in a row",
+        "a member is given up after this many failed starts in a row, or `never`",
         fills={ClusterSpec: "startup_retries"},
+        display=ValueDisplayStyle.LIMIT_OF_FAILURES,
     )
     member_ports: ConfigKey[PortRange | None] = ConfigKey(
         None,

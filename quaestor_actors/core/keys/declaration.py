@@ -34,6 +34,7 @@ class ValueDisplayStyle(Enum):
     """The plan shows the value as a mapping whose values are masked."""
     ENV_FILE = auto()
     RLIMITS = auto()
+    LIMIT_OF_FAILURES = auto()
     ENDPOINTS = auto()
     BY_NAME = auto()
     """The plan shows the value as a mapping by name, made from pairs or from named specifications."""

@@ -19,6 +19,8 @@ class NumberBounds(NamedTuple):
     minimum: int
     maximum: int
     excludes_minimum: bool = False
+    allows_never: bool = False
+    """Whether the number is a limit of failures, which the word `never` lifts."""
 
 
 class EnvFileFormat(StrEnum):
@@ -54,10 +56,10 @@ CpuCount = Annotated[float, NumberBounds(0, 10_000), "CPU count"]
 FileCount = Annotated[int, NumberBounds(0, 1000)]
 ProcessCount = Annotated[int, NumberBounds(0, MAX_MEMBERS)]
 PositiveProcessCount = Annotated[int, NumberBounds(1, MAX_MEMBERS)]
-RetryCount = Annotated[int, NumberBounds(0, 1_000_000_000)]
+RetryCount = Annotated[int, NumberBounds(0, 1_000_000_000, allows_never=True)]
 RestartCount = Annotated[int, NumberBounds(0, 100_000)]
 ExitCode = Annotated[int, NumberBounds(0, 255)]
-CheckCount = Annotated[int, NumberBounds(1, 1_000_000)]
+CheckCount = Annotated[int, NumberBounds(1, 1_000_000, allows_never=True)]
 Capacity = Annotated[int, NumberBounds(1, 1_000_000)]
 # gRPC makes five attempts at most.
 XdsRetries = Annotated[int, NumberBounds(0, 4)]

@@ -34,6 +34,7 @@ from quaestor_actors.core.member.state import (
     DrainRequested,
     Effect,
     EndOrphans,
+    FailedRunAwaited,
     ForeignProcessFound,
     Health,
     HealthChecksMissed,
@@ -52,6 +53,7 @@ from quaestor_actors.core.member.state import (
     ProcessSpawned,
     RegisterMember,
     ReplaceRequested,
+    RetryRequested,
     RulesChanged,
     SpawnFailed,
     SpawnProcess,
@@ -105,6 +107,10 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
     match fact:
         case StartRequested():
             return _on_start_requested(member, fact, now)
+        case RetryRequested():
+            return _on_retry_requested(member, fact, now)
+        case FailedRunAwaited():
+            return _repeat_failed_run(member, now, rules, random_draw), ()
         case StopRequested():
             return _on_stop_requested(member, fact, now, rules)
         case ReplaceRequested():
@@ -170,7 +176,12 @@ def _reset_failure_counts(member: SupervisedMember) -> SupervisedMember:
 
 def _reset_failure_history(member: SupervisedMember) -> SupervisedMember:
     return replace(
-        _reset_failure_counts(member), cause="", failed_at=None, crashed_at=None, has_failed_without_restart=False
+        _reset_failure_counts(member),
+        cause="",
+        failed_at=None,
+        crashed_at=None,
+        has_failed_without_restart=False,
+        is_excused=False,
     )
 
 
@@ -191,6 +202,19 @@ def _on_start_requested(member: SupervisedMember, fact: StartRequested, now: flo
             return member, ()
         case _:
             assert_never(member.state)
+
+
+def _on_retry_requested(member: SupervisedMember, fact: RetryRequested, now: float) -> MemberTransition:
+    if member.afterwards is MemberState.FAILED:
+        # Its agent has given up.
+        return _on_start_requested(_reset_failure_counts(member), StartRequested(reason=fact.reason), now)
+    if member.consecutive_failures or member.failed_starts:
+        member = _reset_failure_counts(member)
+    if member.state in {MemberState.BACKING_OFF, MemberState.FAILED}:
+        return _enter_state(member, MemberState.PENDING, f"{member.cause}; {fact.reason}", now, None), ()
+    if member.state is MemberState.DEGRADED and member.health is not Health.UNREACHABLE:
+        return replace(member, state_deadline=now), ()
+    return member, ()
 
 
 def _on_start_admitted(
@@ -360,10 +384,9 @@ def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> f
     It is the earliest of four times: when its failure counts are reset, when its process is due for recycling, when it
     has been busy for too long, and when its drain is over.
     """
-    stable_at = member.since + rules.backoff.stable_s if member.consecutive_failures else None
     # A time that passed while the member did not serve takes effect at once.
     times = [
-        stable_at,
+        _compute_stable_time(member, rules),
         member.recycle_at if member.due is None else None,
         _compute_when_busy_becomes_unhealthy(member, rules),
         member.since + rules.drain_s if member.is_load_unknown and member.idle_watched else None,
@@ -371,10 +394,15 @@ def _compute_serving_deadline(member: SupervisedMember, rules: MemberRules) -> f
     return min((at for at in times if at is not None), default=None)
 
 
+def _compute_stable_time(member: SupervisedMember, rules: MemberRules) -> float | None:
+    """Return when a serving member's failures cease to count. A long run of a one-off step proves nothing."""
+    return member.since + rules.backoff.stable_s if member.consecutive_failures and not rules.is_one_off else None
+
+
 def _reset_failures_if_stable(member: SupervisedMember, now: float, rules: MemberRules) -> SupervisedMember:
     """Return the member with its failure counts reset if it has served for the stable period."""
-    is_stable = member.state in HEALTHY_STATES and now >= member.since + rules.backoff.stable_s
-    return _reset_failure_counts(member) if member.consecutive_failures and is_stable else member
+    at = _compute_stable_time(member, rules)
+    return _reset_failure_counts(member) if at is not None and now >= at and member.state in HEALTHY_STATES else member
 
 
 def _build_register_effects(member: SupervisedMember) -> tuple[Effect, ...]:
@@ -602,9 +630,9 @@ def _on_busy_for_too_long(
 
 
 def _enter_degraded(member: SupervisedMember, now: float, timeout_s: float) -> MemberTransition:
-    return _enter_state(member, MemberState.DEGRADED, member.check, now, now + timeout_s), _build_deregister_effects(
-        member
-    )
+    since = member.since if member.state is MemberState.DEGRADED else now
+    degraded = _enter_state(member, MemberState.DEGRADED, member.check, since, now + timeout_s)
+    return degraded, _build_deregister_effects(member)
 
 
 def _on_degraded_deadline(
@@ -652,6 +680,8 @@ def _on_stop_requested(
     member: SupervisedMember, fact: StopRequested, now: float, rules: MemberRules
 ) -> MemberTransition:
     forced = member.should_kill_without_stop_signal or fact.force
+    if member.has_failed_without_restart:
+        member = replace(member, reason=fact.reason)
     member = replace(
         member,
         should_run=False,
@@ -851,12 +881,30 @@ def _apply_restart_policy(
         ended = replace(_forget_process(member), should_run=False, completed=is_normal)
         if not is_normal:
             ended = replace(ended, cause=reason, failed_at=now, has_failed_without_restart=True)
+        elif rules.is_one_off:
+            done, ended = reason, _reset_failure_history(ended)
         stopped = _enter_state(ended, MemberState.STOPPED, done, now, None)
         return stopped, (*effects, MemberEndedWithoutRestart(member_id=member.member_id, reason=reason))
     again, caused = _restart_or_give_up(member, reason, now, rules, random_draw)
     if not is_normal and not again.failed_starts:
         again = replace(again, crashed_at=now)
     return again, (*effects, *caused)
+
+
+def _repeat_failed_run(
+    member: SupervisedMember, now: float, rules: MemberRules, random_draw: float
+) -> SupervisedMember:
+    if not member.has_failed_without_restart:
+        return member
+    start = replace(
+        member,
+        state=MemberState.STARTING,
+        should_run=True,
+        has_failed_without_restart=False,
+        failed_starts=member.consecutive_failures,
+    )
+    # The agent has had its notice of this end.
+    return _restart_or_give_up(start, member.cause, now, rules, random_draw)[0]
 
 
 def _restart_or_give_up(
@@ -874,7 +922,7 @@ def _restart_or_give_up(
         failing_since=now if member.failing_since is None else member.failing_since,
         failed_starts=failed_starts,
     )
-    if failed_starts >= max(1, rules.startup_retries):
+    if failed_starts >= max(1, rules.startup_retries) and not rules.is_dependency_away:
         given_up = f"{reason}; given up after {failed_starts} failed starts in a row"
         notice = MemberGaveUp(member_id=member.member_id, reason=given_up)
         return _enter_state(ended, MemberState.FAILED, given_up, now, None), (notice,)

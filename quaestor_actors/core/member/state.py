@@ -45,6 +45,8 @@ class MemberRules:
 
     If so, a late start does not count as failed.
     """
+    is_dependency_away: bool = False
+    """Whether an agent that the members need does not serve, so that their failures count towards no limit."""
     has_health_check: bool = True
     """Whether members have a health check. Without one, a member serves as long as its process lives."""
     probe_interval_s: float = 30.0
@@ -181,6 +183,8 @@ class SupervisedMember:
     """
     has_failed_without_restart: bool = False
     """Whether the member is stopped because its process has failed, and its restart type is `temporary`."""
+    is_excused: bool = False
+    """Whether a one-off step has failed with settings that have succeeded before, so that nothing waits for it."""
     is_load_unknown: bool = False
     """Whether the member has left discovery without a load report, so that only time ends its drain."""
 
@@ -196,6 +200,11 @@ class SupervisedMember:
         return (
             self.configured and not self.should_run and self.afterwards is MemberState.STOPPED and not has_ended_itself
         )
+
+    @property
+    def counts_as_completed(self) -> bool:
+        """Whether those who wait for the member's completion may start."""
+        return self.completed or self.is_excused
 
     @property
     def is_start_deferred(self) -> bool:
@@ -243,7 +252,7 @@ LIVE_STATES = HEALTH_CHECKED_STATES | {MemberState.DRAINING, MemberState.STOPPIN
 """The states in which a member has a process, or is just getting one."""
 
 TERMINAL_STATES = frozenset({MemberState.STOPPED, MemberState.FAILED})
-"""The states that a member leaves only through an operator or a new configuration."""
+"""The states that a member does not leave by itself."""
 
 
 # Events
@@ -254,6 +263,18 @@ class StartRequested:
     """The request to start a member, from an operator or from its agent's own start."""
 
     reason: str = "start requested"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RetryRequested:
+    """The cause of failures may have gone: they no longer count, and a member that is down tries at once."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class FailedRunAwaited:
+    """Others wait for a one-off step that has failed, so its run counts as a failed start, and is repeated."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -439,6 +460,8 @@ class DeadlinePassed:
 
 MemberEvent = (
     StartRequested
+    | RetryRequested
+    | FailedRunAwaited
     | StopRequested
     | ReplaceRequested
     | DrainRequested

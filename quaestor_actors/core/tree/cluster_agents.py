@@ -8,16 +8,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field, replace
 from graphlib import TopologicalSorter
+from itertools import chain
 from types import MappingProxyType
 from typing import assert_never
 
 from quaestor_actors.core.agent import one_off, trial
 from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.agent.rolling import list_outdated_members
-from quaestor_actors.core.agent.state import AgentState
+from quaestor_actors.core.agent.state import AgentState, Dependencies
 from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.chunked_map import ChunkedMap
-from quaestor_actors.core.member.state import LIVE_STATES, TERMINAL_STATES, SupervisedMember
+from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, TERMINAL_STATES, SupervisedMember
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, Condition
 from quaestor_actors.core.states import AgentPhase, MemberState
@@ -33,6 +34,8 @@ class AgentReport:
     reason: str = ""
     met_conditions: frozenset[Condition] = frozenset()
     """The dependency conditions, such as `serving`, that all members of the agent meet."""
+    is_away: bool = False
+    """Whether a member neither serves nor has completed. Before an agent has reported, nothing says so."""
     to_replace: tuple[str, ...] = ()
     """Members that a rolling restart or a changed configuration has still to replace."""
     rollout_abort_reason: str = ""
@@ -75,14 +78,20 @@ class TrackedAgent:
     is_essential: bool = False
     is_significant: bool = False
     report: AgentReport = field(default_factory=AgentReport)
-    may_start: bool = False
-    """Whether the agent's members may start, because all its dependencies have been met once."""
+    dependencies: Dependencies = field(default_factory=Dependencies)
     unmet_dependencies: tuple[str, ...] = ()
     """The dependencies that the agent waits for before it may start, as texts such as `KeyValueStore (serving)`."""
+    dependencies_away: tuple[str, ...] = ()
+    """The dependencies that do not serve now, or that need an agent that does not."""
     member_restart_times: tuple[float, ...] = ()
     """The times of the recent restarts of the agent's members."""
     agent_or_actor_label: str = "agent"
     """The word that messages use for this entry: `agent` or `actor`."""
+
+    @property
+    def is_or_needs_one_away(self) -> bool:
+        """Whether the agent may be the cause of its dependants' failures."""
+        return self.report.is_away or bool(self.dependencies_away)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,7 +103,7 @@ class ClusterAgents:
 
     agents: ChunkedMap[TrackedAgent] = field(default_factory=ChunkedMap)
     dependents: Mapping[str, Sequence[str]] = field(default_factory=lambda: MappingProxyType({}))
-    """For each dependency, the agents that were waiting for it when the configuration came."""
+    """For each dependency, the agents that name it in `dependsOn`."""
     strategy: Strategy = Strategy.ONE_FOR_ONE
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=0, period_s=60.0))
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
@@ -122,8 +131,8 @@ Event = AgentReported | ClusterReconfigured
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AllowAgentStart:
-    """Allow the members of an agent to start."""
+class SendDependencies:
+    """Tell an agent's supervisor that its `Dependencies` have changed."""
 
     agent: str
 
@@ -145,7 +154,7 @@ class StopWholeCluster:
     """Whether the cluster stops because of a failure, which its exit code then reports."""
 
 
-Effect = AllowAgentStart | RestartAgent | StopWholeCluster
+Effect = SendDependencies | RestartAgent | StopWholeCluster
 ClusterAgentsAndEffects = tuple[ClusterAgents, tuple[Effect, ...]]
 
 
@@ -163,11 +172,12 @@ def _apply_spec(cluster: ClusterAgents, spec: ClusterSpec) -> ClusterAgentsAndEf
         for agent in spec.agents
     }
     agents |= {name: _configure_user_actor(actor, known.get(name)) for name, actor in select_local_actors(spec).items()}
-    waiting = [name for name, agent in agents.items() if not agent.may_start]
     dependents: dict[str, list[str]] = {}
-    for name in waiting:
-        for other, _ in agents[name].depends_on:
+    for name, each in agents.items():
+        for other, _ in each.depends_on:
             dependents.setdefault(other, []).append(name)
+    # Those that were linked until now may have lost their links.
+    linked = [name for links in (dependents, cluster.dependents) for name in chain(links, *links.values())]
     cluster = replace(
         cluster,
         agents=cluster.agents.with_content(agents),
@@ -176,20 +186,18 @@ def _apply_spec(cluster: ClusterAgents, spec: ClusterSpec) -> ClusterAgentsAndEf
         intensity=spec.intensity,
         auto_shutdown=spec.auto_shutdown,
     )
-    return _allow_unblocked_agents(cluster, waiting)
+    return _update_dependencies(cluster, linked)
 
 
 def _configure_agent(spec: AgentSpec, known: TrackedAgent | None) -> TrackedAgent:
-    agent = known or TrackedAgent(may_start=not spec.depends_on)
+    agent = known or TrackedAgent(dependencies=Dependencies(are_met=not spec.depends_on))
     return replace(
         agent, spec=spec, depends_on=spec.depends_on, is_essential=spec.essential, is_significant=spec.significant
     )
 
 
 def _configure_user_actor(spec: ActorSpec, known: TrackedAgent | None) -> TrackedAgent:
-    return replace(
-        known or TrackedAgent(), spec=None, may_start=True, agent_or_actor_label="actor", is_essential=spec.essential
-    )
+    return replace(known or TrackedAgent(), spec=None, agent_or_actor_label="actor", is_essential=spec.essential)
 
 
 def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentReport:
@@ -197,7 +205,7 @@ def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentR
     report = _build_basic_agent_report(group, is_one_off=is_one_off)
     if group.phase is AgentPhase.WAITING or (not group.configured_fingerprints and group.trial.list_pending_members()):
         # Any members are left over from before, and the configured ones may not be known yet.
-        return report
+        return replace(report, is_away=True)
     members, configured = index_members(group.members), group.configured_fingerprints
 
     def is_true_for_none(test: Callable[[SupervisedMember, Mapping[str, str]], bool]) -> bool:
@@ -212,11 +220,12 @@ def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentR
     }
     met = frozenset(condition for condition, is_met in reached.items() if is_met)
     halted = (f"{m.member_id}: {m.reason}" for m in members.select_by_configuration(_is_halted, configured))
-    return replace(report, met_conditions=met, member_needing_operator=next(halted, ""))
+    is_away = not (reached[Condition.COMPLETED] if is_one_off else is_true_for_none(_is_away))
+    return replace(report, met_conditions=met, is_away=is_away, member_needing_operator=next(halted, ""))
 
 
 def _has_yet_to_start(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
-    has_started = member.process is not None or member.has_foreign_process or member.completed
+    has_started = member.process is not None or member.has_foreign_process or member.counts_as_completed
     return not has_started and member.member_id in configured
 
 
@@ -225,7 +234,11 @@ def _has_yet_to_serve(member: SupervisedMember, configured: Mapping[str, str]) -
 
 
 def _has_yet_to_complete(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
-    return not member.completed and member.member_id in configured
+    return not member.counts_as_completed and member.member_id in configured
+
+
+def _is_away(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+    return member.state not in HEALTHY_STATES and _has_yet_to_complete(member, configured)
 
 
 def _is_halted(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
@@ -289,10 +302,11 @@ def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsAnd
             reported = replace(before, report=event.report, member_restart_times=event.member_restart_times)
             cluster = replace(cluster, agents=cluster.agents.with_entries({event.agent: reported}))
             cluster, effects = _on_phase_changed(cluster, event.agent, before.report.phase, now)
-            if event.report.met_conditions == before.report.met_conditions:
+            old, new = ((each.phase, each.met_conditions, each.is_away) for each in (before.report, event.report))
+            if old == new:
                 return cluster, effects
-            cluster, opened = _allow_unblocked_agents(cluster, cluster.dependents.get(event.agent, ()))
-            return cluster, (*effects, *opened)
+            cluster, sent = _update_dependencies(cluster, [event.agent, *cluster.dependents.get(event.agent, ())])
+            return cluster, (*effects, *sent)
         case _:
             assert_never(event)
 
@@ -360,25 +374,49 @@ def _is_significant_and_not_done(agent: TrackedAgent) -> bool:
     return agent.is_significant and agent.report.phase is not AgentPhase.DONE
 
 
-def _allow_unblocked_agents(cluster: ClusterAgents, names: Iterable[str]) -> ClusterAgentsAndEffects:
-    """Update what these agents wait for, and let those start that no longer wait."""
-    changed = {}
-    for name in names:
-        if not (agent := cluster.agents[name]).may_start:
-            unmet = tuple(list_unmet_dependencies(cluster, name))
-            changed[name] = replace(agent, unmet_dependencies=unmet, may_start=not unmet and not cluster.is_stopping)
-    effects = tuple(AllowAgentStart(agent=name) for name, agent in changed.items() if agent.may_start)
-    return replace(cluster, agents=cluster.agents.with_entries(changed)), effects
+def _update_dependencies(cluster: ClusterAgents, names: Iterable[str]) -> ClusterAgentsAndEffects:
+    """Update the `Dependencies` of these agents, and of all others that this affects."""
+    agents, due = cluster.agents, dict.fromkeys(names)
+    told: dict[str, Dependencies] = {}
+    while due:
+        del due[name := next(iter(due))]
+        if (before := agents.get(name)) is None:
+            continue
+        after = _judge_dependencies(cluster, agents, name)
+        if after is before:
+            continue
+        agents = agents.with_entries({name: after})
+        told.setdefault(name, before.dependencies)
+        if after.is_or_needs_one_away != before.is_or_needs_one_away:
+            due |= dict.fromkeys(cluster.dependents.get(name, ()))
+        if after.dependencies.are_met != before.dependencies.are_met:
+            due |= dict.fromkeys(other for other, _ in after.depends_on)
+    effects = tuple(SendDependencies(agent=name) for name, old in told.items() if agents[name].dependencies != old)
+    return replace(cluster, agents=agents), effects
 
 
-def list_unmet_dependencies(cluster: ClusterAgents, name: str) -> list[str]:
-    """Return the dependencies that an agent still waits for, as texts such as `KeyValueStore (serving)`."""
-    waits = []
-    for other, condition in cluster.agents[name].depends_on:
-        agent = cluster.agents.get(other)
-        if agent is not None and condition not in agent.report.met_conditions:
-            waits.append(f"{other} ({condition.value})")
-    return waits
+def _judge_dependencies(cluster: ClusterAgents, agents: Mapping[str, TrackedAgent], name: str) -> TrackedAgent:
+    agent = agents[name]
+    needed = [(other, condition, agents[other]) for other, condition in agent.depends_on if other in agents]
+    # An agent that runs without this root's permission has adopted its members.
+    were_met = agent.dependencies.are_met or agent.report.phase is AgentPhase.RUNNING
+    unmet = tuple(
+        f"{other} ({condition.value})"
+        for other, condition, found in needed
+        if not were_met and condition not in found.report.met_conditions
+    )
+    away = tuple(other for other, _, found in needed if found.is_or_needs_one_away)
+    dependents = (agents[other] for other in cluster.dependents.get(name, ()))
+    dependencies = Dependencies(
+        are_met=were_met or not (unmet or cluster.is_stopping),
+        is_any_away=bool(away),
+        is_awaited=any(
+            not each.dependencies.are_met and (name, Condition.COMPLETED) in each.depends_on for each in dependents
+        ),
+    )
+    if (dependencies, unmet, away) == (agent.dependencies, agent.unmet_dependencies, agent.dependencies_away):
+        return agent
+    return replace(agent, dependencies=dependencies, unmet_dependencies=unmet, dependencies_away=away)
 
 
 def compute_stop_ranks(agents: Iterable[AgentSpec]) -> dict[str, int]:

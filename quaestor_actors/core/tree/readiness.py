@@ -251,7 +251,9 @@ def format_status(state: ReadinessState) -> str:
     parts = [f"{serving}/{len(states) - stopped} members serving"]
     parts += [f"{drained} drained"] if drained else []
     parts += [f"{failed} failed"] if failed else []
-    parts += [f"{stopped} stopped"] if stopped else []
+    done = sum(name in states for name in state.completed_members)
+    parts += [f"{stopped - done} stopped"] if stopped > done else []
+    parts += [f"{done} done"] if done else []
     if blocked := _find_blocked_members(state):
         parts.append(f"{len(blocked)} waiting for {' and '.join(sorted(set(blocked.values())))}")
     return ", ".join(parts)

@@ -513,7 +513,11 @@ class ConfigurationTracker(EventSource):
         self._report_history_error()
         self._store_secrets(spec, previous)
         self.change = ConfigurationChange(
-            number=self._latest_entry.number, previous_spec=previous_configuration, canary=request.canary, steps=steps
+            number=self._latest_entry.number,
+            previous_spec=previous_configuration,
+            canary=request.canary,
+            steps=steps,
+            is_rollback=request.is_rollback,
         )
         self._history_entry_of_rolled_back_files = aside
         self._update_unapplied_files_reason(self._latest_entry)

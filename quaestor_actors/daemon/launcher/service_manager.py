@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import assert_never
 
 from quaestor_actors.actors.messages.launcher import TreeChanged
-from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE
+from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, MemberView
 from quaestor_actors.adapters.machine.systemd import SystemdNotifier
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import ActorState, MemberState
@@ -96,12 +96,8 @@ class ServiceManagerNotifier(EventSource):
                 )
             )
         if change.members or change.gone:
-            # For the manager, a member whose state is unknown does not serve yet.
-            states = {
-                each.member: MemberState.PENDING if each.state == UNKNOWN_MEMBER_STATE else MemberState(each.state)
-                for each in change.members
-            }
-            completed = frozenset(each.member for each in change.members if each.completed)
+            states = {each.member: _choose_state_for_readiness(each) for each in change.members}
+            completed = frozenset(each.member for each in change.members if each.counts_as_completed)
             self.handle_event(
                 readiness.MemberStatesChanged(states=states, completed_members=completed, gone=change.gone)
             )
@@ -120,3 +116,10 @@ class ServiceManagerNotifier(EventSource):
     def notify_stopping(self, status: str) -> None:
         """Notify systemd that the launcher is shutting down gracefully."""
         self._notifier.notify_stopping(status)
+
+
+def _choose_state_for_readiness(member: MemberView) -> MemberState:
+    if member.is_excused:
+        return MemberState.STOPPED
+    is_unfinished = member.state == UNKNOWN_MEMBER_STATE or member.is_running_step
+    return MemberState.STARTING if is_unfinished else MemberState(member.state)

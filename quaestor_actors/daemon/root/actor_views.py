@@ -11,6 +11,7 @@ from quaestor_actors.actors.messages import view
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import ActorView, AgentView
 from quaestor_actors.core.chunked_map import ChunkedMap
+from quaestor_actors.core.spec import NEVER
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.tree.cluster_agents import TrackedAgent
 from quaestor_actors.daemon.root.events import RootEventRecorder
@@ -132,7 +133,8 @@ class ActorAndAgentViews:
             phase=report.phase.value,
             reason=report.reason,
             waits_for=agent.unmet_dependencies,
-            startup_retries=max(1, self._startup_retries),
+            dependencies_away=agent.dependencies_away,
+            startup_retries=None if self._startup_retries == NEVER else max(1, self._startup_retries),
             restart_limit=None if intensity is None else intensity.limit,
             restart_period_s=None if intensity is None else intensity.period_s,
             recent_restarts=agent.member_restart_times,

@@ -9,8 +9,8 @@ from typing import assert_never
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import AgentDependenciesMet
-from quaestor_actors.core.agent.state import AgentRestartRequested
+from quaestor_actors.core.agent.state import AgentRestartRequested, Dependencies
+from quaestor_actors.core.member.state import RetryRequested
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.daemon.root.child_plans import format_supervisor_name
@@ -35,9 +35,16 @@ class AgentStartOrder:
         self._cluster_stopper = stop
         self.cluster_agents_state = cluster_agents.create_cluster_agents(spec)
 
-    def may_start(self, agent: str) -> bool:
-        """Return whether the members of an agent may start."""
-        return self.cluster_agents_state.agents[agent].may_start
+    def get_dependencies(self, agent: str) -> Dependencies:
+        """Return what an agent's supervisor must know about the other agents."""
+        return self.cluster_agents_state.agents[agent].dependencies
+
+    def retry_awaited_steps(self) -> None:
+        """Have the one-off steps that others wait for try at once, if they have failed."""
+        for name in self.cluster_agents_state.dependents.keys() & self.cluster_agents_state.agents:
+            if self.get_dependencies(name).is_awaited:
+                retry = RetryRequested(reason="tried again, because the configuration was applied")
+                self._child_actors.send(format_supervisor_name(name), retry)
 
     def apply_event(self, event: cluster_agents.Event) -> None:
         """Apply an agent's report or a new specification, and start, restart or stop agents as a result."""
@@ -46,9 +53,9 @@ class AgentStartOrder:
         )
         for effect in effects:
             match effect:
-                case cluster_agents.AllowAgentStart():
-                    # A supervisor that is being created gets the same information in its first message.
-                    self._child_actors.send(format_supervisor_name(effect.agent), AgentDependenciesMet())
+                case cluster_agents.SendDependencies():
+                    # A supervisor that is being created gets them when it has started.
+                    self._child_actors.send(format_supervisor_name(effect.agent), self.get_dependencies(effect.agent))
                 case cluster_agents.RestartAgent():
                     self._root_actor.log.warning("%s: %s", effect.agent, effect.reason)
                     if not self._user_actors.restart_actor(effect.agent, effect.reason):

@@ -35,7 +35,7 @@ from quaestor_actors.actors.messages.supervision import ActorIdentity, StartCarr
 from quaestor_actors.actors.messages.user_actor import StartUserActor
 from quaestor_actors.actors.registry.registry_actor import CarriedRegistryActor, RegistryActor
 from quaestor_actors.core.agent.rules import build_member_rules
-from quaestor_actors.core.agent.state import MovedMemberState
+from quaestor_actors.core.agent.state import Dependencies, MovedMemberState
 from quaestor_actors.core.alerts.links import list_page_addresses
 from quaestor_actors.core.changes.progress import ChangeProgress, extract_settings_for_all_agents
 from quaestor_actors.core.diagnosis.certificates import list_certificates
@@ -117,11 +117,8 @@ class ChildActorPlanner:
     `spec` may be replaced at any time.
     """
 
-    def __init__(self, start: StartRoot, *, may_agent_start: Callable[[str], bool]) -> None:
-        """Create the planner from the root's first message.
-
-        `may_agent_start` returns whether an agent's members may start.
-        """
+    def __init__(self, start: StartRoot, *, get_dependencies: Callable[[str], Dependencies]) -> None:
+        """Create the planner from the root's first message."""
         self._start_root_message = start
         self._removed_agents = [each for each in start.removed_agents_to_stop if self._get_state_path(each).exists()]
         self.changes = ConfigurationChangeRunner(start.spec, start.change, self._removed_agents)
@@ -143,7 +140,9 @@ class ChildActorPlanner:
         self._are_stop_ranks_outdated = True
         self._set_spec(self.changes.running_spec)
         self._affected_agents.clear()
-        self._are_agent_dependencies_met = may_agent_start
+        self._get_dependencies = get_dependencies
+        self.restart_holds: Mapping[str, str] = {}
+        """The agents that start only after the restart of their dependencies, each with the reason."""
         self.one_off_step_permissions: Mapping[str, OneOffRunPermission] = {}
         """Whether each floating one-off step may run on this host, with its fencing token, by agent name."""
         self.sent_agent_plans: dict[str, AgentPlan] = {}
@@ -317,7 +316,8 @@ class ChildActorPlanner:
             xds_control_plane=self._xds_control_plane_for_members,
             host=self.spec.host,
             one_off_step_permission=self.one_off_step_permissions.get(agent.agent_type, OneOffRunPermission()),
-            reason_to_delay_starts=self.changes.start_delay_reasons_by_agent.get(agent.agent_type, ""),
+            reason_to_delay_starts=self.changes.start_delay_reasons_by_agent.get(agent.agent_type)
+            or self.restart_holds.get(agent.agent_type, ""),
             is_drained=self.drain is not None if agent.floating is None else is_moving_job,
             moved_states={
                 slot.member_name: each for slot, each in self.moved_states.items() if slot.agent == agent.agent_type
@@ -353,6 +353,7 @@ class ChildActorPlanner:
             if previous is None
             else build_member_rules(previous, change.previous_spec, cpu_count=os.cpu_count() or 1),
             is_new=previous is None,
+            is_rollback=change.is_rollback,
             stage=progress.get_agent_stage(agent.agent_type),
             members_to_stop_early=frozenset()
             if previous is None
@@ -601,7 +602,9 @@ class ChildActorPlanner:
                 environment=self.member_environment,
                 state_path=self._get_state_path(agent),
                 log_directory=self._start_root_message.log_directory,
-                are_dependencies_met=name in self.agents and self._are_agent_dependencies_met(agent.agent_type),
+                dependencies=self._get_dependencies(agent.agent_type)
+                if name in self.agents
+                else Dependencies(are_met=False),
                 is_fresh_launch=incarnation == 1 and self._start_root_message.identity.incarnation == 1,
             )
 

@@ -8,7 +8,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import AgentDependenciesMet, ConfigureAgent, RegistryAvailable
+from quaestor_actors.actors.messages.agent import ConfigureAgent, RegistryAvailable
 from quaestor_actors.actors.messages.hosts import ConfigureHosts
 from quaestor_actors.actors.messages.prober import ProberAvailable
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, SubscribeToRegistry
@@ -123,8 +123,7 @@ class ChildActorConnector:
             return
         if (plan := self._child_actor_planner.take_changed_agent_plan(name)) is not None:
             self._root_actor.send(address, ConfigureAgent(plan=plan))
-        if self._agent_start_order.may_start(agent.agent_type):
-            self._root_actor.send(address, AgentDependenciesMet())
+        self._root_actor.send(address, self._agent_start_order.get_dependencies(agent.agent_type))
         self._floating_agents.send_job_history(agent.agent_type)
         for command in self._pending_commands.list_commands_to_resend(name, self._member_views_by_name):
             self._root_actor.send(address, command)

@@ -54,8 +54,8 @@ from quaestor_actors.daemon.root.child_plans import (
     ChildActorPlanner,
     format_supervisor_name,
 )
+from quaestor_actors.daemon.root.member_commands import MemberCommandSender
 from quaestor_actors.daemon.root.member_settings import answer_member_settings_request
-from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.updates import TreeChangeSender
 
 
@@ -69,7 +69,7 @@ class OperatorRequestRouter:
         children: ChildActors,
         members: Mapping[str, MemberView],
         launcher: TreeChangeSender,
-        commands: PendingCommands,
+        commands: MemberCommandSender,
         directory: Path,
     ) -> None:
         """Create the router with the parts of the root that it needs to forward requests.
@@ -82,7 +82,7 @@ class OperatorRequestRouter:
         self._child_actors = children
         self._member_views_by_name = members
         self._launcher = launcher
-        self._pending_commands = commands
+        self._command_sender = commands
         self._runtime_directory = directory
 
     def send_command_to_members(self, request: CommandRequest) -> CommandReply:
@@ -91,9 +91,9 @@ class OperatorRequestRouter:
         members_by_agent: dict[str, list[str]] = {}
         for member in chosen.members:
             members_by_agent.setdefault(MemberName.parse(member).agent, []).append(member)
-        records = dict(request.records)
+        records, commands = dict(request.records), {}
         for agent_name, members in members_by_agent.items():
-            agent = self._child_actor_planner.agents.get(name := format_supervisor_name(agent_name))
+            agent = self._child_actor_planner.agents.get(format_supervisor_name(agent_name))
             if (
                 agent is None
                 or chosen.unknown_selectors
@@ -101,11 +101,10 @@ class OperatorRequestRouter:
             ):
                 continue
             record = records.get(agent_name, "")
-            command = MemberCommandMessage(
+            commands[agent_name] = MemberCommandMessage(
                 command=request.command, members=tuple(members), requested_by=request.by, backup_job_history=record
             )
-            # If the agent's supervisor ends before it has carried out the command, its successor gets it.
-            self._child_actors.send(name, self._pending_commands.add(name, command, self._member_views_by_name))
+        self._command_sender.send(request.command, commands)
         return CommandReply(request_id=request.request_id, members=chosen.members, unknown=chosen.unknown_selectors)
 
     def look_up_member_settings(self, request: MemberSettingsRequest) -> MemberSettingsReply:

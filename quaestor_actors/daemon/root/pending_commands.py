@@ -48,24 +48,24 @@ class PendingCommands:
         ]:
             self._commands_by_supervisor[supervisor] = left
 
+    def is_waiting_for(self, supervisor: str) -> bool:
+        """Return whether a supervisor has yet to confirm a command."""
+        return supervisor in self._commands_by_supervisor
+
     def list_commands_to_resend(self, supervisor: str, members: Mapping[str, MemberView]) -> list[MemberCommandMessage]:
-        """Return the unconfirmed commands for a supervisor that has just replaced another.
+        """Return the unconfirmed commands for a supervisor that has just replaced another, and drop finished ones.
 
         Args:
             supervisor: its name.
             members: the members as it found them. Members that have been restarted since are not restarted again.
         """
-        return [
-            replace(pending.command_message, members=left)
-            for pending in self._commands_by_supervisor.get(supervisor, ())
-            if (
-                left := tuple(
-                    name
-                    for name in pending.command_message.members
-                    if not _is_restart_already_done(pending, members.get(name))
-                )
-            )
-        ]
+        commands = []
+        for pending in self._commands_by_supervisor.pop(supervisor, ()):
+            names = pending.command_message.members
+            if left := tuple(name for name in names if not _is_restart_already_done(pending, members.get(name))):
+                self._commands_by_supervisor.setdefault(supervisor, []).append(pending)
+                commands.append(replace(pending.command_message, members=left))
+        return commands
 
     def drop_commands_of_removed_supervisors(self, supervisors: Container[str]) -> None:
         """Drop the pending commands of all supervisors except the given ones, as the others are gone for good."""

@@ -86,6 +86,8 @@ class Reconfigurer:
             self._tree_subscribers.launcher.send(SpecReloaded(plan=found))
             if found.refusal is not None:
                 return
+            if not found.actions:
+                self._agent_start_order.retry_awaited_steps()
         self._cluster_spec_applier.apply(message.spec, message.change)
 
     def reload_from_difference(self, message: ApplySpecDifference) -> None:

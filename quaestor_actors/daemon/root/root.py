@@ -57,6 +57,7 @@ from quaestor_actors.daemon.root.cluster_stop import ClusterStopper
 from quaestor_actors.daemon.root.events import RootEventRecorder
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.introductions import ChildActorConnector
+from quaestor_actors.daemon.root.member_commands import MemberCommandSender
 from quaestor_actors.daemon.root.offer_inquiries import OfferRequestAggregator
 from quaestor_actors.daemon.root.operator_requests import OperatorRequestRouter
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
@@ -189,6 +190,7 @@ class RootSupervisor(ProcessActor):
             self._has_unpublished_changes = False
             self._tree_subscribers.remove_ended_children()
             self._reconfigurer.advance_change()
+            self._command_sender.advance()
             self._agent_start_order.apply_user_actor_states()
             self._tree_change_publisher.publish_changes()
         self._tree_change_publisher.answer_status_requests()
@@ -226,7 +228,7 @@ class RootSupervisor(ProcessActor):
         """Create the objects to which the root dispatches messages, and return the `ChildActorPlanner`."""
         events, commands = self._event_recorder, PendingCommands()
         self._child_actor_planner = plans = ChildActorPlanner(
-            start, may_agent_start=lambda agent: self._agent_start_order.may_start(agent)
+            start, get_dependencies=lambda agent: self._agent_start_order.get_dependencies(agent)
         )
         self._child_actors = children = ChildActors(
             self,
@@ -265,8 +267,9 @@ class RootSupervisor(ProcessActor):
         self._child_actor_connector: ChildActorConnector = ChildActorConnector(
             self, plans, children, view.members, order, floating, commands
         )
+        self._command_sender = MemberCommandSender(plans, children, view.members, order, floating, commands)
         self._operator_request_router = OperatorRequestRouter(
-            self, plans, children, view.members, followers.launcher, commands, start.state_directory.parent
+            self, plans, children, view.members, followers.launcher, self._command_sender, start.state_directory.parent
         )
         self._tree_change_publisher = TreePublisher(self, children, view, followers, order, floating)
         self._host_drain = host_drain.HostDrainKeeper(self, start, plans, children, view.members, floating, events)

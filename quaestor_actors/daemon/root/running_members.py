@@ -49,7 +49,7 @@ def describe_members(
         )
         return RunningMember(
             is_stopped=is_stopped,
-            has_completed=member.completed,
+            has_completed=member.counts_as_completed,
             is_changed=member.is_changed,
             port=None if member.pid is None else member.port,
             can_share_port=member.agent in agents and _can_share_port(member, agents[member.agent], ports),

@@ -63,7 +63,6 @@ from quaestor_actors.operations.views.status import (
     build_actor_fields,
     build_agent_document,
     build_member_document,
-    choose_summary_state,
     summarise_members,
 )
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time, format_state, format_timestamp
@@ -234,7 +233,7 @@ def _format_title(explanation: MemberExplanation) -> StyledLine:
     return (
         (f"agent {append_host_to_member_name(explanation.agent.agent, explanation.host_name)}: ", None),
         (format_state(phase), choose_state_colour(phase)),
-        (f", {summarise_members([choose_summary_state(each) for each in explanation.members])}", None),
+        (f", {summarise_members(explanation.members)}", None),
     )
 
 
@@ -300,7 +299,7 @@ def _describe_process(explanation: MemberExplanation, one: MemberView) -> str:
 def _describe_restarts(explanation: MemberExplanation, one: MemberView) -> str:
     retries = explanation.agent.startup_retries
     parts = [str(one.restarts), f"unexpected ends in a row: {one.failures}"]
-    if retries is not None:
+    if retries is not None and not explanation.agent.dependencies_away:
         parts.append(f"failed starts in a row: {one.failed_starts} of {retries}")
     return "; ".join((*parts, f"restarts of the agent: {_describe_restart_intensity(explanation)}"))
 

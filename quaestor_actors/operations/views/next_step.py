@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 
 from quaestor_actors.actors.messages.view import AgentView, JobView, MemberView
+from quaestor_actors.actors.problems import find_obstacle
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
@@ -16,7 +17,7 @@ from quaestor_actors.core.states import (
 )
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
-from quaestor_actors.operations.views.problems import find_member_problems, find_missing_prerequisite
+from quaestor_actors.operations.views.problems import find_member_problems
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.util.signal_names import SIGNAL_NUMBERS
 
@@ -69,7 +70,7 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
         case MemberState.STARTING:
             return f"restarted {due}, unless it serves by then"
         case MemberState.DEGRADED:
-            return f"checked again {due}; replaced after too many failed checks"
+            return f"checked again {due}; replaced if it reaches `failureThreshold`"
         case MemberState.DRAINING:
             return f"gets its stop signal {due}, or earlier if it is idle"
         case MemberState.STOPPING:
@@ -133,6 +134,8 @@ def list_troubleshooting_advice(
     lines = [describe_fatal_signal(member_view.member, reason, events) or fix]
     if member_view.incarnation:
         lines.append(f"see everything that it has written: {format_advised_command('logs', name)}")
+    if member_view.is_excused:
+        return lines
     if member_view.job is not None:
         lines.append(f"then run it again: {format_advised_command('run-now', name)}")
     elif member_view.state in {MemberState.FAILED, MemberState.STOPPED}:
@@ -145,11 +148,7 @@ def list_troubleshooting_advice(
 def _describe_pending_start(member_view: MemberView, agent: AgentView) -> str:
     if agent.waits_for:
         return f"starts when its agent no longer waits for {', '.join(agent.waits_for)}"
-    return (
-        "starts as soon as this changes"
-        if find_missing_prerequisite(member_view, agent)
-        else "starts when it is its turn"
-    )
+    return "starts as soon as this changes" if find_obstacle(member_view, agent) else "starts when it is its turn"
 
 
 def _describe_next_run(member: str, job: JobView, host: str, format_time: Callable[[float], str]) -> str:

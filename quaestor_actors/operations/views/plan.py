@@ -48,6 +48,7 @@ _RUNNING_ACTION_BY_MEMBER_STATE: dict[str, str] = {
 def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
     """Return the starts, stops and replacements that the configuration in force still needs."""
     to_replace = {name for agent in tree.agents for name in agent.to_replace}
+    waiting = {agent.agent for agent in tree.agents if agent.waits_for}
     return tuple(
         PlanAction(subject=one.member, verb=PlanActionKind.REPLACE.value, detail=_describe_action_progress(one))
         if one.member in to_replace
@@ -55,7 +56,7 @@ def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
             subject=one.member, verb=_RUNNING_ACTION_BY_MEMBER_STATE[one.state], detail=_describe_action_progress(one)
         )
         for one in sort_members(tree)
-        if one.member in to_replace or one.state in _RUNNING_ACTION_BY_MEMBER_STATE
+        if one.member in to_replace or (one.state in _RUNNING_ACTION_BY_MEMBER_STATE and one.agent not in waiting)
     )
 
 

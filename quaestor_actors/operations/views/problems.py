@@ -1,4 +1,4 @@
-"""Pure functions that describe why members fail, since when, and what to do about it.
+"""Pure functions that describe the problems that `actors.problems` finds: since when, why, and what to do.
 
 All members of one agent that fail for the same reason are reported together, as a single problem.
 """
@@ -7,15 +7,14 @@ from __future__ import annotations
 
 import re
 import textwrap
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, AgentView, MemberView
+from quaestor_actors.actors.messages.view import ActorView, AgentView, HostView, MemberView
+from quaestor_actors.actors.problems import Problem, ProblemKind, find_absent_members, find_problems
 from quaestor_actors.core.diagnosis.remedies import suggest_remedy
 from quaestor_actors.core.hosts.selector import MAX_NAMED_MEMBERS, append_host_to_member_name, format_member_list
-from quaestor_actors.core.states import (
-    DisplayState,
-    MemberState,
-)
+from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.states import MemberState
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time
@@ -25,9 +24,15 @@ MAX_DISPLAYED_PROBLEMS = 3
 """The maximum number of problems that are explained in full. Further problems are only counted."""
 
 _LABEL_WIDTH = 10
-_GIVEN_UP_STATES = frozenset({MemberState.FAILED, MemberState.STOPPED})
-_RECOVERED_STATES = frozenset({MemberState.SERVING})
-_JOB_PROBLEM_KIND = "job"
+_SYMPTOMS = {
+    ProblemKind.UNKNOWN: "is unknown",
+    ProblemKind.BLOCKED: "cannot start",
+    ProblemKind.LATE: "does not serve",
+    ProblemKind.FAILING: "fails",
+    ProblemKind.GIVEN_UP: "is given up",
+}
+_DISTINCT_KINDS = frozenset({ProblemKind.GIVEN_UP, ProblemKind.RECOVERED, ProblemKind.JOB_FAILED})
+"""The kinds that are shown apart from others with the same cause."""
 _NUMBERS_IN_REASON_PATTERN = re.compile(r"\d+")
 """The pattern for numbers such as ports and pids, which are ignored when failure reasons are compared."""
 
@@ -37,7 +42,7 @@ class MemberProblem:
     """A problem that keeps some members of one agent from serving."""
 
     members: tuple[str, ...]
-    """The names of the affected members, with the host if the cluster has several."""
+    """The names of the affected members, or of an agent or actor, with the host if the cluster has several."""
     agent: str
     host: str = ""
     """The name of the host; empty if the cluster has a single host."""
@@ -46,11 +51,18 @@ class MemberProblem:
     reason: str
     remedy: str
     """The advice that tells the operator how to fix the problem."""
-    is_given_up: bool = False
-    """Whether the members are given up, so that only an operator starts them again."""
-    has_recovered: bool = False
-    """Whether the members are currently serving again after their failures."""
-    is_job: bool = False
+    first: Problem
+    """The judgement of the first of them."""
+
+    @property
+    def is_given_up(self) -> bool:
+        """Whether the members need `quaestor start`."""
+        return self.first.kind is ProblemKind.GIVEN_UP and self.first.member is not None and not self.first.is_harmless
+
+    @property
+    def has_recovered(self) -> bool:
+        """Whether the members are currently serving again after their failures."""
+        return self.first.kind is ProblemKind.RECOVERED
 
     @property
     def member_names_text(self) -> str:
@@ -71,56 +83,59 @@ class MemberProblem:
 
 
 def find_member_problems(
-    members: Iterable[MemberView], agents: Iterable[AgentView], *, host: str = ""
+    members: Collection[MemberView], agents: Collection[AgentView], actors: Iterable[ActorView] = (), *, host: str = ""
 ) -> list[MemberProblem]:
-    """Group the failing members of a host into problems by agent and cause.
+    """Return the problems of a host, grouped by agent and cause. `host` is its name, if the cluster has several."""
+    return _group_problems(find_problems(members, agents, actors), {each.agent: each for each in agents}, host)
 
-    Problems with the most members come first, and recovered ones last.
 
-    Args:
-        members: those that are shown.
-        agents: of the host.
-        host: its name, if the cluster has several.
-    """
-    by_name = {agent.agent: agent for agent in agents}
-    found: dict[tuple[str, str, str], list[tuple[str, str, str, str]]] = {}
-    for one in members:
-        agent = one.agent
-        if agent not in by_name or (state := _diagnose_member(one, by_name[agent])) is None:
-            continue
-        what, whole_reason = state
-        display_state = one.state if one.job is not None else one.display_state
-        kind = (
-            _JOB_PROBLEM_KIND
-            if one.job is not None and display_state != UNKNOWN_MEMBER_STATE
-            else display_state
-            if display_state in _RECOVERED_STATES | _GIVEN_UP_STATES
-            else ""
+def find_placement_problems(hosts: Iterable[HostView]) -> list[MemberProblem]:
+    """Return the problems of the floating members that run nowhere."""
+    trees = {host.name: host.tree for host in hosts if host.is_current and host.tree is not None}
+    informed = (tree for tree in trees.values() if tree.floating)
+    if (
+        best := min(
+            informed, key=lambda tree: tree.coordination is None or bool(tree.coordination.trouble), default=None
         )
-        why = whole_reason if kind == _JOB_PROBLEM_KIND else extract_cause(whole_reason)
-        found.setdefault((agent, _NUMBERS_IN_REASON_PATTERN.sub("", why), kind), []).append(
-            (append_host_to_member_name(one.member, host), what, why, whole_reason)
-        )
-    problems = [
+    ) is None:
+        return []
+    present = {one.member for tree in trees.values() for one in tree.members}
+    problems = (
+        Problem(subject=name, agent=MemberName.parse(name).agent, kind=ProblemKind.BLOCKED, since=None, reason=reason)
+        for name, reason in find_absent_members(best.floating, present, trees, best.coordination).items()
+    )
+    return _group_problems(problems, {}, "")
+
+
+def _group_problems(problems: Iterable[Problem], agents: Mapping[str, AgentView], host: str) -> list[MemberProblem]:
+    found: dict[object, list[Problem]] = {}
+    for each in problems:
+        cause = _NUMBERS_IN_REASON_PATTERN.sub("", _describe_cause(each))
+        found.setdefault((each.agent, cause, each.kind in _DISTINCT_KINDS and each.kind), []).append(each)
+    return sort_problems(
         MemberProblem(
-            members=tuple(each[0] for each in those),
-            agent=agent,
+            members=tuple(append_host_to_member_name(each.subject, host) for each in (first, *others)),
+            agent=first.agent,
             host=host,
-            symptom=those[0][1],
-            reason=those[0][2],
-            remedy=suggest_remedy(those[0][3], agent),
-            is_given_up=kind in _GIVEN_UP_STATES,
-            has_recovered=kind in _RECOVERED_STATES,
-            is_job=kind == _JOB_PROBLEM_KIND,
+            symptom=_describe_symptom(first),
+            reason=_describe_cause(first),
+            remedy=_suggest_remedy(first, agents.get(first.agent), host),
+            first=first,
         )
-        for (agent, _, kind), those in found.items()
-    ]
-    return sort_problems(problems)
+        for first, *others in found.values()
+    )
 
 
 def sort_problems(problems: Iterable[MemberProblem]) -> list[MemberProblem]:
-    """Sort problems so that those with the most members come first, and recovered ones last."""
-    return sorted(problems, key=lambda problem: (problem.has_recovered, -len(problem.members)))
+    """Sort problems so that those with the most members come first, and those that may follow from others last."""
+    return sorted(
+        problems,
+        key=lambda each: (
+            each.first.is_harmless,
+            each.first.kind in {ProblemKind.BLOCKED, ProblemKind.LATE},
+            -len(each.members),
+        ),
+    )
 
 
 def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -> tuple[str, ...]:
@@ -132,11 +147,12 @@ def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -
     """
     lines: list[str] = []
     for problem in problems[:MAX_DISPLAYED_PROBLEMS]:
+        is_job = problem.first.kind is ProblemKind.JOB_FAILED
         facts = [
             ("why", problem.reason),
             *([] if problem.has_recovered else [("what to do", problem.remedy)]),
             *([("then", format_advised_command("start", *problem.selectors))] if problem.is_given_up else []),
-            *([("then", format_advised_command("run-now", *problem.selectors))] if problem.is_job else []),
+            *([("then", format_advised_command("run-now", *problem.selectors))] if is_job else []),
             ("more", format_advised_command("explain", problem.members[0])),
         ]
         lines += ["", *wrap_text(f"{problem.member_names_text} {problem.symptom}", width)]
@@ -167,46 +183,40 @@ def wrap_text(text: str, width: int | None, *, first: str = "") -> list[str]:
     ]
 
 
-def find_missing_prerequisite(one: MemberView, agent: AgentView) -> str:
-    """Return the missing prerequisite that keeps a member from starting, such as a directory.
-
-    Return an empty string if there is none.
-    """
-    is_blocked = one.state == MemberState.PENDING and not agent.waits_for and extract_cause(one.reason) == agent.reason
-    return agent.reason if is_blocked else ""
+def _describe_cause(problem: Problem) -> str:
+    return problem.reason if problem.kind is ProblemKind.JOB_FAILED else extract_cause(problem.reason)
 
 
-def _diagnose_member(one: MemberView, agent: AgentView) -> tuple[str, str] | None:  # noqa: C901, PLR0911 - a table
-    """Return a failing member's symptom and whole reason, or None if it is healthy or has ended on purpose."""
-    why = one.last_failure or one.reason
-    match one.state:
-        case DisplayState.UNKNOWN:
-            return f"is unknown since {format_clock_time(one.since)}", one.reason
-        case _ if one.job is not None and one.failed_at is not None:
-            return f"failed at {format_clock_time(one.failed_at)}", one.last_failure
-        case MemberState.PENDING if missing := find_missing_prerequisite(one, agent):
-            return f"cannot start since {format_clock_time(one.since)}", missing
-        case MemberState.DEGRADED:
-            return f"does not serve since {format_clock_time(one.since)}", one.reason
-        case MemberState.FAILED:
-            return f"{_describe_failures(one)}; given up at {format_clock_time(one.since)}", why
-        case MemberState.STOPPED if one.last_failure and one.reason.startswith(one.last_failure):
-            return f"{_describe_failures(one)}; not restarted", why
-        case MemberState.BACKING_OFF:
-            return _describe_failures(one), why
-        case MemberState.STOPPED | MemberState.DRAINED:
-            return None
-        case MemberState.SERVING if one.ejected_at is not None:
-            return f"ejected at {format_clock_time(one.ejected_at)}", one.ejection
-        case MemberState.SERVING:
-            # If one restart has helped, the `!` after its state is enough.
-            is_new = one.failures > 1
-            return (
-                (f"serves again since {format_clock_time(one.since)}, after {one.failures} failures", why)
-                if is_new
-                else None
-            )
-    return (_describe_failures(one), why) if one.failures else None
+def _describe_symptom(problem: Problem) -> str:
+    one, at = problem.member, "" if problem.since is None else format_clock_time(problem.since)
+    match problem.kind:
+        case ProblemKind.JOB_FAILED:
+            return f"failed at {at}"
+        case ProblemKind.DEGRADED if one:
+            return f"does not serve since {format_clock_time(one.since)}"
+        case ProblemKind.EJECTED:
+            return f"ejected at {at}"
+        case ProblemKind.RECOVERED if one:
+            return f"serves again since {at}, after {one.failures} failures"
+        case ProblemKind.GIVEN_UP if one:
+            end = f"given up at {at}" if one.state == MemberState.FAILED else "not restarted"
+            return f"{_describe_failures(one)}; {end}"
+        case ProblemKind.FAILING if one:
+            return _describe_failures(one)
+    return _SYMPTOMS[problem.kind] + (at and f" since {at}")
+
+
+def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str:
+    if problem.member is not None and problem.member.is_excused:
+        return "nothing after a rollback, else see its output; it has succeeded before, so nothing waits for it"
+    if agent is not None and agent.dependencies_away and problem.kind is not ProblemKind.JOB_FAILED:
+        other = agent.dependencies_away[0]
+        explain = format_advised_command("explain", append_host_to_member_name(other, host))
+        own = "" if agent.waits_for else f". Otherwise: {suggest_remedy(problem.reason, problem.agent)}"
+        return f"see why {other} is not ready: {explain}; {problem.agent} follows by itself{own}"
+    if problem.kind is ProblemKind.LATE:
+        return f"wait for its start; the output of {problem.agent} may say what it waits for"
+    return suggest_remedy(problem.reason, problem.agent)
 
 
 def _describe_failures(one: MemberView) -> str:

@@ -81,6 +81,7 @@ def render_initial_config(starter: InitialConfig) -> str:
         "",
         "clusterConfig:",
         f"  name: {_format_yaml_scalar(starter.cluster)}",
+        "  memberMaxStartupRetries: never  # keep trying, however long an outage lasts; by default 25 failed starts",
         "",
         "agents:",
         (

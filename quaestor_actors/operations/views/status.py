@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field, replace
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.actors.messages.view import (
@@ -28,6 +29,7 @@ from quaestor_actors.actors.messages.view import (
     add_error_rates,
     describe_error_rate,
 )
+from quaestor_actors.actors.problems import find_problems
 from quaestor_actors.core.alerts.silences import list_silences_in_force
 from quaestor_actors.core.diagnosis.remedies import suggest_etcd_remedy
 from quaestor_actors.core.duration import format_duration
@@ -66,7 +68,12 @@ from quaestor_actors.operations.views.listing import (
     build_state_column,
 )
 from quaestor_actors.operations.views.next_step import RECENT_FAILURE_WINDOW_S, describe_state_reason
-from quaestor_actors.operations.views.problems import MemberProblem, find_member_problems, sort_problems
+from quaestor_actors.operations.views.problems import (
+    MemberProblem,
+    find_member_problems,
+    find_placement_problems,
+    sort_problems,
+)
 from quaestor_actors.operations.views.silences import collect_silence_versions
 from quaestor_actors.operations.views.text import (
     MISSING_VALUE_TEXT,
@@ -97,6 +104,7 @@ IN_MEMORY_STORE_NAME = "memory"
 """The store name of a registry that is kept in memory and not shared with other machines."""
 
 RECENT_FAILURE_SIGN = "!"
+_STEP = "one-off step"
 
 _TAKEN_PORT_PATTERN = re.compile(r"(?!port \d).*(is taken|already in use|EADDRINUSE|failed to bind)", re.IGNORECASE)
 """The pattern of a reason that tells of a taken port, and does not begin with its number."""
@@ -253,13 +261,11 @@ def build_status_listing(status: ClusterStatus) -> OutputListing[Any]:
 
 
 def list_problems(status: ClusterStatus) -> list[MemberProblem]:
-    """Return the problems of the members on all hosts that answer."""
-    if not status.hosts:
-        return find_member_problems(sort_members(status.tree), status.tree.agents)
-    trees = [(host.name, host.tree) for host in status.hosts if host.is_current and host.tree is not None]
-    return sort_problems(
-        each for name, tree in trees for each in find_member_problems(sort_members(tree), tree.agents, host=name)
-    )
+    """Return the problems on all hosts that answer."""
+    trees = [(host.name, host.tree) for host in status.hosts if host.is_current and host.tree] or [("", status.tree)]
+    found = (find_member_problems(sort_members(tree), tree.agents, tree.actors, host=name) for name, tree in trees)
+    # With selectors, the other members are not there.
+    return sort_problems(chain(*found, () if status.selectors else find_placement_problems(status.hosts)))
 
 
 def format_recent_failures(status: ClusterStatus) -> str:
@@ -457,7 +463,7 @@ def _build_multi_host_columns(now: float, port_level: TableDetailLevel) -> tuple
 
 def _build_single_host_header_lines(status: ClusterStatus) -> tuple[str, ...]:
     tree = status.tree
-    members = summarise_members([choose_summary_state(member) for member in tree.members])
+    members = summarise_members(tree.members)
     members += _summarise_recent_failures(tree.members, status.now)
     balancer = f", balancer on {tree.balancer_address}" if tree.balancer_address else ""
     lines = [f"{status.output_heading}: {members}{balancer}{_summarise_registry(tree.registry)}"]
@@ -473,10 +479,9 @@ def _build_single_host_header_lines(status: ClusterStatus) -> tuple[str, ...]:
 
 
 def _build_multi_host_header_lines(status: ClusterStatus, members: Sequence[MemberWithHost]) -> tuple[str, ...]:
-    summary = summarise_members(
-        [choose_summary_state(one.member) if one.host.is_current else UNKNOWN_MEMBER_STATE for one in members]
-    )
-    summary += _summarise_recent_failures([one.member for one in members if one.host.is_current], status.now)
+    current = [one.member for one in members if one.host.is_current]
+    summary = summarise_members(current, unknown=len(members) - len(current))
+    summary += _summarise_recent_failures(current, status.now)
     answering = [host for host in status.hosts if host.is_current]
     addresses = [host.tree.balancer_address for host in answering if host.tree is not None]
     known = [address for address in addresses if address]
@@ -514,18 +519,22 @@ def format_launcher_killed_warning(launch_command: str) -> str:
     return f"its launcher was killed; everything keeps running, and `{launch_command}` adopts the members"
 
 
-def summarise_members(states: Iterable[str]) -> str:
+def summarise_members(members: Iterable[MemberView], *, unknown: int = 0) -> str:
     """Summarise how many members are in each state: `3/5 members serving, 2 stopped`.
 
-    Jobs and members that are done are not expected to serve, so the total leaves them out.
+    Jobs, running one-off steps and members that are done are not expected to serve, so the total leaves them out.
+    `unknown` counts further members, whose hosts do not answer.
     """
-    counts = Counter(states)
+    counts = Counter(_STEP if each.is_running_step else choose_summary_state(each) for each in members)
+    counts += Counter({UNKNOWN_MEMBER_STATE: unknown})
+    steps = counts.pop(_STEP, 0)
     of_jobs = {state: counts.pop(state) for state in sorted(counts.keys() & {*JobDisplayState})}
     done = counts.pop(DisplayState.DONE, 0)
     total = counts.total()
     serving = counts.pop(MemberState.SERVING, 0)
     others = "".join(f", {count} {format_state(state)}" for state, count in sorted(counts.items()))
-    parts = [f"{serving}/{total} members serving{others}"] if total or not (of_jobs or done) else []
+    parts = [f"{serving}/{total} members serving{others}"] if total or not (of_jobs or done or steps) else []
+    parts += [f"{steps} {_STEP}{'s' if steps > 1 else ''} running"] if steps else []
     parts += [f"{done} done"] if done else []
     parts += [f"{count} {'job' if count == 1 else 'jobs'} {state}" for state, count in of_jobs.items()]
     return ", ".join(parts)
@@ -587,11 +596,12 @@ def list_agent_warnings(agents: Iterable[AgentView]) -> list[str]:
 
 
 def _list_actor_warnings(actors: Iterable[ActorView]) -> list[str]:
-    """Return a warning line for each user-defined actor that is not running or starting."""
+    """Return a warning line for each actor that fails, and for each user-defined one that has ended."""
     return [
         f"actor {actor.name.removeprefix('actor/')}: {format_state(actor.state)}: {actor.reason}"
         for actor in actors
-        if actor.name.startswith("actor/") and actor.state not in {ActorState.RUNNING, ActorState.STARTING}
+        if actor.state not in {ActorState.RUNNING, ActorState.STARTING}
+        and (actor.name.startswith("actor/") or any(find_problems((), (), [actor])))
     ]
 
 

@@ -357,7 +357,7 @@ def _evaluate_goal_after_config_trial(goal: MemberGoal, member: MemberView, agen
     if agent.affected and member.incarnation <= goal.incarnation:
         # The agent has not got the verdict yet, so it may still replace the member.
         return GoalProgress.OPEN
-    if member.job is not None or member.completed:
+    if member.job is not None or member.counts_as_completed:
         return GoalProgress.REACHED
     match member.state:
         case MemberState.STOPPED:

@@ -154,8 +154,7 @@ def _find_blockers_on_host(
     blockers = [
         _build_blocker(member, agents.get(member.agent), now, host)
         for member in ordered
-        if member.member in chosen_members
-        and choose_summary_state(member) not in _ACCEPTED_STATES_BY_WANTED_STATE[outcome]
+        if member.member in chosen_members and not _has_reached(member, outcome)
     ]
     # An agent reports its members some moments after itself, all at once.
     empty = agents.keys() - {member.agent for member in ordered}
@@ -179,6 +178,12 @@ def _find_blockers_on_host(
     return WaitCommandPollResult(blockers=tuple(blockers), unknown_selectors=unknown)
 
 
+def _has_reached(member: MemberView, outcome: WantedState) -> bool:
+    if member.is_step and outcome is WantedState.SERVING:
+        return member.counts_as_completed
+    return choose_summary_state(member) in _ACCEPTED_STATES_BY_WANTED_STATE[outcome]
+
+
 def _explain_missing_member(agent: AgentView) -> str:
     return "a change adds it, and has not started it" if agent.affected else "its supervisor has not reported yet"
 
@@ -187,7 +192,7 @@ def _build_blocker(member: MemberView, agent: AgentView | None, now: float, host
     next_step = "" if agent is None else describe_next_step(member, agent, now, host=host)
     return WaitBlocker(
         name=append_host_to_member_name(member.member, host),
-        state=member.state,
+        state=member.display_state if member.is_step else member.state,
         reason=member.reason,
         next_step=next_step,
     )

@@ -32,7 +32,7 @@ def member(name: str, port: int, **fields: Any) -> MemberView:
 
 WORKER = member("Worker/1", 1)
 MAILER = member("Mailer/1", 2)
-FAILED = replace(MAILER, state="failed", pid=None, failures=1, failed_at=NOW, last_failure="KeyError: 'EUR'")
+FAILED = replace(MAILER, state="failed", pid=None, failures=1, failed_at=NOW, reason="KeyError: 'EUR'; given up")
 
 
 def seen(name: str, *members: MemberView, is_current: bool = True, **parts: Any) -> HostStatusSnapshot:

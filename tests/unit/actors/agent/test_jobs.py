@@ -119,7 +119,8 @@ def test__record_that_cannot_be_read__ends_no_incident_and_is_awaited_no_longer_
         tree.pass_time(3)
         assert tree.shown(JOB).reason.endswith("Backup.runs does not answer")
         assert list(find_host_alert_conditions(LatestClusterViews(members={JOB: tree.shown(JOB)}), host="", at=0)) == [
-            JOB
+            JOB,
+            "Backup",
         ]
     tree.pass_time(3)
     assert "does not answer" not in tree.shown(JOB).reason

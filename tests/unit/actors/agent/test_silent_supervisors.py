@@ -63,7 +63,7 @@ def test__first_status_after_the_carrier_has_hung__has_unknown_members_with_thei
     assert last_published(tree) == tree.states == dict.fromkeys(("Worker/1", "Worker/2", "Other/1"), "serving")
 
 
-def test__status_wait_doctor_metrics_and_page__agree(silent, tmp_path):
+def test__status_wait_doctor_metrics_and_page__agree(silent):
     _, view = silent
     now = TreeActor.env.wall_clock()
     status = ClusterStatus(tree=view, launcher_pid=1, now=now)
@@ -72,8 +72,7 @@ def test__status_wait_doctor_metrics_and_page__agree(silent, tmp_path):
     assert {each["state"] for each in build_cluster_document(status)["members"]} == {"unknown"}
     for wanted in (WantedState.SERVING, WantedState.STOPPED):
         assert len(waiting.find_wait_blockers([host], (), wanted, now=now).blockers) == 3
-    (finding,) = clusters._check_failing_members(tmp_path, view)
-    assert "is unknown" in finding.what
+    assert ["is unknown" in each.what for each in clusters._report_problems(status)] == [True, True]
     metrics = render_metrics(
         build_metric_families(
             view, build=BuildInfo(version="", python=""), read_counters=lambda _: [], measurements=HostMeasurements()

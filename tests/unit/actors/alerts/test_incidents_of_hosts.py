@@ -25,7 +25,7 @@ RECEIVER = ReceiverSpec(name="ops", program=("page",), unhealthy_s=20.0)
 JOB = JobView(schedule=None, time_zone="UTC", next_at=None)
 FAILURES: dict[str, dict[str, Any]] = {
     "member": {"state": "failed"},
-    "agent": {"state": "stopped", "phase": "gave_up"},
+    "agent": {"state": "failed", "phase": "gave_up"},
     "job": {"state": "stopped", "job": JOB, "failed_at": 1000.0},
 }
 

@@ -19,9 +19,9 @@ from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.cluster_agents import (
     AgentReport,
     AgentReported,
-    AllowAgentStart,
     ClusterReconfigured,
     RestartAgent,
+    SendDependencies,
     StopWholeCluster,
 )
 
@@ -60,6 +60,11 @@ class Story:
         return self.tell(AgentReported(agent=name, report=AgentReport(phase=phase, reason="why")), after_s=after_s)
 
     @property
+    def opened(self) -> list[str]:
+        told = [effect.agent for effect in self.effects if isinstance(effect, SendDependencies)]
+        return [name for name in told if self.cluster.agents[name].depends_on]
+
+    @property
     def afresh(self) -> list[str]:
         return [effect.agent for effect in self.effects if isinstance(effect, RestartAgent)]
 
@@ -68,37 +73,37 @@ class Story:
 
 
 def test__gate__no_dependencies__is_open_from_the_start() -> None:
-    assert [each.may_start for each in cluster_agents.create_cluster_agents(THREE).agents.values()] == [True] * 3
+    assert [each.dependencies.are_met for each in cluster_agents.create_cluster_agents(THREE).agents.values()] == [
+        True
+    ] * 3
 
 
 @pytest.mark.parametrize("condition", Condition)
 def test__gate__condition_reached__opens_once(condition: Condition) -> None:
     story = Story(replace(THREE, agents=(agent("A"), agent("B", ("A", condition)))))
-    assert cluster_agents.list_unmet_dependencies(story.cluster, "B") == [f"A ({condition.value})"]
+    assert story.cluster.agents["B"].unmet_dependencies == (f"A ({condition.value})",)
     assert story.met_conditions("A", *(set(Condition) - {condition})).effects == ()
-    assert story.met_conditions("A", condition).effects == (AllowAgentStart(agent="B"),)
+    assert story.met_conditions("A", condition).opened == ["B"]
     assert story.met_conditions("A").met_conditions("A", condition).effects == ()
 
 
 def test__gate__several_dependencies__waits_for_all() -> None:
     story = Story(replace(THREE, agents=(agent("A"), agent("B"), agent("C", ("A", SERVING), ("B", STARTED)))))
     assert story.met_conditions("A", SERVING).effects == ()
-    assert cluster_agents.list_unmet_dependencies(story.cluster, "C") == ["B (started)"]
-    assert story.met_conditions("B", STARTED).effects == (AllowAgentStart(agent="C"),)
+    assert story.cluster.agents["C"].unmet_dependencies == ("B (started)",)
+    assert story.met_conditions("B", STARTED).opened == ["C"]
 
 
 def test__gate__dependency_is_no_longer_configured__opens() -> None:
     gated = agent("B", ("A", SERVING))
     story = Story(replace(THREE, agents=(agent("A"), gated)))
-    assert story.tell(ClusterReconfigured(spec=replace(THREE, agents=(gated,)))).effects == (
-        AllowAgentStart(agent="B"),
-    )
+    assert story.tell(ClusterReconfigured(spec=replace(THREE, agents=(gated,)))).opened == ["B"]
 
 
 def test__gate__new_dependency_of_an_open_agent__leaves_it_open() -> None:
     story = Story(THREE)
     story.tell(ClusterReconfigured(spec=replace(THREE, agents=(agent("A"), agent("B", ("A", SERVING))))))
-    assert story.cluster.agents["B"].may_start
+    assert story.cluster.agents["B"].dependencies.are_met
 
 
 def test__gate__while_the_cluster_ends__stays_closed() -> None:

@@ -32,6 +32,8 @@ class Judge:
         """The agents in a rolling restart."""
         self.counts: defaultdict[str, set[int | None]] = defaultdict(lambda: {None})
         """The numbers of members that each agent may have by `scale`; None: that of the configuration."""
+        self.has_outage = False
+        """Whether good programs may be ill, or may not have recovered yet."""
         self._cluster = cluster
         self._gaps: set[str] = set()
         """The members and agents for which a plan has announced a gap since the cluster was last at rest."""
@@ -201,7 +203,7 @@ class Judge:
 
     def _check_gap(self, run: Run, what: str) -> None:
         restarts = self._now < self._crashed_at.get(run.member, 0.0) + OFFER_S
-        if self._is_required(run.member) and not self._may_have_gap(run.member) and not restarts:
+        if self._is_required(run.member) and not self._may_have_gap(run.member) and not (restarts or self.has_outage):
             result = self.past.entries[-1].result
             self.object("a service has no gap that the plan did not announce", f"{run} {what} ({result})")
 
@@ -287,7 +289,9 @@ class Judge:
             for counts in self.counts.values():
                 counts.add(None)
         began_at = self._began_at[entry.number]
-        is_disturbed = self.stopped or self._disturbed_at >= began_at or began_at == self._now in self._bad_ends
+        is_disturbed = (
+            self.has_outage or self.stopped or self._disturbed_at >= began_at or began_at == self._now in self._bad_ends
+        )
         if entry.result in FAILED and draft.is_good and not is_disturbed:
             self.object("a good change succeeds", verdict)
 
@@ -310,6 +314,12 @@ class Judge:
 
     def see_failed_launch(self, error: str) -> None:
         self.object("the configuration in force starts whatever the files contain", error)
+
+    def list_agents_down(self, status: TreeView) -> set[str]:
+        """Return the agents that should serve, and of which `status` has no member that does."""
+        members = [each for each in status.members if self._is_required(each.member)]
+        serving = {agent_of(each.member) for each in status.members if each.state == "serving"}
+        return {agent_of(each.member) for each in members} - serving - self._released
 
     # At rest
 
@@ -370,6 +380,7 @@ class Judge:
 
     def see_rest(self, status: TreeView) -> None:
         """Forget what was allowed only for a while."""
+        self.has_outage = False
         self.restarted.clear()
         self._away.clear()
         self.stopped &= {agent_of(each.member) for each in status.members if each.state != "serving"}

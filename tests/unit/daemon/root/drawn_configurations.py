@@ -193,6 +193,10 @@ class Draft:
             each for direct in self.list_dependencies(agent) for each in (direct, *self.list_all_dependencies(direct))
         ]
 
+    def needs_store(self, role: str) -> bool:
+        needed = (self.list_all_dependencies(each) for each in self.agents.values() if each.role == role)
+        return any(other.role == "Store" for others in needed for other in others)
+
     def _keys(self, agent: Agent) -> dict[str, Any]:
         conditions = {
             each.name: "completed" if each.role in STEPS else "serving" for each in self.list_dependencies(agent)
@@ -213,6 +217,9 @@ class Draft:
                 "startupWaitSeconds": 3,
                 "backoffMaxSeconds": 8,
             }
+        if agent.role == "Mail":
+            # The others reach the limit of failed starts instead.
+            keys |= {"intensity": 15, "periodSeconds": 600}
         return {"executablePath": _PROGRAMS[agent.role]} | {
             key: value for key, value in keys.items() if value is not None
         }

@@ -56,6 +56,8 @@ class Run:
     offered_at: float
     balancer: RecordingBalancer | None
     """The newest one at its start."""
+    is_ready: bool = False
+    """Whether it serves, unless it is ill."""
 
     @property
     def agent(self) -> str:
@@ -79,6 +81,7 @@ class Observer(Protocol):
     def see_kill(self, victim: str) -> None: ...
     def see_failed_launch(self, error: str) -> None: ...
     def see_step(self) -> None: ...
+    def disturb(self) -> None: ...
 
 
 class SimpleCluster(SimpleMachine):
@@ -86,7 +89,7 @@ class SimpleCluster(SimpleMachine):
 
     observer: Observer
 
-    def __init__(self, directory: Path, settings: Mapping[str, str], *, shares_ports: bool, seed: int) -> None:
+    def __init__(self, directory: Path, settings: Mapping[str, object], *, shares_ports: bool, seed: int) -> None:
         super().__init__(directory, seed=seed)
         self.bystander.has_changed = True
         self.world.usual_health = Health.UNREACHABLE
@@ -94,6 +97,10 @@ class SimpleCluster(SimpleMachine):
         self.runs: list[Run] = []
         self.next_kill: tuple[str, int] | None = None
         """One of `VICTIMS`, and how many effects of any process come before its end."""
+        self.is_ill: Callable[[Run], bool] = lambda _: False
+        """Whether a good program fails at this moment, by its health check or its exit code."""
+        self._schemas: dict[str, int] = {}
+        """The newest version of each step that has succeeded. As with alembic, older ones refuse its data."""
         self._shares_ports = shares_ports
         self._doomed = ""
         self._request_ids = count()
@@ -260,10 +267,22 @@ class SimpleCluster(SimpleMachine):
         now = self.clock.now()
         for run in self.alive:
             if run.serves_at is not None and run.serves_at <= now:
-                run.serves_at, self.world.healths[run.process.start_ticks] = None, Health.SERVING
+                run.serves_at, run.is_ready = None, True
+            if run.is_ready:
+                self.world.healths[run.process.start_ticks] = Health.NOT_SERVING if self.is_ill(run) else Health.SERVING
             if run.ends_at is not None and run.ends_at <= now:
                 self.note(f"EXIT {run}")
                 self.observer.see_exit(run)
-                self.processes.exit(run.process, 0 if run.program.is_good else 1)
+                self.processes.exit(run.process, 0 if self._finish(run) else 1)
         times = [at for run in self.alive for at in (run.serves_at, run.ends_at) if at is not None]
         self._program_timer.set(min(times, default=None))
+
+    def _finish(self, run: Run) -> bool:
+        """Return whether a program succeeds."""
+        if not run.program.is_good or run.role == JOB:
+            return run.program.is_good
+        if self.is_ill(run) or run.program.version < self._schemas.get(run.role, 0):
+            self.observer.disturb()
+            return False
+        self._schemas[run.role] = run.program.version
+        return True

@@ -1,4 +1,8 @@
-"""Random changes of a whole cluster, with kills and reboots at any moment; the invariants are in `change_judge`."""
+"""Random changes of a whole cluster, with kills, reboots and outages at any moment.
+
+Whenever the faults end, everything must serve again without a command. The invariants are in `change_judge` and
+`report_judge`.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +27,7 @@ from unit.daemon.root.drawn_configurations import (
     MOST_MEMBERS,
     RELEASES,
     SERVERS,
+    STEPS,
     Agent,
     AnyEdit,
     Draft,
@@ -33,7 +38,8 @@ from unit.daemon.root.drawn_configurations import (
     SwapPorts,
     role_of,
 )
-from unit.daemon.root.simple_cluster import VICTIMS, SimpleCluster
+from unit.daemon.root.report_judge import NOTIFY, ReportJudge
+from unit.daemon.root.simple_cluster import VICTIMS, Run, SimpleCluster
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
@@ -45,6 +51,10 @@ REST_S = 60
 """Without further disturbance, every change has ended after this time."""
 WATCH_S = 4.0
 """The launcher has read a saved file after this time."""
+LONG_S = 300
+"""Members that fail for so long reach their limits. One-off steps do not."""
+RESTART_S = 15
+"""A member that has crashed has a new process after this time."""
 
 REST = None
 PAUSES = [REST, REST, REST, 0.0, 0.25, 1.0, 2.25, 3.0, 4.5]
@@ -73,6 +83,18 @@ Event = tuple[float | None, tuple[Any, ...]]
 _EVENT = st.tuples(st.sampled_from(PAUSES), st.sampled_from(EVENTS).flatmap(st.sampled_from))
 THEN = st.sampled_from([1, 0, 2, 3]).flatmap(lambda size: st.lists(_EVENT, min_size=size, max_size=size))
 
+OUTAGES = ["store", "store", "steps", "steps", "Web", "Mail"]
+"""Who fails: all that need the store while it is stopped, the steps for a cause outside, or a server by itself."""
+IN_OUTAGE = [
+    *(("kill", victim) for victim in (MACHINE, MACHINE, LAUNCHER, "root", "agents")),
+    *2 * [("restart_quaestor",), ("crash", "Web"), ("last_long",)],
+    ("crash", "Mail"),
+    ("apply_files",),
+    ("roll_back",),
+    ("start_ill_agent",),
+]
+"""What may happen during an outage."""
+
 WAYS = ["apply", "apply", "apply", "save", "save", "canary", "canary", "save twice"]
 Kill = tuple[str, int] | None
 KILLS = st.sampled_from([None] * 8 + [MACHINE, *VICTIMS]).flatmap(
@@ -94,9 +116,11 @@ class ChangeMachine(RuleBasedStateMachine):
         self, *, seed: int, edits: list[AnyEdit], apply_changes: str, failed_change: str, shares_ports: bool
     ) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="quaestor-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None))
-        keys = {"applyChanges": apply_changes, "failedChange": failed_change}
+        keys = {"applyChanges": apply_changes, "failedChange": failed_change, "notify": NOTIFY}
         self.cluster = SimpleCluster(self.directory, keys, shares_ports=shares_ports, seed=seed)
         self.cluster.observer = self.judge = Judge(self.cluster)
+        self.reports = ReportJudge(self.cluster, self.judge)
+        self.cluster.is_ill, self.fault, self.has_lasted = self.is_ill, "", False
         self.versions = count(2)
         self.is_automatic = apply_changes == "automatic"
         self.save(Draft.first(edits))
@@ -109,6 +133,7 @@ class ChangeMachine(RuleBasedStateMachine):
     @rule(pause=st.sampled_from(PAUSES), edits=RELEASES, way=st.sampled_from(WAYS), kill=KILLS, then=THEN)
     def release(self, pause: float | None, edits: list[AnyEdit], way: str, kill: Kill, then: list[Event]) -> None:
         self.wait(pause)
+        self.reports.forget_times()
         self.edit(edits)
         request = {"canary": "1"} if way == "canary" else {}
         shown = None if way == "save" and self.is_automatic else self.plan(**request)
@@ -122,7 +147,77 @@ class ChangeMachine(RuleBasedStateMachine):
             self.cluster.note(f"> {event} {' '.join(map(str, arguments))}")
             getattr(self, event)(*arguments)
 
+    @rule(
+        pause=st.sampled_from(PAUSES),
+        fault=st.sampled_from(OUTAGES),
+        then=st.lists(st.sampled_from(IN_OUTAGE), min_size=1, max_size=3),
+    )
+    def outage(self, pause: float | None, fault: str, then: list[tuple[Any, ...]]) -> None:
+        """Begin an outage. It lasts until the next rest, so releases may fall into it."""
+        self.wait(pause if not self.fault else REST)
+        self.cluster.note(f"> outage of {fault}")
+        self.fault, self.has_lasted, self.judge.has_outage = fault, False, True
+        if fault == "store":
+            self.command("stop", "Store")
+        for event, *arguments in then:
+            self.cluster.note(f"> {event} {' '.join(map(str, arguments))}")
+            if event != "start_ill_agent":
+                self.reports.forget_times()
+            getattr(self, event)(*arguments)
+            self.watch(5)
+            self.promises_hold()
+
+    def is_ill(self, run: Run) -> bool:
+        if self.fault != "store":
+            return run.role in (STEPS if self.fault == "steps" else [self.fault])
+        has_store = any(each.role == "Store" and self.cluster.is_healthy(each) for each in self.cluster.alive)
+        return not has_store and all(each.needs_store(run.role) for each in self.judge.drafts.values())
+
+    def end_outage(self) -> None:
+        """End the cause. A person starts only what a person has stopped, or what has failed by its own fault."""
+        self.cluster.next_kill = None
+        self.watch(5)
+        fault, self.fault = self.fault, ""
+        self.cluster.note("> the outage ends")
+        self.reports.forget_times()
+        self.judge.disturb()
+        if fault == "store" or (fault in SERVERS and self.has_lasted):
+            self.command("start", "Store" if fault == "store" else fault)
+
+    def watch(self, seconds: int) -> None:
+        for step in range(seconds // 5):
+            self.cluster.pass_time(5)
+            if step % 6 == 0:
+                self.reports.look()
+
     # Events
+
+    def last_long(self) -> None:
+        if not self.has_lasted:
+            self.has_lasted = True
+            self.watch(LONG_S)
+
+    def start_ill_agent(self) -> None:
+        if self.fault in SERVERS:
+            self.last_long()
+            self.command("start", self.fault)
+
+    def restart_quaestor(self) -> None:
+        """Do what an upgrade does. The members keep running."""
+        if self.cluster.launcher.is_running:
+            self.cluster.act_as_launcher(self.cluster.launcher.terminate)
+
+    def crash(self, role: str) -> None:
+        self.cluster.next_kill = None
+        run = next((each for each in self.cluster.alive if each.role == role), None)
+        if run is None or self.judge.is_open or self.fault == role or run.process.signals:
+            return
+        known = len(self.cluster.runs)
+        self.judge.see_crash(run)
+        self.cluster.processes.crash(run.process)
+        self.cluster.pass_time(RESTART_S)
+        if not any(each.role == role for each in self.cluster.runs[known:]) and not self.judge.is_open:
+            self.judge.object("a member that ends is restarted", f"{run} is not")
 
     def apply_files(self) -> None:
         self.apply(self.plan())
@@ -224,6 +319,8 @@ class ChangeMachine(RuleBasedStateMachine):
 
     def come_to_rest(self) -> None:
         """Wait until all that the judge expects holds."""
+        if self.fault:
+            self.end_outage()
         self.cluster.pass_time(WATCH_S)
         unrest = [("the cluster answers", "status does not")]
         for _ in range(REST_S // 2):
@@ -276,10 +373,38 @@ def release(*edits: AnyEdit, way: str = "apply", kill: Kill = None, then: Sequen
     return {"pause": REST, "edits": list(edits), "way": way, "kill": kill, "then": then}
 
 
+def outage(fault: str, *then: tuple[Any, ...]) -> dict[str, Any]:
+    return {"pause": REST, "fault": fault, "then": then}
+
+
 FIXED = {"has_fixed_ports": True}
 MAIL_AFTER_WEB = Edit("Mail", {"is_present": True, "needs": ("Web",)})
 MIGRATION = Edit("Web", {"needs": ("Migrate",)})
+STORE = [Edit("Store", {"is_present": True}), Edit("Web", {"needs": ("Store",)})]
 FOUND: dict[str, tuple[list[AnyEdit], list[dict[str, Any]]]] = {
+    "a_migration_that_refuses_the_newer_data_holds_nobody_back": (
+        [MIGRATION],
+        [
+            release(
+                NewCode(("Web", "Migrate"), "crashes"), then=[(REST, ("decide", "abort")), (REST, ("kill", MACHINE))]
+            )
+        ],
+    ),
+    "an_adopted_member_restarts_while_its_migration_fails": (
+        [MIGRATION],
+        [outage("steps", ("restart_quaestor",), ("crash", "Web"))],
+    ),
+    "an_adopted_member_restarts_while_its_dependency_is_stopped": (
+        STORE,
+        [outage("store", ("kill", "root"), ("crash", "Web"))],
+    ),
+    "a_migration_that_fails_at_boot_needs_no_person": (
+        [MIGRATION],
+        [outage("steps", ("kill", MACHINE), ("apply_files",))],
+    ),
+    "a_long_outage_gives_up_no_dependant": ([*STORE, MAIL_AFTER_WEB], [outage("store", ("last_long",))]),
+    "an_agent_that_waits_is_reported": ([MAIL_AFTER_WEB], [outage("Web", ("kill", MACHINE), ("last_long",))]),
+    "a_start_resolves_no_incident": ([MAIL_AFTER_WEB], [outage("Mail", ("start_ill_agent",))]),
     "a_removed_member_stops_for_the_first_step": ([Edit("Web", FIXED)], [release(Rename("Web"))]),
     "a_member_that_is_tried_before_it_gives_up_its_port_has_two_processes": (
         [Edit("Web", FIXED), MAIL_AFTER_WEB],
@@ -366,6 +491,6 @@ def test__shrunk_example__keeps_all_promises(name: str) -> None:
             seed=0, edits=edits, apply_changes="automatic", failed_change="pause", shares_ports=False
         )
         for each in releases:
-            machine.release(**each)
+            (machine.outage if "fault" in each else machine.release)(**each)
     finally:
         machine.teardown()

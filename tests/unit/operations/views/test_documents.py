@@ -66,8 +66,12 @@ def test__each_key_of_a_type__is_in_its_schema(name: str) -> None:
 @pytest.mark.parametrize(
     ("source", "document", "left_out"),
     [
-        (view.MemberView, status.MemberDocument, {"crashed_at"}),
-        (view.AgentView, status.AgentDocument, {"is_one_off", "strategy", "restart", "depends_on"}),
+        (view.MemberView, status.MemberDocument, {"crashed_at", "is_step", "is_excused", "will_restart"}),
+        (
+            view.AgentView,
+            status.AgentDocument,
+            {"is_one_off", "strategy", "restart", "depends_on", "dependencies_away"},
+        ),
         (view.ActorView, status.ActorDocument, {"crashed_at", "last_failure"}),
         (view.RegistryView, status.RegistryStateDocument, set()),
         (view.ConfigurationView, status.ConfigurationDocument, {"digest"}),

@@ -71,7 +71,7 @@ def test__json__matches_its_schema_without_further_fields(known: MemberExplanati
     [
         ("pending", {}, "starts when it is its turn"),
         ("starting", {"deadline": NOW + 3}, "restarted in 3.0s, unless it serves by then"),
-        ("degraded", {"deadline": NOW + 30}, "checked again in 30s; replaced after too many failed checks"),
+        ("degraded", {"deadline": NOW + 30}, "checked again in 30s; replaced if it reaches `failureThreshold`"),
         ("draining", {"deadline": NOW + 90}, "gets its stop signal in 1m30s, or earlier if it is idle"),
         ("stopping", {"deadline": NOW - 1}, "killed now, unless it ends by then"),
         ("backing_off", {"deadline": NOW + 7.8}, "next try in 7.8s"),

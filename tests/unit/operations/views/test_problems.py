@@ -78,7 +78,21 @@ def test__each_state__says_what_and_since_when(state: str, fields: dict[str, Any
     ],
 )
 def test__member_that_is_well_or_ended_on_purpose__is_no_trouble(state: str, fields: dict[str, Any]) -> None:
-    assert find_member_problems([failed(1, state, **fields)], [WORKER]) == []
+    assert find_member_problems([failed(1, state, **fields), member(2)], [WORKER]) == []
+
+
+@pytest.mark.parametrize(
+    ("state", "fields", "is_problem"),
+    [
+        ("pending", {}, True),
+        ("starting", {}, True),
+        ("stopping", {"will_restart": True}, True),
+        ("stopping", {}, False),
+    ],
+)
+def test__agent_without_a_serving_member__is_a_problem_unless_a_person_stops_it(state, fields, is_problem) -> None:
+    found = find_member_problems([member(1, state, **fields)], [WORKER])
+    assert [each.symptom for each in found] == [f"does not serve since {AT}"] * is_problem
 
 
 def test__missing_folder__keeps_a_member_from_its_start() -> None:
@@ -94,7 +108,7 @@ def test__missing_folder__keeps_a_member_from_its_start() -> None:
         ),
         "  more        quaestor explain Worker/1",
     ]
-    assert find_member_problems([member(1, "pending", reason="it is not its turn")], [lacking]) == []
+    assert find_member_problems([member(1, "pending", reason="it is not its turn"), member(2)], [lacking]) == []
 
 
 def test__member_that_is_given_up__has_the_command_that_starts_it() -> None:

@@ -1,0 +1,141 @@
+"""Judges what is wrong with a cluster's agents and actors. `status`, `doctor`, the page and the alerts all ask here."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from enum import Enum, auto
+
+from quaestor_actors.actors.messages.view import ActorView, AgentView, CoordinationView, MemberView
+from quaestor_actors.core.states import ActorState, AgentPhase, DisplayState, MemberState
+from quaestor_actors.util.data_classes import dataclass
+
+
+class ProblemKind(Enum):
+    """The ways in which something does not do its work."""
+
+    UNKNOWN = auto()
+    """Its supervisor or the prober does not answer."""
+    BLOCKED = auto()
+    """It waits for a dependency, or for something that the machine lacks."""
+    LATE = auto()
+    """It is on its way without having failed, and no member of its agent serves meanwhile."""
+    DEGRADED = auto()
+    EJECTED = auto()
+    FAILING = auto()
+    """It has failed, and is tried again."""
+    GIVEN_UP = auto()
+    """It has failed, and is not tried again."""
+    JOB_FAILED = auto()
+    RECOVERED = auto()
+    """It serves after several failures, but not for long enough yet."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Problem:
+    """What is wrong with one member, agent or actor."""
+
+    subject: str
+    agent: str
+    kind: ProblemKind
+    since: float | None
+    """When it began, in seconds since the epoch; None: that is not known."""
+    reason: str
+    member: MemberView | None = None
+
+    @property
+    def is_harmless(self) -> bool:
+        """Whether it is worth knowing, but keeps nothing from serving."""
+        return self.kind is ProblemKind.RECOVERED or (self.member is not None and self.member.is_excused)
+
+
+def find_problems(
+    members: Collection[MemberView], agents: Iterable[AgentView], actors: Iterable[ActorView] = ()
+) -> Iterator[Problem]:
+    """Yield the problems of one host. What a person has stopped or drained has none."""
+    by_name = {each.agent: each for each in agents}
+    serving = {each.agent for each in members if each.state == MemberState.SERVING}
+    for one in members:
+        agent = one.agent
+        if found := _judge_member(one, by_name.get(agent), is_agent_serving=agent in serving):
+            yield Problem(subject=one.member, agent=agent, kind=found[0], since=found[1], reason=found[2], member=one)
+    silent = [name for name, each in by_name.items() if each.phase == AgentPhase.WAITING and not each.waits_for]
+    reported = {each.agent for each in members} if silent else set()
+    for name in silent:
+        if name not in reported and not by_name[name].reason:
+            reason = "its supervisor does not answer"
+            yield Problem(subject=f"agent/{name}", agent=name, kind=ProblemKind.UNKNOWN, since=None, reason=reason)
+    for actor in actors:
+        # The members of a supervisor keep running, and the next one reports them.
+        if actor.state in _KINDS_BY_ACTOR_STATE and not actor.name.startswith("agent/"):
+            name, kind = actor.name.removeprefix("actor/"), _KINDS_BY_ACTOR_STATE[actor.state]
+            yield Problem(subject=name, agent=name, kind=kind, since=actor.since, reason=actor.reason)
+
+
+_KINDS_BY_ACTOR_STATE: dict[str, ProblemKind] = {
+    ActorState.FAILED: ProblemKind.GIVEN_UP,
+    ActorState.CRASHED: ProblemKind.FAILING,
+    ActorState.BACKING_OFF: ProblemKind.FAILING,
+}
+
+
+def find_absent_members(
+    floating: Iterable[str], present: Collection[str], hosts: Collection[str], coordination: CoordinationView | None
+) -> dict[str, str]:
+    """Return the floating members that run nowhere, each with the reason.
+
+    Args:
+        floating: all floating members.
+        present: the members of the hosts that answer.
+        hosts: those hosts, with this one.
+        coordination: what this host knows from etcd.
+    """
+    reason, excepted = "no host that answers runs it", set() if coordination is None else set(coordination.withheld)
+    if coordination is not None and coordination.trouble:
+        reason += f"; {coordination.host} cannot use etcd: {coordination.trouble}"
+    elif coordination is not None:
+        # A host that this one does not hear runs its members for as long as it reaches etcd.
+        excepted |= {each.member for each in coordination.places if each.claimed_by and each.claimed_by not in hosts}
+    return {name: reason for name in floating if name not in present and name not in excepted}
+
+
+def find_obstacle(one: MemberView, agent: AgentView | None) -> str:
+    """Return the dependencies or the missing thing that a pending member waits for, or "" if it waits for its turn."""
+    if one.state != MemberState.PENDING or agent is None:
+        return ""
+    if agent.waits_for:
+        return f"waits for {', '.join(agent.waits_for)}"
+    return agent.reason if one.reason.startswith(agent.reason) else ""
+
+
+def _judge_member(  # noqa: C901, PLR0911 - a table
+    one: MemberView, agent: AgentView | None, *, is_agent_serving: bool
+) -> tuple[ProblemKind, float, str] | None:
+    since, cause = one.failing_since or one.since, one.last_failure or one.reason
+    # Jobs and one-off steps are not meant to serve. Those who wait for a step have the problem.
+    should_serve = one.job is None and not one.is_step
+    match one.state:
+        case DisplayState.UNKNOWN:
+            return ProblemKind.UNKNOWN, since, one.reason
+        case _ if one.job is not None and one.failed_at is not None:
+            return ProblemKind.JOB_FAILED, one.failed_at, one.last_failure
+        case MemberState.PENDING if agent and (obstacle := find_obstacle(one, agent)):
+            return (ProblemKind.BLOCKED, since, obstacle) if should_serve or not agent.waits_for else None
+        case MemberState.DEGRADED:
+            return ProblemKind.DEGRADED, since, one.reason
+        case MemberState.FAILED:
+            return ProblemKind.GIVEN_UP, one.since, one.reason
+        case MemberState.STOPPED if one.last_failure and one.reason.startswith(one.last_failure):
+            # Its rule is `restart: temporary`.
+            return ProblemKind.GIVEN_UP, one.since, one.reason
+        case MemberState.STOPPED | MemberState.DRAINED:
+            return None
+        case MemberState.SERVING if one.ejected_at is not None:
+            return ProblemKind.EJECTED, one.ejected_at, one.ejection
+        case MemberState.SERVING if not one.is_step:
+            # If one restart has helped, the `!` after its state is enough.
+            return (ProblemKind.RECOVERED, one.since, cause) if one.failures > 1 else None
+        case _ if one.failures or one.state == MemberState.BACKING_OFF:
+            return ProblemKind.FAILING, since, cause
+    is_wanted = one.will_restart or one.state in {MemberState.PENDING, MemberState.STARTING}
+    is_late = is_wanted and should_serve and not is_agent_serving
+    return (ProblemKind.LATE, since, f"{one.state}: {one.check or one.reason}") if is_late else None
