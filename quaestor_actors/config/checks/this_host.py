@@ -19,7 +19,7 @@ class HostIdentificationError(Exception):
     """
 
     def __init__(self, text: str, *, may_be_temporary: bool = False) -> None:
-        """Store the message, and whether the error may be temporary, as when the network is not up yet."""
+        """Store the message, and whether it depends on this machine's addresses or names, which may come late."""
         super().__init__(text)
         self.may_be_temporary = may_be_temporary
 
@@ -67,7 +67,7 @@ def select_listen_address(host: str, *, addresses: tuple[str, ...], local_ips: t
     if own is None:
         meant = "" if host in addresses else f", which is {addresses[0]},"
         message = f"{host}{meant} is no address of this machine; {_describe_local_addresses(local_ips)}"
-        raise HostIdentificationError(message, may_be_temporary=_has_only_loopback(local_ips))
+        raise HostIdentificationError(message, may_be_temporary=not ipaddress.ip_address(addresses[0]).is_unspecified)
     return own
 
 
@@ -116,7 +116,7 @@ def _find_single_local_host(
         unknown = [host for host, addresses in hosts.items() if not addresses]
         also = f"; this machine cannot resolve {format_name_list(unknown)}" if unknown else ""
         message = f"none of these hosts is this machine; {_describe_local_addresses(local_ips)}{also}"
-        raise HostIdentificationError(message, may_be_temporary=bool(unknown) or _has_only_loopback(local_ips))
+        raise HostIdentificationError(message, may_be_temporary=True)
     if running_host is not None and running_host in own:
         return running_host, own[running_host]
     if len(own) > 1:
@@ -128,9 +128,9 @@ def _reject_own_loopback_address(host: str, address: str, hosts: Mapping[str, tu
     others = (found for other, addresses in hosts.items() if other != host for found in addresses)
     if _is_loopback(address) and any(not _is_loopback(other) for other in others):
         meant = "is" if host == address else f"means {address} here (see /etc/hosts),"
-        raise HostIdentificationError(
-            f"{host} {meant} an address that other hosts cannot reach; write one that they can reach"
-        )
+        message = f"{host} {meant} an address that other hosts cannot reach; write one that they can reach"
+        # Until the network is up, a machine may resolve its own name to a loopback address; see nss-myhostname(8).
+        raise HostIdentificationError(message, may_be_temporary=host.lower() not in {address, "localhost"})
 
 
 def _select_local_address(addresses: tuple[str, ...], local_ips: tuple[str, ...]) -> str | None:
@@ -143,10 +143,6 @@ def _select_local_address(addresses: tuple[str, ...], local_ips: tuple[str, ...]
 def _describe_local_addresses(local_ips: tuple[str, ...]) -> str:
     reachable = [address for address in local_ips if not _is_loopback(address)]
     return f"it has {format_name_list(reachable)}" if reachable else "it has only loopback addresses"
-
-
-def _has_only_loopback(local_ips: tuple[str, ...]) -> bool:
-    return all(_is_loopback(address) for address in local_ips)
 
 
 def _is_loopback(address: str) -> bool:

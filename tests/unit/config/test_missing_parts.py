@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.config.checks.this_host import HostIdentificationError, identify_this_host, select_listen_address
+from quaestor_actors.config.checks.this_host import HostIdentificationError, identify_this_host
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
@@ -86,24 +86,33 @@ def test__missing_cookie__stops_a_start__which_may_succeed_later(tmp_path: Path)
     assert caught.value.may_pass
 
 
+@pytest.mark.parametrize("addresses", [(), ("10.0.0.8",), ("fd00::8",)])
+@pytest.mark.parametrize("local", [(), ("127.0.0.1",), ("127.0.0.1", "192.168.1.5")])
+@pytest.mark.parametrize("chosen", [None, "node"])
+def test__missing_own_address__may_pass_whatever_others_the_machine_has(
+    addresses: tuple[str, ...], local: tuple[str, ...], chosen: str | None
+) -> None:
+    with pytest.raises(HostIdentificationError) as caught:
+        identify_this_host({"node": addresses}, chosen_host=chosen, local_ips=local)
+    assert caught.value.may_be_temporary
+
+
 @pytest.mark.parametrize(
-    ("addresses", "local", "may_pass"),
+    ("name", "address", "chosen", "may_pass"),
     [
-        ((), ("127.0.0.1", "10.0.0.7"), True),
-        (("10.0.0.8",), ("127.0.0.1",), True),
-        (("10.0.0.8",), ("10.0.0.7",), False),
+        ("node", "127.0.0.2", None, True),
+        ("localhost", "127.0.0.1", None, False),
+        ("127.0.0.2", "127.0.0.2", None, False),
+        ("::", "::", "::", False),
+        ("node", "10.0.0.7", "typo", False),
     ],
 )
-def test__missing_own_address__may_pass_while_the_network_is_down(
-    *, addresses: tuple[str, ...], local: tuple[str, ...], may_pass: bool
+def test__unusable_own_host__may_pass_only_if_the_machine_is_the_cause(
+    *, name: str, address: str, chosen: str | None, may_pass: bool
 ) -> None:
-    for ask in (
-        lambda: select_listen_address("node", addresses=addresses, local_ips=local),
-        lambda: identify_this_host({"node": addresses}, chosen_host=None, local_ips=local),
-    ):
-        with pytest.raises(HostIdentificationError) as caught:
-            ask()
-        assert caught.value.may_be_temporary is may_pass
+    with pytest.raises(HostIdentificationError) as caught:
+        identify_this_host({name: (address,), "other": ("10.0.0.8",)}, chosen_host=chosen, local_ips=("10.0.0.7",))
+    assert caught.value.may_be_temporary is may_pass
 
 
 PLACE = PlaceInFile(line=3, column=5, key_path="agents[0].executablePath")
