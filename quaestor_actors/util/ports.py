@@ -122,13 +122,17 @@ class ListeningProcess:
     """The pid of the listening process, or None if none can be seen."""
     text: str
     """A description of the listening process, for messages to users."""
+    is_server: bool = True
+    """Whether a server has the port. A connection frees it by itself."""
 
     def __str__(self) -> str:
         """Return the description of the listening process."""
         return self.text
 
 
-VANISHED_PORT_HOLDER = ListeningProcess(pid=None, text="a process that has just released it, or does not listen")
+VANISHED_PORT_HOLDER = ListeningProcess(
+    pid=None, text="a process that has just released it, or does not listen", is_server=False
+)
 """The holder of a port for which the kernel lists no socket. It does not list those that are only bound."""
 
 
@@ -161,7 +165,7 @@ def holder_of(
     if found is None:
         return VANISHED_PORT_HOLDER
     if not found.inode:
-        return ListeningProcess(pid=None, text="a closed connection that the kernel still keeps")
+        return ListeningProcess(pid=None, text="a closed connection that the kernel still keeps", is_server=False)
     pid, name = (
         port_sockets.find_socket_process(found.inode, likely_pids)
         or port_sockets.find_socket_process(found.inode)
@@ -174,7 +178,7 @@ def holder_of(
     else:
         text = "a process that is ending, or is hidden from this user"
     if not found.is_server:
-        return ListeningProcess(pid=None, text=f"a connection of {text}")
+        return ListeningProcess(pid=None, text=f"a connection of {text}", is_server=False)
     return ListeningProcess(pid=pid, text=text)
 
 

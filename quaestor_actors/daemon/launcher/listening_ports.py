@@ -29,15 +29,17 @@ def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, timeout_s: float) -> 
 
     Raises:
         ConflictError: another process listens on one of them.
-        OperationError: the address of the actors does not belong to this machine, or this user may not use a port.
+        OperationError: the address of the actors does not belong to this machine, a connection has a port, or this
+            user may not use one.
     """
     if endpoint.admin_port is not None:
         _check_admin_port(endpoint, endpoint.admin_port, timeout_s)
     for owned in _iter_balancer_ports(spec.balancer):
         _check_port(*owned, timeout_s)
     for owner, key, part in (("the metrics'", "metrics", spec.metrics), ("the API's", "api", spec.api)):
-        if part is not None and not _wait_until_port_is_free(part.host, part.port, timeout_s):
-            raise ConflictError(ports.describe_port_conflict(owner, key, part.host, part.port))
+        if part is not None:
+            subject, other = f"{owner} port {part.port} on {part.host}", f"another port of {key} in the configuration"
+            _wait_until_port_is_free(part.host, part.port, timeout_s, subject=subject, alternative=other)
 
 
 def check_new_balancer_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
@@ -51,7 +53,7 @@ def check_new_balancer_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
 
     Raises:
         ConflictError: another process listens on one of them.
-        OperationError: this user may not use one.
+        OperationError: a connection has one, or this user may not use one.
     """
     current_ports = {(host, port) for _, host, port in _iter_balancer_ports(running.balancer)}
     # Their members may end by the same change.
@@ -68,14 +70,11 @@ def check_new_admin_port(running: ClusterSpec, spec: ClusterSpec) -> None:
 
 
 def _check_port(owner: str, host: str, port: int, timeout_s: float) -> None:
-    if not _wait_until_port_is_free(host, port, timeout_s):
-        raise ConflictError(
-            f"{owner} port {port} is taken by {ports.holder_of(port, host_name=host)}: end that process, or set "
-            "another port in loadBalancerConfig"
-        )
+    subject = f"{owner} port {port}"
+    _wait_until_port_is_free(host, port, timeout_s, subject=subject, alternative="another port in loadBalancerConfig")
     if _is_binding_denied(host, port):
         why = "needs root, like all below 1024" if port < _FIRST_UNPRIVILEGED_PORT else "is forbidden to this user"
-        raise OperationError(f"{owner} port {port} {why}: set another port in loadBalancerConfig")
+        raise OperationError(f"{subject} {why}: set another port in loadBalancerConfig")
 
 
 def _iter_balancer_ports(balancer: BalancerSpec | None) -> Iterator[tuple[str, str, int]]:
@@ -110,21 +109,24 @@ def _check_admin_port(endpoint: HostEndpoint, port: int, timeout_s: float) -> No
             f"{address}, the address of {endpoint.name}, does not belong to this machine: correct hosts, or name this "
             "host with --host"
         ) from error
-    if not _wait_until_port_is_free(address, port, timeout_s):
-        raise ConflictError(
-            f"the port {port} of the actors of {endpoint.name} is taken by "
-            f"{ports.holder_of(port, host_name=address)}: end that process, or set another adminPort in hosts"
-        )
+    subject = f"the port {port} of the actors of {endpoint.name}"
+    _wait_until_port_is_free(address, port, timeout_s, subject=subject, alternative="another adminPort in hosts")
 
 
-def _wait_until_port_is_free(host: str, port: int, timeout_s: float) -> bool:
-    """Wait until a port is free, and return whether that happened before the timeout.
+def _wait_until_port_is_free(host: str, port: int, timeout_s: float, *, subject: str, alternative: str) -> None:
+    """Wait until a port is free. The actors of a killed tree need a moment to end.
 
-    The actors of a killed tree need a moment to end.
+    In an error, `subject` names the port, and `alternative` what the user can set instead.
+
+    Raises:
+        ConflictError: another process still listens on it after the timeout.
+        OperationError: a connection still has it, so a later start may succeed.
     """
     give_up_at = time.monotonic() + timeout_s
     while ports.is_taken(host, port):
         if time.monotonic() >= give_up_at:
-            return False
+            holder = ports.holder_of(port, host_name=host)
+            if holder.is_server:
+                raise ConflictError(f"{subject} is taken by {holder}: end that process, or set {alternative}")
+            raise OperationError(f"{subject} is taken by {holder}: try again when it is free, or set {alternative}")
         time.sleep(0.01)
-    return True

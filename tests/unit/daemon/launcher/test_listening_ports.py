@@ -35,6 +35,17 @@ def test__taken_port_of_the_balancer__error_names_its_holder(taken: int) -> None
         check_ports(spec, HostEndpoint(), 0.0)
 
 
+def test__port_of_a_connection__is_no_conflict__because_it_becomes_free() -> None:
+    with socket.create_server((LOOPBACK, 0)) as server, socket.create_connection(server.getsockname()) as client:
+        spec = ClusterSpec(name="demo", balancer=BalancerSpec(host_name=LOOPBACK, port=client.getsockname()[1]))
+        with server.accept()[0]:
+            with pytest.raises(OperationError, match=r"taken by a connection of .*: try again when it is free"):
+                check_ports(spec, HostEndpoint(), 0.0)
+            client.close()
+    with pytest.raises(OperationError, match="taken by a closed connection"):
+        check_ports(spec, HostEndpoint(), 0.0)
+
+
 @pytest.mark.parametrize("owner", ["dns", "xds"])
 def test__taken_port_of_other_protocols__error_names_its_holder(taken: int, owner: str) -> None:
     spec = {"dns": DnsSpec(port=taken)} if owner == "dns" else {"xds": XdsSpec(port=taken)}
