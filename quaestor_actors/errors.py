@@ -81,6 +81,10 @@ class ConfigError(QuaestorError):
         return type(self), (self.faults, self.spec, self.read)
 
 
+class ConfigNotFoundError(ConfigError):
+    """The searched directories have no configuration file, not even under a misspelt name."""
+
+
 class NotRunningError(QuaestorError):
     """The named cluster does not run here, or does not answer."""
 

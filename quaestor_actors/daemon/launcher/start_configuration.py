@@ -10,9 +10,11 @@ import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
 from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAME_PATTERN
@@ -20,11 +22,11 @@ from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.changes.plan import are_added_prerequisites_available
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, normalize_file_name
 from quaestor_actors.daemon.launcher.listening_ports import check_new_balancer_ports
-from quaestor_actors.errors import ConfigError, ConflictError, OperationError
+from quaestor_actors.errors import ConfigError, ConfigNotFoundError, ConflictError, OperationError
 from quaestor_actors.operations.queries.configuration import ConfigurationReader, ConfigurationReadResult
 from quaestor_actors.util import bounded, paths
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.util.directory_names import find_current_directory, make_absolute_keeping_symlinks
+from quaestor_actors.util.directory_names import find_current_directory, make_absolute_keeping_symlinks, read_symlinks
 
 OPEN_CONFIG_FILE_TIMEOUT_S = 30.0
 """The seconds that a starting launcher waits for a configuration file that is still being written.
@@ -75,7 +77,7 @@ class LaunchCommand:
                 self._wait_for_writer(open_file, give_up_at)
             elif in_force is None:
                 if isinstance(files, ConfigError):
-                    raise files
+                    raise self._mark_late_directory(files)
                 return StartConfiguration(loaded_configuration=files)
             elif open_file is not None:
                 return StartConfiguration(
@@ -99,6 +101,17 @@ class LaunchCommand:
                 partial(self.read_configuration, is_tolerant=is_tolerant, previous=previous), self.directory
             )
         )
+
+    def _mark_late_directory(self, error: ConfigError) -> ConfigError:
+        """Return the error as one that may pass if no configuration was found, and the path cannot be a typo.
+
+        `install-service` has checked the path in a unit, and a link without a target proves the path up to there.
+        """
+        if not isinstance(error, ConfigNotFoundError):
+            return error
+        has_targets = all(map(paths.is_directory, read_symlinks(self._find_config_directory()).values()))
+        may_pass = systemd.is_started_by_systemd(os.getpid(), os.environ) or not has_targets
+        return ConfigNotFoundError(tuple(replace(fault, may_pass=may_pass) for fault in error.faults))
 
     def _find_unfinished_file(self, files: ConfigurationReadResult | ConfigError) -> str | None:
         read: Configuration | None = files.read if isinstance(files, ConfigError) else files.configuration

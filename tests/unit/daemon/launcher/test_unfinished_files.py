@@ -317,6 +317,23 @@ def test__launch__with_errors__fails_without_a_history_of_this_directory(site: S
         site.launch()
 
 
+@pytest.mark.parametrize(
+    ("name", "is_service", "may_pass"),
+    [("disk", True, True), ("link/conf", False, True), ("disk", False, False), ("misspelt", True, False)],
+)
+def test__launch__without_files_and_history__may_pass_unless_a_name_may_be_mistyped(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, name: str, is_service: bool, may_pass: bool
+) -> None:
+    monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getpid() if is_service else 0))
+    (tmp_path / "link").symlink_to("disk")
+    (tmp_path / "misspelt").mkdir()
+    (tmp_path / "misspelt" / "quaestor.cluster.yml").touch()
+    site.directory = tmp_path / name
+    with pytest.raises(ConfigError, match="not found in") as caught:
+        site.launch()
+    assert caught.value.may_pass is may_pass
+
+
 def test__launch__with_changed_files__starts_them(site: Site) -> None:
     site.run_and_reboot()
     site.write(INCLUDED, WEB.replace("Web", "Shop"))
