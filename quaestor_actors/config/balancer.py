@@ -277,9 +277,8 @@ def _check_ranking_plugin(section: ConfigSection[LoadBalancerKeys], report: Conf
             check=False,
         )
     except subprocess.TimeoutExpired:
-        report.add_error(
-            place, f"{section.keys.ranking} takes longer than {_RANKING_TEST_TIMEOUT_S:g} s to import and rank"
-        )
+        message = f"{section.keys.ranking} takes longer than {_RANKING_TEST_TIMEOUT_S:g} s to import and rank"
+        report.add_error(place, message, may_be_temporary=True)
         return
     if trial.returncode == 0:
         return

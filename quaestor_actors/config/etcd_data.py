@@ -84,7 +84,7 @@ def check_data_directory(agent: AgentSection, locator: EtcdDataLocator, port: in
         )
     place = agent.agent_name_position if is_default else section.locate_key("dataDirectory")
     if (path := locator.find_data_directory(agent, port)) is None:
-        report.add_error(place, "needs dataDirectory, as this user has no home directory")
+        report.add_error(place, "needs dataDirectory, as this user has no home directory", may_be_temporary=True)
         return ""
     if keys.user is None:
         _check_writable(path, place=place, report=report)

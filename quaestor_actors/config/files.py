@@ -96,6 +96,10 @@ class ConfigFiles:
         """Return whether a file exists."""
         return exists_or_is_unresponsive(file)
 
+    def has_read(self, file: Path) -> bool:
+        """Return whether the content of a file has been read."""
+        return file in self._contents_by_file
+
     def warn_of_unread_files(self, file: Path, file_name: str, report: ConfigReport) -> None:
         """Warn of files that are not read, but that a user may confuse with `file`."""
         warn_of_unread_files(file, file_name, report)

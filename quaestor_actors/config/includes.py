@@ -49,11 +49,9 @@ def read_includes(
     """
     if entry is None:
         return ()
-    found = dict.fromkeys(
-        file
-        for place, pattern in _read_include_patterns(entry, report)
-        for file in _expand_include_pattern(pattern, place, files, report)
-    )
+    patterns = _read_include_patterns(entry, report)
+    matches = [_expand_include_pattern(pattern, place, files, report) for place, pattern in patterns]
+    found = dict.fromkeys(file for each in matches for file in each)
     if len(found) > MAX_INCLUDED_FILES:
         report.add_error(
             entry.value_place,
@@ -68,6 +66,7 @@ def read_includes(
                 entry.value_place, f"the files have more than {MAX_CONFIG_BYTES >> 20} MiB together, which is too large"
             )
             break
+    report.may_lack_agents = not all(matches) or not all(map(files.has_read, found))
     return tuple(included)
 
 
@@ -95,9 +94,8 @@ def _expand_include_pattern(pattern: str, place: PlaceInFile, files: ConfigFiles
     except UnresponsiveError as error:
         return _list_last_known_included_files(pattern, error, place, files, report)
     if not found and glob.escape(pattern) == pattern:
-        report.add_error(
-            place, f"there is no file {files.absolute_config_directory / pattern}; create it, or remove it here"
-        )
+        message = f"there is no file {files.absolute_config_directory / pattern}; create it, or remove it here"
+        report.add_error(place, message, may_be_temporary=True)
     stem, ending = os.path.splitext(pattern)  # noqa: PTH122 - a pattern
     if ending in {".yml", ".yaml"} and "*" in stem:
         for other in files.list_unread_files(set(found), f"{stem}.[yY]*[lL]"):

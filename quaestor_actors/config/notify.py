@@ -117,7 +117,8 @@ def _read_agent_filter(
     for at, name in enumerate(section.keys.agents):
         if name.lower() not in known:
             place = section.entries["agents"].locate_item(at)
-            report.add_error(place, f"there is no agent or actor {name} ({suggest_known_name(name, subjects)})")
+            message = f"there is no agent or actor {name} ({suggest_known_name(name, subjects)})"
+            report.add_error(place, message, may_be_temporary=report.may_lack_agents)
     return tuple(known.get(name.lower(), name) for name in section.keys.agents)
 
 

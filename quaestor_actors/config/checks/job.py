@@ -48,7 +48,8 @@ def check_job_keys(agent: AgentSection, report: ConfigReport, *, is_one_off: boo
                 )
             elif not is_one_off:
                 remedy = "add schedule, let another agent depend on this one with completed, or remove this"
-                report.add_error(section.entries[key].key_place, f"only a job or a one-off step has this key; {remedy}")
+                message = f"only a job or a one-off step has this key; {remedy}"
+                report.add_error(section.entries[key].key_place, message, may_be_temporary=report.may_lack_agents)
         return
     if agent.agent_type in {KEY_VALUE_STORE, LOAD_BALANCER}:
         report.add_error(section.entries["schedule"].key_place, f"{agent.agent_type} runs all the time; remove this")

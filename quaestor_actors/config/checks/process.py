@@ -125,9 +125,8 @@ def _find_linux_executable(
     try:
         found = find_executable(here, directories=directories, links=links, search_path=search_path)
     except ExecutableNotFoundError:
-        report.add_error(
-            place, f"a Windows program, and there is no {here} on this machine; name a program of this machine"
-        )
+        message = f"a Windows program, and there is no {here} on this machine; name a program of this machine"
+        report.add_error(place, message, may_be_temporary=True)
         return None
     except ProgramCannotStartError as error:
         report.add_error(place, str(error))
@@ -308,7 +307,7 @@ def check_working_directory(
     except UnresponsiveError as error:
         report.add_missing_prerequisite(place, str(error))
         return path
-    if not os.path.lexists(real):
+    if not os.path.exists(real):  # noqa: PTH110 - Path.exists raises if a directory may not be entered
         report.add_missing_prerequisite(place, f"there is no directory {path}; create it or name another")
     elif not is_directory(real):
         report.add_error(place, f"expected a directory, found the file {path}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import re
 import stat
 from typing import TYPE_CHECKING, Final
@@ -68,10 +69,11 @@ def read_config_bytes(file: Path, report: ConfigReport) -> bytes | None:
     except UnresponsiveError:
         raise
     except (FileNotFoundError, NotADirectoryError):
-        report.add_error(PlaceInFile(), "there is no such file")
+        report.add_error(PlaceInFile(), "there is no such file", may_be_temporary=True)
         return None
     except OSError as error:
-        report.add_error(PlaceInFile(), f"cannot be read: {error.strerror}")
+        is_lasting = error.errno in {errno.EACCES, errno.ELOOP}
+        report.add_error(PlaceInFile(), f"cannot be read: {error.strerror}", may_be_temporary=not is_lasting)
         return None
     if raw is None:
         report.add_error(PlaceInFile(), "not a regular file")

@@ -79,6 +79,11 @@ class ConfigReport:
     file: str
     is_tolerant: bool = False
     """Whether a missing prerequisite is only a warning, so that the rest of the cluster may run."""
+    may_lack_agents: bool = False
+    """Whether a file or a pattern of `include` has yielded no content, as before its disk is mounted.
+
+    An error that a further agent would resolve may then be temporary.
+    """
     errors: list[ConfigFault] = field(default_factory=list)
     warnings: list[tuple[str, int, int, str]] = field(default_factory=list)
     misspelt_key_paths: set[str] = field(default_factory=set)

@@ -295,6 +295,9 @@ def test__data__of_a_user_without_home__need_a_directory(tmp_path: Path, monkeyp
     monkeypatch.delenv("HOME")
     (complaint,) = complaints(tmp_path, "")
     assert complaint.endswith("needs dataDirectory, as this user has no home directory")
+    with pytest.raises(ConfigError) as caught:
+        load_cluster(tmp_path, environ={}, is_tolerant=True)
+    assert caught.value.may_pass, "the user may come from a directory service"
 
 
 @AS_ROOT

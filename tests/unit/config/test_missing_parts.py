@@ -115,6 +115,45 @@ def test__unusable_own_host__may_pass_only_if_the_machine_is_the_cause(
     assert caught.value.may_be_temporary is may_pass
 
 
+NOTIFY = "notify: {ops: {program: /bin/true, agents: [Db]}}"
+STEP = "Step: {executablePath: /bin/true, restart: transient, maxRunSeconds: 5}"
+
+
+@pytest.mark.parametrize(
+    ("include", "cluster", "agent", "code"),
+    [
+        ("disk/db.yml", "", "", ExitCode.FAILED),
+        ("link.yml", "", "", ExitCode.FAILED),
+        ("link.yml", NOTIFY, "", ExitCode.FAILED),
+        ("disk/*.yml", NOTIFY, "", ExitCode.FAILED),
+        ("disk/*.yml", "", STEP, ExitCode.FAILED),
+        ("empty.yml", "", "Web: {executablePath: disk/web.exe}", ExitCode.FAILED),
+        ("empty.yml", NOTIFY, "", ExitCode.USAGE),
+        ("empty.yml", "", STEP, ExitCode.USAGE),
+        ("disk/db.yml", "nmae: typo", "", ExitCode.USAGE),
+        ("loop.yml", "", "", ExitCode.USAGE),
+    ],
+)
+def test__file_on_a_late_disk__and_what_follows_from_it__may_pass(
+    tmp_path: Path, include: str, cluster: str, agent: str, code: ExitCode
+) -> None:
+    (tmp_path / "link.yml").symlink_to("disk/db.yml")
+    (tmp_path / "loop.yml").symlink_to("loop.yml")
+    (tmp_path / "empty.yml").touch()
+    text = f"clusterConfig: {{name: late, {cluster}}}\ninclude: {include}\nagents: {{{agent}}}\n"
+    for is_tolerant, expected in ((True, code), (False, ExitCode.USAGE)):
+        with pytest.raises(ConfigError) as caught:
+            load(tmp_path, text, is_tolerant=is_tolerant)
+        assert choose_exit_code(caught.value) is expected
+
+
+def test__working_directory_behind_a_link_without_a_target__is_awaited(tmp_path: Path) -> None:
+    (tmp_path / "current").symlink_to("disk/release")
+    agents = "agents: {Web: {executablePath: /bin/true, workingDirectory: current}}"
+    _, (warning,) = load(tmp_path, f"clusterConfig: {{name: late}}\n{agents}")
+    assert "there is no directory" in warning
+
+
 PLACE = PlaceInFile(line=3, column=5, key_path="agents[0].executablePath")
 
 

@@ -90,6 +90,9 @@ def test__module_that_hangs__is_a_fault_after_a_while(
     install("import threading\nthreading.Event().wait()")
     expected = f"{AT}rankings_of_a_test:ByPort takes longer than 0.5 s to import and rank"
     assert complaints(tmp_path, "ranking: rankings_of_a_test:ByPort") == [expected]
+    with pytest.raises(ConfigError) as caught:
+        load_standalone_balancer(tmp_path, environ={}, is_tolerant=True)
+    assert caught.value.may_pass, "a disk may be slow at boot"
 
 
 def test__module_only_in_the_current_directory__is_not_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
