@@ -183,7 +183,7 @@ def _render_stop_settings(service: SystemdService) -> UnitLines:
         "Restart=on-failure",
         f"RestartSec={RESTART_DELAY_S}",
         "# A configuration error (2), or a port or name in use (5), would fail again. Something that may appear later,",
-        "# such as a program on a disk that is mounted late, never causes exit code 2.",
+        "# such as an address or a file on a disk that is mounted late, causes neither.",
         f"RestartPreventExitStatus={int(ExitCode.USAGE)} {int(ExitCode.CONFLICT)}",
         "# The launcher resets the watchdog while its actors answer. If they hang, systemd kills the launcher and",
         "# starts it again. Members keep running. It uses SIGKILL, because a core dump would contain the cookie.",
