@@ -82,9 +82,9 @@ def _filter_valid_dependencies(
         if target is None:
             # An agent whose type is missing or wrong may be the right one.
             if "" not in by_name:
-                report.add_error(
-                    _find_dependency_entry(agent, written).key_place, _describe_unknown_agent(written, by_name)
-                )
+                place = _find_dependency_entry(agent, written).key_place
+                message = _describe_unknown_agent(written, by_name)
+                report.add_error(place, message, may_be_temporary=report.may_lack_agents)
         elif target is agent:
             report.add_error(
                 _find_dependency_entry(agent, written).key_place, "an agent cannot wait for itself; remove it"

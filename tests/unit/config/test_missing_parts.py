@@ -127,6 +127,7 @@ STEP = "Step: {executablePath: /bin/true, restart: transient, maxRunSeconds: 5}"
         ("link.yml", NOTIFY, "", ExitCode.FAILED),
         ("disk/*.yml", NOTIFY, "", ExitCode.FAILED),
         ("disk/*.yml", "", STEP, ExitCode.FAILED),
+        ("disk/*.yml", "", "Web: {executablePath: /bin/true, dependsOn: {Db: serving}}", ExitCode.FAILED),
         ("empty.yml", "", "Web: {executablePath: disk/web.exe}", ExitCode.FAILED),
         ("empty.yml", NOTIFY, "", ExitCode.USAGE),
         ("empty.yml", "", STEP, ExitCode.USAGE),
