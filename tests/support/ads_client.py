@@ -31,10 +31,14 @@ class AdsClient:
         self._node = base_pb2.Node(id="test", user_agent_name=user_agent, user_agent_version="1.0")
         self._names: dict[str, tuple[str, ...]] = {}
 
-    def follow(self, kind: ResourceKind, *names: str) -> None:
-        """Ask for these resources; none: all of them."""
+    def follow(self, kind: ResourceKind, *names: str, version: str = "") -> None:
+        """Ask for these resources; none: all of them. `version` is the one from an earlier stream."""
         self._names[TYPE_URLS[kind]] = names
-        self.send(discovery_pb2.DiscoveryRequest(type_url=TYPE_URLS[kind], resource_names=names, node=self._node))
+        self.send(
+            discovery_pb2.DiscoveryRequest(
+                type_url=TYPE_URLS[kind], resource_names=names, version_info=version, node=self._node
+            )
+        )
 
     def send(self, request: Any) -> None:
         """Send a request as it is."""

@@ -259,7 +259,10 @@ class BalancerServer:
         self._loop.post(lambda: self._engine.apply_registry_change(event))
 
     def change_registrations(self, *, added: Iterable[Registration], removed: Iterable[Location]) -> None:
-        """Add or replace some locations and remove others. The change is applied later, on the balancer's thread."""
+        """Add or replace some locations and remove others. The change is applied later, on the balancer's thread.
+
+        Before the first `set_registrations`, no client is told that a service has no locations.
+        """
         event = LocationsAddedOrRemoved(added_registrations=tuple(added), removed_locations=tuple(removed))
         self._loop.post(lambda: self._engine.apply_registry_change(event))
 
@@ -404,11 +407,6 @@ class _BalancerEngine:
     def view(self) -> LiveView:
         """The current view of the locations. Any thread may read it."""
         return self.top_locations.view
-
-    @property
-    def has_registrations(self) -> bool:
-        """Whether the balancer has received the list of locations from the registry since its start."""
-        return self._has_registrations
 
     def discover(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
         """Answer the `DiscoverServices` RPC with a service's usable locations in random order."""
@@ -683,7 +681,7 @@ class _BalancerEngine:
             self._event_callback(BalancerBecameReady())
             self.frontend.set_serving()
             if self.xds is not None:
-                self.xds.mark_services_complete()
+                self.xds.start_serving()
             if self._dns_server is not None:
                 self._dns_server.start_serving()
 

@@ -32,6 +32,7 @@ from quaestor_actors.adapters.balancing.methods import (
 from quaestor_actors.adapters.connections.listening import listen
 from quaestor_actors.adapters.connections.tls import load_server_certificate
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
+from quaestor_actors.core.balancing.live_view import LiveView, is_service_known
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.metrics.counter_files import (
     COUNTERS_PER_RPC_METHOD,
@@ -59,6 +60,8 @@ INITIAL_CHECKS_TIMEOUT_S = 1.0
 
 _MAX_CACHED_REQUEST_BYTES = 256
 
+_NOT_KNOWN_DETAILS = "the balancer does not know the locations of this service yet"
+
 _FULL_SERVICE_NAME = service_discovery_pb2.DESCRIPTOR.services_by_name["ServiceDiscoveryGrpc"].full_name
 
 _HEALTH_SERVICE_NAME = health_pb2.DESCRIPTOR.services_by_name["Health"].full_name
@@ -84,8 +87,8 @@ class LocationFinder(Protocol):
     """
 
     @property
-    def has_registrations(self) -> bool:
-        """Whether the registry has sent its locations, even if not all of them have been checked yet."""
+    def view(self) -> LiveView:
+        """All registered locations."""
         ...
 
     def discover(self, *, scope: str, service_name: str, max_count: int) -> Sequence[Location]:
@@ -97,9 +100,9 @@ class LocationFinder(Protocol):
         ...
 
     def handle_long_poll(
-        self, request: service_discovery_pb2.PollServiceRequest, reply: Callable[[bytes], None]
+        self, request: service_discovery_pb2.PollServiceRequest, reply: Callable[[bytes | None], None]
     ) -> None:
-        """Handle a `PollService` request on the event loop, and reply within a few seconds."""
+        """Handle a `PollService` request on the event loop, and reply within a few seconds, or with None."""
         ...
 
 
@@ -190,7 +193,7 @@ class _PendingPoll:
     response: Future[bytes | None] | None = None
     """A future for the serialized response, or None until the request has been passed to the event loop.
 
-    The future's result is None if the balancer cannot answer because it has not checked all locations yet.
+    The future's result is None if the balancer does not know the service's locations yet.
     """
 
 
@@ -253,7 +256,7 @@ class _DiscoveryService:
     ) -> None:
         """Delay an answer until all locations have been checked once, or until a timeout passes.
 
-        After the timeout, the answer comes from an incomplete view.
+        After the timeout, the answer has the locations that are checked by then.
         """
         loop.call_soon_threadsafe(self._wait_for_initial_checks, answer)
 
@@ -300,9 +303,7 @@ class _DiscoveryService:
             # No gate has seen the request. This runs on one of a few threads, so it must not wait for a change.
             poll.request.ClearField("version")
         if (response := (poll.response or self._forward_poll_to_loop(loop, poll)).result()) is None:
-            context.abort(
-                grpc.StatusCode.UNAVAILABLE, "the balancer has just started and has not checked all locations"
-            )
+            context.abort(grpc.StatusCode.UNAVAILABLE, _NOT_KNOWN_DETAILS)
         return response
 
     def _answer_find_xds_request(
@@ -324,12 +325,12 @@ class _DiscoveryService:
         query, arrived_at = request
         if isinstance(query, str):
             context.abort(grpc.StatusCode.INVALID_ARGUMENT, query)
-        if not self._is_serving and not self._discovery.has_registrations:
-            context.abort(
-                grpc.StatusCode.UNAVAILABLE, "the balancer has just started and does not know any location yet"
-            )
         scope, service_name, max_count = query
+        before = self._discovery.view
         locations = discover(scope=scope, service_name=service_name, max_count=max_count)
+        # The loop may have replaced the view meanwhile.
+        if not locations and not all(is_service_known(each, query[:2]) for each in (before, self._discovery.view)):
+            context.abort(grpc.StatusCode.UNAVAILABLE, _NOT_KNOWN_DETAILS)
         response = _encode_location(locations[0]) if len(locations) == 1 else b"".join(map(_encode_location, locations))
         with self._lock:
             self.requests_answered += 1

@@ -11,7 +11,7 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.ejection import CallCounts
-from quaestor_actors.core.balancing.live_view import LiveView, list_usable_entries
+from quaestor_actors.core.balancing.live_view import LiveView, is_service_known, list_usable_entries
 from quaestor_actors.core.balancing.traffic import ClientReport, ServiceKey, TrafficTracker
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec
@@ -29,12 +29,13 @@ a Python client as much as several calls. But it also delays the client's next r
 RESPONSE_CACHE_S = 0.05
 """The seconds for which a `PollService` response is cached and reused for other clients."""
 
-PollReplyCallback = Callable[[bytes], None]
+PollReplyCallback = Callable[[bytes | None], None]
+"""A function that takes the serialized response, or None if the service's locations are not known yet."""
 
 
 class _CachedPollResponse(NamedTuple):
     version: str
-    encoded_message: bytes
+    encoded_message: bytes | None
     long_poll_timeout_s: float
 
 
@@ -143,6 +144,8 @@ class ServiceLongPollHandler:
             has_own_ranking=self._has_custom_ranking,
         )
         entries = list_usable_entries(self._get_live_view(), scope=service[0], service_name=service[1])
+        if not entries and not is_service_known(self._get_live_view(), service):
+            return _CachedPollResponse("unknown", None, LONG_POLL_TIMEOUT_S)
         locations = sorted((each.registration.location for each in entries), key=lambda at: (at.host_name, at.port))
         loads = [self._traffic_tracker.estimate_load(location) for location in locations]
         for location, load in zip(locations, loads, strict=True):

@@ -28,7 +28,7 @@ import dns.rdatatype
 import dns.rrset
 
 from quaestor_actors.adapters.connections.addresses import AddressResolver
-from quaestor_actors.core.balancing.live_view import LiveView
+from quaestor_actors.core.balancing.live_view import LiveView, is_service_known
 from quaestor_actors.core.dns.choice import WeightedLocation, choose_locations
 from quaestor_actors.core.dns.names import (
     NoDnsRecordsReason,
@@ -68,6 +68,8 @@ NEW_LOCATION_LOOKUP_TIMEOUT_S = 0.25
 
 _HEADER_BYTES = 12
 
+_NOT_KNOWN_REASON = "the balancer does not know the locations of this service yet"
+
 _log = logging.getLogger(__name__)
 
 _Address = IPv4Address | IPv6Address
@@ -79,11 +81,6 @@ class DnsLocationSource(Protocol):
     @property
     def view(self) -> LiveView:
         """All registered locations."""
-        ...
-
-    @property
-    def has_registrations(self) -> bool:
-        """Whether the registry has sent its locations."""
         ...
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
@@ -177,12 +174,11 @@ class DnsResponder:
         labels = question.name.relativize(self._domain).labels
         if labels:
             await self._wait_for_initial_checks()
-            if not self._discovery.has_registrations:
-                _set_server_failure(response, dns.edns.EDECode.NOT_READY, "the balancer has just started")
-                return
             name = ".".join(label.decode("latin-1") for label in labels)
             self.update_service_names()
             match resolve_name(name, self._service_names):
+                case NoDnsRecordsReason() if not self._discovery.view.has_complete_list:
+                    _set_server_failure(response, dns.edns.EDECode.NOT_READY, _NOT_KNOWN_REASON)
                 case NoDnsRecordsReason.NAME:
                     response.set_rcode(dns.rcode.NXDOMAIN)
                 case NoDnsRecordsReason.DATA:
@@ -208,6 +204,8 @@ class DnsResponder:
         choices = choose_locations(
             self._discovery.view, found.service, non_grpc_servers=self._non_grpc_servers, shuffle=random.shuffle
         )
+        if not choices and not is_service_known(self._discovery.view, found.service):
+            _set_server_failure(response, dns.edns.EDECode.NOT_READY, _NOT_KNOWN_REASON)
         places, failure = await self._resolve_locations(choices)
         if choices and not places:
             _set_server_failure(response, dns.edns.EDECode.OTHER, failure)

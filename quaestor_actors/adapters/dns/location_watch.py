@@ -92,9 +92,6 @@ class LocationWatch:
         if server is None:
             self._on_health_report(report)
             return
-        if report.health is Health.TIMEOUT:
-            # The first view waits for it, and a check by TCP may take as long again.
-            self._on_health_report(report)
         server.report = report
         server.health_report_arrived_event.set()
         if server.tcp_check_task is None:

@@ -51,9 +51,9 @@ class ServiceResourceCache:
         `find_spec` returns the settings of a service by its name.
         """
         self.are_all_services_known = False
-        """Whether all services are known yet.
+        """Whether `services_by_name` has every registered service.
 
-        Until then, no client is told that a service has no members.
+        Until then, no client is told that another service has no members.
         """
         self.services_by_name: dict[str, XdsService] = {}
         """All known services, by xDS name.
@@ -80,15 +80,11 @@ class ServiceResourceCache:
         """Return the xDS resource for a client's dialect and host, or None if it is not known yet."""
         if kind is ResourceKind.LISTENER:
             return _build_listener(self._find_service_spec(name))
-        if not self.are_all_services_known:
-            return None
         service = self.services_by_name.get(name)
         if service is None:
-            return (
-                _build_empty_endpoints(name)
-                if kind is ResourceKind.ENDPOINTS
-                else _build_cluster(XdsService(spec=self._find_service_spec(name)), dialect)
-            )
+            if kind is ResourceKind.CLUSTER:
+                return _build_cluster(XdsService(spec=self._find_service_spec(name)), dialect)
+            return _build_empty_endpoints(name) if self.are_all_services_known else None
         if kind is ResourceKind.ENDPOINTS and service.is_awaiting_addresses:
             return None
         if name not in self._resources_by_service or self._resources_by_service[name][0] is not service:
@@ -110,11 +106,20 @@ class ClientCatalog:
     It implements the `ClientCatalog` of `core.xds.stream`.
     """
 
-    def __init__(self, services: ServiceResourceCache, dialect: ClientDialect, host: str) -> None:
-        """Store the shared, changing services, and the client's dialect and host."""
+    def __init__(self, services: ServiceResourceCache, dialect: ClientDialect, host: str, *, is_new: bool) -> None:
+        """Store the shared, changing services, and the client's dialect and host.
+
+        A client that `is_new` has no resources from an earlier stream.
+        """
         self._services = services
         self._client_dialect = dialect
         self._client_host = host
+        self._is_new = is_new
+
+    @property
+    def _may_list_clusters(self) -> bool:
+        """Whether the client may be told which clusters exist, and drop the others. A new one has none to lose."""
+        return self._services.are_all_services_known or (self._is_new and bool(self._services.services_by_name))
 
     def list_names(self, kind: ResourceKind) -> Collection[str] | None:
         """Return the names of all xDS resources of a kind, or None if not all services are known yet.
@@ -123,7 +128,7 @@ class ClientCatalog:
         """
         if kind is ResourceKind.LISTENER:
             return ()
-        return self._services.services_by_name.keys() if self._services.are_all_services_known else None
+        return self._services.services_by_name.keys() if self._may_list_clusters else None
 
     def has_members(self, name: str) -> bool:
         """Return whether a service has members, or may have some."""
@@ -152,6 +157,8 @@ class ClientCatalog:
         return cache[key]
 
     def _find_resource(self, kind: ResourceKind, name: str) -> _VersionedResource | None:
+        if kind is ResourceKind.CLUSTER and not self._may_list_clusters and name not in self._services.services_by_name:
+            return None
         return self._services.find_resource(kind, name, self._client_dialect, self._client_host)
 
     def _require_resource(self, kind: ResourceKind, name: str) -> _VersionedResource:

@@ -25,6 +25,7 @@ from quaestor_actors.adapters.xds.streams import XdsDiscoveryService, format_cli
 from quaestor_actors.core.balancing.live_view import (
     LiveLocation,
     LiveView,
+    is_service_known,
     list_usable_entries,
     select_locations_in_majority_tls_mode,
 )
@@ -127,6 +128,7 @@ class XdsControlPlane:
 
         The value is None while the first DNS lookup runs, and an empty string after a failed lookup, which is retried.
         """
+        self._is_serving = False
         self._changed_services: set[_ScopeAndServiceName] = set()
         self._unregistered_since: dict[str, float] = {}
         """The time at which each known service has lost its last registration, by xDS name."""
@@ -189,24 +191,21 @@ class XdsControlPlane:
         place = self._ip_by_registration.get(registration), location.port
         return any((member.address, member.location.port) == place for member in service.members)
 
-    def mark_services_complete(self) -> None:
-        """Record that the balancer now knows all services, and begin to send their endpoints to clients.
+    def start_serving(self) -> None:
+        """Begin to send endpoints to clients, now that the balancer has checked all locations once.
 
-        Nothing is sent before, because a balancer that has just started knows no members, and clients would drop theirs
-        if it sent empty lists.
+        Before that, clients would drop the members that are not checked yet.
         """
-        self._services.are_all_services_known = True
+        self._is_serving = True
         self._changed_services.update(self._get_balancer_view().services)
-        # At once: in between, a client would be told that there are no members.
         self._publish_changed_services()
-        self._discovery_service.push_all()
 
     def refresh_services(self, services: Iterable[_ScopeAndServiceName]) -> None:
         """Schedule a rebuild of the xDS resources of services that may have changed.
 
         The rebuild runs in the next iteration of the event loop.
         """
-        if self._services.are_all_services_known:
+        if self._is_serving:
             if not self._changed_services:
                 asyncio.get_running_loop().call_soon(self._publish_changed_services)
             self._changed_services.update(services)
@@ -224,22 +223,35 @@ class XdsControlPlane:
             self._address_resolver.forget(registration.location.host_name, registration.location.port)
         self._member_weights.forget_member(registration.location)
 
-    def _build_catalog(self, node: base_pb2.Node, address: str) -> ClientCatalog:
-        """Return the catalog of a new client, and start the timers, which run only while there are clients."""
+    def _build_catalog(self, node: base_pb2.Node, address: str, is_new: bool) -> ClientCatalog:  # noqa: FBT001 - a callback
+        """Return the catalog for a new stream, and start the timers, which run only while there are clients."""
         if self._weight_update_timer is None:
             self._update_weights()
         if self._same_host_recheck_timer is None and self._cross_host_spillovers_by_service:
             self._recheck_same_host_preferences()
         host = identify_host(address, list_own_addresses() if self._cross_host_spillovers_by_service else ())
-        return ClientCatalog(self._services, detect_dialect(node.user_agent_name, format_client_version(node)), host)
+        dialect = detect_dialect(node.user_agent_name, format_client_version(node))
+        return ClientCatalog(self._services, dialect, host, is_new=is_new)
 
     def _publish_changed_services(self) -> None:
-        """Rebuild the services that have changed, and send them to their clients."""
-        changed, self._changed_services = self._changed_services, set()
+        """Rebuild the services that have changed, and send them to their clients.
+
+        Clients keep the members of a service that only seems to have none.
+        """
+        view = self._get_balancer_view()
+        changed = [
+            (scope, name)
+            for scope, name in self._changed_services
+            if is_service_known(view, (scope, name)) or list_usable_entries(view, scope=scope, service_name=name)
+        ]
+        self._changed_services.clear()
         self._push_services_that_differ([self._build_service(*key) for key in changed])
-        registered = self._get_balancer_view().services
+        if view.has_complete_list and not self._services.are_all_services_known:
+            published = self._services.services_by_name
+            self._services.are_all_services_known = all(build_resource_name(*key) in published for key in view.services)
+            self._discovery_service.push_all()
         for key in changed:
-            if key in registered:
+            if key in view.services:
                 self._unregistered_since.pop(build_resource_name(*key), None)
             else:
                 self._unregistered_since.setdefault(build_resource_name(*key), self._loop.time())

@@ -26,6 +26,7 @@ from quaestor_actors.core.xds.stream import (
     XdsStreamState,
     apply_request,
     asks_for_resources,
+    is_from_new_client,
     plan_next_response,
 )
 
@@ -40,7 +41,7 @@ _ADS_SERVICE_NAME = "envoy.service.discovery.v3.AggregatedDiscoveryService"
 _KINDS_BY_TYPE_URL = {url: kind for kind, url in TYPE_URLS.items()}
 
 
-_ClientCatalogFactory = Callable[[base_pb2.Node, str], ClientCatalog]
+_ClientCatalogFactory = Callable[[base_pb2.Node, str, bool], ClientCatalog]
 
 _GrpcServicerContext = grpc.aio.ServicerContext[Any, Any]
 
@@ -55,7 +56,8 @@ class XdsDiscoveryService:
         """Create the service, which has no open streams yet.
 
         Args:
-            build_catalog: Returns the resources as a client gets them, from its node and its IP address.
+            build_catalog: Returns the resources as a client gets them, from its node, its IP address, and whether it
+                is new.
             on_rejection: Called with each resource that a client rejects.
         """
         self._build_catalog = build_catalog
@@ -170,7 +172,8 @@ class _OpenStream:
             node, request = self._parse_request(raw)
             if self._catalog is None:
                 self._client_node_info = node
-                self._catalog = self._build_catalog(node, split_address(self._address)[0])
+                is_new = request is not None and is_from_new_client(request)
+                self._catalog = self._build_catalog(node, split_address(self._address)[0], is_new)
             if request is None:
                 continue
             before = self._subscription_state
@@ -248,6 +251,7 @@ def _parse_state_of_world_request(raw: bytes) -> tuple[base_pb2.Node, StateOfWor
     return message.node, StateOfWorldRequest(
         kind=kind,
         resource_names=message.resource_names,
+        version=message.version_info,
         nonce=message.response_nonce,
         error=_extract_rejection_reason(message),
     )

@@ -4,6 +4,7 @@ Clients are answered from this view alone.
 
 - `decide` takes an event and returns the next view and the effects to perform.
 - `discover_shuffled_locations` returns usable locations in random order. `top_locations` finds the best ones.
+- `is_service_known` says whether a client may be told that there are none.
 
 The balancer offers a location while its health is serving and its last `ReportLoad` was answered in time with a
 capacity above 0. `discover_shuffled_locations` also returns locations that serve but do not report their load. A
@@ -66,6 +67,11 @@ class LiveLocation:
     `discover_shuffled_locations` can return such a location, but it cannot be ranked.
     """
     load_reported_at: float | None = None
+    may_have_clients: bool = False
+    """Whether clients may have got the location before this entry was made. It counts only while that is pending.
+
+    They may have got it from an earlier balancer, or with an earlier incarnation.
+    """
 
     @property
     def is_offered(self) -> bool:
@@ -198,6 +204,8 @@ class LiveView:
     """All registered locations by (scope, service name). Treat the mapping as read-only."""
 
     services: Mapping[tuple[str, str], ServiceLocations] = field(default_factory=dict)
+    has_complete_list: bool = False
+    """Whether a registry has sent its complete list. Before that, any service may have further locations."""
 
     def iter_entries(self) -> Iterator[LiveLocation]:
         """Yield every entry, service by service."""
@@ -346,7 +354,8 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
             assert_never(event)
     key = get_service_key(event.registration.location)
     services = copy_with(view.services, {key: view.services[key].with_entries((after,))})
-    return LiveView(services=services), _list_transition_effects(before, after)
+    updated = LiveView(services=services, has_complete_list=view.has_complete_list)
+    return updated, _list_transition_effects(before, after)
 
 
 def discover_shuffled_locations(
@@ -383,6 +392,17 @@ def list_usable_entries(view: LiveView, *, scope: str, service_name: str) -> lis
     entries = list(view.services.get((scope, service_name), _NO_LOCATIONS).iter_entries())
     usable = [each for each in entries if each.is_usable]
     return usable or [each for each in entries if each.fallback_candidate_while_busy is not None]
+
+
+def is_service_known(view: LiveView, service: tuple[str, str]) -> bool:
+    """Return whether the view has checked every location of a service that clients may be using.
+
+    Until then, no protocol may answer that the service has no locations, however long that takes.
+    """
+    entries = view.services.get(service, _NO_LOCATIONS).iter_entries()
+    return view.has_complete_list and not any(
+        each.may_have_clients and each.status is OfferStatus.PENDING for each in entries
+    )
 
 
 def is_last_usable_location(view: LiveView, registration: Registration) -> bool:
@@ -424,12 +444,12 @@ def _replace_all_locations(view: LiveView, event: LocationListReplaced) -> tuple
         known = view.find_live_location(registration)
         if known is None:
             effects.append(ConnectLocation(registration=registration))
-        entries.setdefault(get_service_key(location), {})[location] = known or LiveLocation(registration=registration)
+        entries.setdefault(get_service_key(location), {})[location] = known or _create_entry(view, registration)
     services = {
         key: view.services.get(key, _NO_LOCATIONS).with_all_entries_replaced(wanted_here)
         for key, wanted_here in entries.items()
     }
-    return replace(view, services=services), tuple(effects)
+    return LiveView(services=services, has_complete_list=True), tuple(effects)
 
 
 def _update_locations(view: LiveView, event: LocationsAddedOrRemoved) -> tuple[LiveView, tuple[Effect, ...]]:
@@ -450,10 +470,15 @@ def _update_locations(view: LiveView, event: LocationsAddedOrRemoved) -> tuple[L
             effect for entry in replaced for effect in _list_removal_effects(entry, new[entry.registration.location])
         ]
         effects += [ConnectLocation(registration=new[location]) for location in locations]
-        entries = [LiveLocation(registration=new[location]) for location in locations]
+        entries = [_create_entry(view, new[location]) for location in locations]
         services[key] = service.with_entries(entries)
     kept = {key: service for key, service in services.items() if any(service)}
     return replace(view, services=copy_with(view.services, kept, services.keys() - kept.keys())), tuple(effects)
+
+
+def _create_entry(view: LiveView, registration: Registration) -> LiveLocation:
+    is_new = view.has_complete_list and view.find_registration(registration.location) is None
+    return LiveLocation(registration=registration, may_have_clients=not is_new)
 
 
 def _group_by_service(locations: Iterable[Location]) -> dict[tuple[str, str], list[Location]]:

@@ -71,6 +71,8 @@ class StateOfWorldRequest:
 
     kind: ResourceKind
     resource_names: Collection[str] = ()
+    version: str = ""
+    """The version that the client has accepted last, perhaps over an earlier stream."""
     nonce: str = ""
     """The nonce of the response to which the client refers."""
     error: str = ""
@@ -167,6 +169,11 @@ def apply_request(
         )
     subscriptions = {**stream.subscriptions, request.kind: after}
     return XdsStreamState(is_delta=stream.is_delta, subscriptions=subscriptions), rejected
+
+
+def is_from_new_client(first_request: StateOfWorldRequest | DeltaRequest) -> bool:
+    """Return whether the first request of a stream shows that the client has no resources from an earlier one."""
+    return not (first_request.versions if isinstance(first_request, DeltaRequest) else first_request.version)
 
 
 def asks_for_resources(before: XdsStreamState, after: XdsStreamState, kind: ResourceKind) -> bool:

@@ -17,7 +17,7 @@ from quaestor_actors.adapters.balancing import methods, service_polls
 from quaestor_actors.core.balancing.traffic import LocationEjected
 from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.rpc import orca_pb2
-from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest
+from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
 DEADLINE_S = 20.0
@@ -123,9 +123,23 @@ def test__poll_without_news__is_answered_nevertheless(stack, monkeypatch, knows_
         poll(client_id="a" * 1025)
 
 
+@pytest.mark.parametrize("method", ["DiscoverServices", "DiscoverTopServices", "PollService"])
+def test__registry_knows_only_some_services__requests_for_the_others_are_refused(stack, method):
+    running = RunningBalancer()
+    stack.callback(running.close)
+    one = registration(stack.enter_context(TinyServer(report_load=load_response)).port)
+    running.balancer.change_registrations(added=[one], removed=())
+    running.expect_offered(one)
+    stub = ServiceDiscoveryGrpcStub(stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{running.port}")))
+    ask, request = getattr(stub, method), PollServiceRequest if method == "PollService" else DiscoverServicesRequest
+    assert f"port: {one.location.port}" in str(ask(request(service_name="Worker"), timeout=DEADLINE_S))
+    with pytest.raises(grpc.RpcError, match="UNAVAILABLE"):
+        ask(request(service_name="Late"), timeout=DEADLINE_S)
+
+
 def test__poll_before_the_first_view__is_refused_so_that_the_client_keeps_its_locations(stack):
     running = RunningBalancer()
     stack.callback(running.close)
     stub = ServiceDiscoveryGrpcStub(stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{running.port}")))
-    with pytest.raises(grpc.RpcError, match="has not checked all locations"):
+    with pytest.raises(grpc.RpcError, match="does not know the locations"):
         stub.PollService(PollServiceRequest(service_name="Worker"), timeout=DEADLINE_S)

@@ -25,6 +25,7 @@ from testbed.waiting import wait_until
 from quaestor_actors.adapters.balancing import frontend, methods
 from quaestor_actors.adapters.balancing.frontend import MAX_SERVICE_NAME_LENGTH, Frontend, FrontendLifecycleState
 from quaestor_actors.adapters.connections.event_loop import LoopThread
+from quaestor_actors.core.balancing.live_view import LiveView
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
@@ -42,7 +43,7 @@ class Book:
     """A `Discovery` with two locations, which records the requests."""
 
     def __init__(self) -> None:
-        self.has_registrations = False
+        self.view = LiveView(has_complete_list=True)
         self.asked: list[tuple[str, str, str, int]] = []
         self.entered = threading.Event()
         self.go_on = threading.Event()
@@ -300,13 +301,15 @@ def test__request_before_the_first_view__waits_for_it(start: Start) -> None:
         assert answer.result(DEADLINE_S) == list(LOCATIONS)
 
 
-def test__request_long_before_the_first_view__is_refused_or_answered_from_the_incomplete_view(start: Start) -> None:
+def test__request_long_before_the_first_view__gets_the_checked_locations_or_is_refused(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(frontend, "INITIAL_CHECKS_TIMEOUT_S", 0.001)
     running = start()
+    running.book.view = LiveView()
     with pytest.raises(grpc.RpcError) as refusal:
-        found(running.channel(), service_name="Worker")
+        found(running.channel(), service_name="Late")
     assert refusal.value.code() is grpc.StatusCode.UNAVAILABLE
-    assert running.book.asked == []
-    running.book.has_registrations = True
     assert found(running.channel(), service_name="Worker") == list(LOCATIONS)
 
 

@@ -21,6 +21,7 @@ from quaestor_actors.adapters.connections.tls import (
     TLS_FILE_CHECK_INTERVAL_S,
     ServerCertificate,
 )
+from quaestor_actors.core.balancing.live_view import LiveView
 from quaestor_actors.core.spec import BalancerSpec
 
 DEADLINE_S = 10.0
@@ -98,7 +99,7 @@ def test__new_certificate__connections_that_have_just_begun_can_finish(authority
 class Nowhere:
     """A `Discovery` without locations."""
 
-    has_registrations = True
+    view = LiveView(has_complete_list=True)
 
     def discover(self, **_question: Any) -> tuple[()]:
         return ()

@@ -40,13 +40,13 @@ class Answered:
         self._story = Story(*registrations)
         for number, each in enumerate(registrations):
             self._story.serve(each, report=LoadReport(request_capacity=1000, current_requests=900 - number))
-        self.has_registrations = is_informed
+        self._is_informed = is_informed
         self.answers = DnsResponder(self, non_grpc_servers=(), domain="quaestor", host=ip_address("127.0.0.1"))
         self.hand_outs = 0
 
     @property
     def view(self) -> LiveView:
-        return self._story.view
+        return self._story.view if self._is_informed else LiveView()
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
         self.hand_outs += max_count
@@ -207,7 +207,7 @@ def test__first_view_is_late__the_question_waits_and_fails(monkeypatch: pytest.M
     question = dns.message.make_query("Worker.quaestor", "A", use_edns=0).to_wire()
     found = dns.message.from_wire(Answered(is_informed=False).send(question, is_open=False) or b"")
     assert found.rcode() == dns.rcode.SERVFAIL
-    assert "the balancer has just started" in found.options[0].to_text()
+    assert "does not know the locations of this service yet" in found.options[0].to_text()
 
 
 def test__unusual_messages__get_their_codes() -> None:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -27,8 +29,9 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 from unit.adapters.plain_servers import AnswerServer
 
-from quaestor_actors.adapters.dns import location_watch, server
+from quaestor_actors.adapters.dns import answers, location_watch, server
 from quaestor_actors.adapters.health import grpc_health
+from quaestor_actors.adapters.health.plain_probes import CheckResult, check_tcp_connect
 from quaestor_actors.core.spec import DnsSpec
 from quaestor_actors.errors import ConflictError, OperationError
 
@@ -36,9 +39,13 @@ from quaestor_actors.errors import ConflictError, OperationError
 class Asked:
     """A balancer with DNS."""
 
-    def __init__(self, port: int | None = None) -> None:
+    def __init__(self, port: int | None = None, **spec: Any) -> None:
         self.port = port or free_port()
-        self.running = RunningBalancer(dns=DnsSpec(port=self.port))
+        self.running = RunningBalancer(dns=DnsSpec(port=self.port), **spec)
+
+    def code(self, service: str, kind: str = "SRV") -> dns.rcode.Rcode:
+        question = dns.message.make_query(f"{service}.quaestor", kind)
+        return dns.query.udp(question, "127.0.0.1", port=self.port, timeout=DEADLINE_S).rcode()
 
     def ports(self, service: str, *, by_tcp: bool = False) -> list[int]:
         """Return the ports of the locations of a service, in the order of the answer."""
@@ -53,8 +60,8 @@ class Asked:
 def start() -> Iterator[Callable[..., Asked]]:
     with ExitStack() as stack:
 
-        def run(port: int | None = None) -> Asked:
-            asked = Asked(port)
+        def run(port: int | None = None, **spec: Any) -> Asked:
+            asked = Asked(port, **spec)
             stack.callback(asked.running.close)
             return asked
 
@@ -98,6 +105,41 @@ def test__another_protocol__dns_alone_names_the_server_while_it_accepts_connecti
     wait_until(lambda: "refused" in asked.running.expect_withheld(one))
     with AnswerServer(port=database.port, awaits_request=False):
         wait_until(lambda: asked.ports("orders-db") == [database.port])
+
+
+def test__new_balancer_and_a_silent_server__its_service_fails_until_it_is_checked_by_tcp(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    async def check_slowly(host_name: str, port: int, **_: float) -> CheckResult:
+        has_begun.set()
+        await asyncio.to_thread(may_end.wait, DEADLINE_S)
+        return await check_tcp_connect(host_name, port, timeout_s=DEADLINE_S)
+
+    monkeypatch.setattr(location_watch, "check_tcp_connect", check_slowly)
+    monkeypatch.setattr(answers, "INITIAL_CHECKS_TIMEOUT_S", 0.001)
+    monkeypatch.setattr(grpc_health, "MIN_LIVENESS_TIMEOUT_S", 0.01)
+    asked = start(response_timeout_s=0.05)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        port = silent.getsockname()[1]
+        asked.running.register(registration(port, service="web"))
+        assert has_begun.wait(DEADLINE_S)
+        codes = [asked.code("web", "SRV"), asked.code("web", "A"), asked.code("other")]
+        may_end.set()
+        assert codes == [dns.rcode.SERVFAIL, dns.rcode.SERVFAIL, dns.rcode.NXDOMAIN]
+        wait_until(lambda: asked.code("web") == dns.rcode.NOERROR)
+        assert asked.ports("web") == [port]
+
+
+def test__registry_knows_only_some_services__the_other_names_fail(start: Start) -> None:
+    asked = start()
+    with TinyServer() as worker:
+        asked.running.balancer.change_registrations(added=[registration(worker.port)], removed=())
+        asked.running.expect_offered(registration(worker.port))
+        assert (asked.ports("Worker"), asked.code("late")) == ([worker.port], dns.rcode.SERVFAIL)
+        asked.running.register(registration(worker.port))
+        wait_until(lambda: asked.code("late") == dns.rcode.NXDOMAIN)
 
 
 def test__a_web_server_that_speaks_http2__dns_names_it(start: Start) -> None:

@@ -81,6 +81,53 @@ def test__restarted_balancer__says_nothing_before_it_knows_the_members(
         assert client.ports() == {"Worker": {server.port for server in servers}}
 
 
+def test__registry_knows_only_some_services__clients_keep_the_members_of_the_others(
+    start: Start, servers: list[TinyServer], port: int
+) -> None:
+    known, late = registration(servers[0].port), registration(servers[1].port, service="Late")
+    servers[1].set("Late", SERVING)
+    balancer = start()
+    with AdsClient(port) as client:
+        client.follow(ResourceKind.ENDPOINTS, "Worker", "Late")
+        balancer.balancer.change_registrations(added=[known], removed=())
+        assert client.ports() == {"Worker": {known.location.port}}
+        balancer.register(known, late)
+        assert client.ports() == {"Late": {late.location.port}}
+
+
+def test__registry_knows_only_some_services__only_a_new_client_gets_the_list_of_clusters(
+    start: Start, servers: list[TinyServer], port: int
+) -> None:
+    balancer = start()
+    with AdsClient(port) as old, AdsClient(port) as new:
+        old.follow(ResourceKind.CLUSTER, version="of the last balancer")
+        new.follow(ResourceKind.CLUSTER)
+        balancer.balancer.change_registrations(added=[registration(servers[0].port)], removed=())
+        assert len(new.receive().resources) == 1
+        # Responses about clusters come first.
+        old.follow(ResourceKind.LISTENER, "Worker")
+        assert old.receive().type_url.endswith("Listener")
+        balancer.register(registration(servers[0].port))
+        assert len(old.receive().resources) == 1
+
+
+def test__location_gets_another_incarnation__clients_keep_it(
+    start: Start, servers: list[TinyServer], port: int
+) -> None:
+    """A new supervisor announces another one for a member that has taken over a shared port."""
+    first, second = servers
+    balancer = start()
+    balancer.register(registration(first.port))
+    with AdsClient(port) as client:
+        client.follow(ResourceKind.ENDPOINTS, "Worker")
+        assert client.ports() == {"Worker": {first.port}}
+        balancer.register(renewed := registration(first.port, incarnation=2))
+        balancer.expect_offered(renewed)
+        balancer.register(renewed, registration(second.port))
+        while (ports := client.ports()["Worker"]) != {first.port, second.port}:
+            assert ports == {first.port}
+
+
 def test__rejection__is_reported_and_shown(start: Start, port: int) -> None:
     balancer = start()
     balancer.register()

@@ -12,7 +12,7 @@ from quaestor_actors.core.xds.stream import ResourceKind
 
 def test__member_without_address__delays_no_other_service() -> None:
     services = ServiceResourceCache(BalancerSpec().find_service)
-    catalog = ClientCatalog(services, ENVOY, "10.0.0.1")
+    catalog = ClientCatalog(services, ENVOY, "10.0.0.1", is_new=True)
     assert catalog.list_names(ResourceKind.CLUSTER) is None
     assert catalog.get_version(ResourceKind.CLUSTER, "Slow") is None
     services.are_all_services_known = True

@@ -11,15 +11,19 @@ from quaestor_actors.core.balancing.live_view import (
     ConnectLocation,
     DisconnectLocation,
     HealthChanged,
+    LiveView,
     LoadReported,
     LoadRequestFailed,
     LocationListReplaced,
     LocationOffered,
+    LocationsAddedOrRemoved,
     LocationWithheld,
     OfferStatus,
     StartLoadMonitoring,
     StopLoadMonitoring,
+    decide,
     discover_shuffled_locations,
+    is_service_known,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.load_schedule import CLIENT_ARRIVAL_S
@@ -425,3 +429,27 @@ def test__hand_outs_of_another_balancer__of_locations_not_offered_here__change_n
         story.top_locations.record_remote_hand_outs(unknown, now=story.now)
     story.serve(one)
     assert story.count_hand_outs(one) == 0
+
+
+def test__without_the_complete_list__no_service_is_known() -> None:
+    view, _ = decide(LiveView(), LocationsAddedOrRemoved(), now=0.0)
+    assert not is_service_known(view, ("", "Worker"))
+    view, _ = decide(view, LocationListReplaced(registrations=()), now=0.0)
+    assert is_service_known(view, ("", "Worker"))
+
+
+def test__unchecked_location_that_clients_may_have__only_its_service_is_unknown() -> None:
+    one = registration(5001)
+    story = Story(one)
+    for each in (one, replace(one, incarnation=one.incarnation + 1)):
+        story.on(LocationsAddedOrRemoved(added_registrations=(each,)), serving(each))
+        assert not is_service_known(story.view, ("", "Worker"))
+        assert is_service_known(story.view, ("", "Other"))
+        story.on(LoadRequestFailed(registration=each, reason="no answer"))
+        assert is_service_known(story.view, ("", "Worker"))
+
+
+def test__first_member_of_an_empty_service__is_no_reason_to_refuse_clients() -> None:
+    story = Story()
+    story.on(LocationsAddedOrRemoved(added_registrations=(registration(5001),)))
+    assert is_service_known(story.view, ("", "Worker"))
