@@ -52,6 +52,18 @@ def test__carrier_that_dies_or_hangs__is_replaced_with_its_supervisors(simulate,
     use_again(cluster)
 
 
+def test__new_registry_and_late_supervisors__no_location_leaves_the_balancer_or_etcd(simulate):
+    cluster = simulate(agent(), ETCD)
+    keys = set(cluster.etcd.read(""))
+    cluster.hang("agents")
+    cluster.kill("registry")
+    cluster.advance(7)
+    assert (cluster.offered, set(cluster.etcd.read(""))) == ([5001, 5002], keys)
+    cluster.resume("agents")
+    cluster.command("stop Worker/2")
+    assert cluster.offered == [5001]
+
+
 def test__actors_that_keep_dying__the_launcher_starts_a_new_tree(simulate):
     cluster = simulate(agent())
     before, root = cluster.pids, cluster.process("root")

@@ -24,7 +24,7 @@ STATIC_REGISTRATIONS_OWNER = "static"
 class StartRegistry:
     """The root's first message to the registry, with the agents whose registrations it must wait for.
 
-    The registry sends nothing to the balancers until these agents have announced their registrations.
+    The registry sends the balancers no snapshot until these agents have announced their registrations.
     """
 
     identity: ActorIdentity

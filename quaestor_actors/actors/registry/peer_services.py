@@ -147,6 +147,8 @@ class PeerGroupServiceWatcher:
         if self._current_services:
             self._previous_services, self._current_services = self.services_by_location, {}
             self._registry_actor.wake_at(FORGET_SERVICES_WAKE_KEY, now + SERVICE_RETENTION_S)
+        # A new registry may still await the daemon's first list.
+        self._on_change()
         self._registry_actor.wake_at(DAEMON_POLL_WAKE_KEY, now + POLL_INTERVAL_S)
 
     def _warn_once(self, problem: str) -> None:

@@ -66,25 +66,13 @@ from quaestor_actors.core.states import StoreConnectionState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import ClockAdvanced, compute_lease_renewal_interval_s
 
-AGENT_ANNOUNCEMENT_TIMEOUT_S = 5.0
-"""The seconds that a starting registry waits for the next agent to announce its registrations.
-
-After that, it continues without the rest.
-"""
-
-STARTUP_WAIT_PER_UNANNOUNCED_AGENT_S = 0.05
-"""The extra seconds that a starting registry waits for each agent that has not announced itself yet.
-
-Hundreds of supervisors share the CPUs.
-"""
-
 LATE_MESSAGE_TIMEOUT_S = 30.0
 """The least seconds for which the last messages of a replaced supervisor are recognised, and ignored."""
 
 MEMORY_STORE_HISTORY_EVENTS = 500
 """The past changes that the store in memory keeps, with their removed keys. Its only watcher is a few writes behind."""
 MAX_LOGGED_MISSING_AGENTS = 3
-"""The maximum number of agents that the warning about missing registrations names."""
+"""The maximum number of agents that the line about missing registrations names."""
 
 SHUTDOWN_WRITE_TIMEOUT_S = 1.0
 """The seconds for which a stopping registry waits for its pending writes to the store."""
@@ -179,19 +167,10 @@ class _RegistryActorBase(TreeActor):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
     def on_wake(self, key: str) -> None:
-        """Handle an expired timer, such as a lease renewal or the end of the wait for agents' registrations."""
+        """Handle an expired timer, such as a lease renewal."""
         match key:
             case "registrar":
                 self._apply_event(ClockAdvanced())
-            case "owners":
-                missing = sorted(self._registry.awaited_owners)
-                others = len(missing) - MAX_LOGGED_MISSING_AGENTS
-                self.log.warning(
-                    "%s%s did not announce any registrations in time; continuing without them",
-                    ", ".join(missing[:MAX_LOGGED_MISSING_AGENTS]),
-                    f" and {others} more" if others > 0 else "",
-                )
-                self._update_local_registry(local_registry.stop_awaiting_agent_registrations(self._registry))
             case "report":
                 self._is_report_scheduled = False
                 self._report_status(force=True)
@@ -219,7 +198,6 @@ class _RegistryActorBase(TreeActor):
         self._etcd_quota_settings = message.etcd_space_rules
         if isinstance(self._store, StoreThread):
             self._store.spawn(partial(self._monitor_etcd_space, message.stores))
-        self._schedule_announcement_timeout(len(message.agents_to_wait_for))
         self._peers = PeerGroupServiceWatcher(self, tls=message.tls, on_change=self._on_peer_services_changed)
         self._peers.poll_daemon()
         others = (
@@ -298,13 +276,6 @@ class _RegistryActorBase(TreeActor):
             # The owner may have given up a location at which a member of a group serves.
             found = self._merge_peer_group_registrations(found)
         self._update_local_registry(found)
-        if found.awaited_owners:
-            self._schedule_announcement_timeout(len(found.awaited_owners))
-
-    def _schedule_announcement_timeout(self, missing: int) -> None:
-        self.wake_at(
-            "owners", self.env.clock() + AGENT_ANNOUNCEMENT_TIMEOUT_S + STARTUP_WAIT_PER_UNANNOUNCED_AGENT_S * missing
-        )
 
     def _on_peer_services_changed(self) -> None:
         self._update_local_registry(self._merge_peer_group_registrations(self._registry))
@@ -338,7 +309,6 @@ class _RegistryActorBase(TreeActor):
         if added or removed:
             self._apply_event(OwnRegistrationsChanged(added_registrations=added, removed_locations=removed))
         if found.has_all_registrations and not self._registrar.have_all_local_agents_registered:
-            self.wake_at("owners", None)
             self._apply_event(AllLocalRegistrationsReceived())
 
     # From events to effects
@@ -355,7 +325,11 @@ class _RegistryActorBase(TreeActor):
 
     def _apply_event(self, event: Event) -> None:
         now = self.env.clock()
+        had_view = self._registrar.view is not None
         self._registrar, effects = registrar.decide(self._registrar, event, now, self._registrar_settings)
+        if not had_view and self._registrar.view is not None and (late := sorted(self._registry.awaited_owners)):
+            named = ", ".join(late[:MAX_LOGGED_MISSING_AGENTS])
+            self.log.info("still waiting for the registrations of %s (%d in all)", named, len(late))
         for effect in effects:
             match effect:
                 case NotifySubscribers():
@@ -399,10 +373,8 @@ class _RegistryActorBase(TreeActor):
         self._subscribers = [known for known in self._subscribers if known != follower]
         self._subscribers.append(follower)
         if self._registrar.view is not None:
-            self._notify_subscribers(
-                NotifySubscribers(is_snapshot=True, added_registrations=tuple(self._registrar.view.values())),
-                [follower],
-            )
+            known, is_complete = tuple(self._registrar.view.values()), self._registrar.knows_all_locations
+            self._notify_subscribers(NotifySubscribers(is_snapshot=is_complete, added_registrations=known), [follower])
 
     def _notify_subscribers(self, notification: NotifySubscribers, followers: list[ActorAddress]) -> None:
         parts = [

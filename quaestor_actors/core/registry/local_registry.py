@@ -1,8 +1,8 @@
 """The service registrations of this machine, each with the agent that owns it.
 
 An owner (an agent) first announces all its registrations, then sends changes. It may repeat both after a restart,
-because a repetition changes nothing. After its own restart, the registry sends its subscribers nothing until all
-awaited owners have announced their registrations. Until then subscribers keep their last view.
+because a repetition changes nothing. After its own restart, the registry awaits the announcement of every owner,
+however long that takes. Until then, a location that it lacks may still serve.
 """
 
 from __future__ import annotations
@@ -78,11 +78,6 @@ def deregister(registry: LocalRegistry, owner: str, registrations: Iterable[Regi
         if known is not None and known.owner == owner and known.registration.incarnation <= registration.incarnation:
             removed.append(registration.location)
     return _change_entries(registry, owner, {}, removed)
-
-
-def stop_awaiting_agent_registrations(registry: LocalRegistry) -> LocalRegistry:
-    """Return the registry marked as complete, although some agents have not sent their registrations yet."""
-    return replace(registry, awaited_owners={})
 
 
 def compare_registries(

@@ -4,6 +4,9 @@
 deleted, one request at a time. Every decision compares the current state with the wanted one, and never relies on
 earlier requests. So the registrar recovers whatever the store loses: the lease, the data, its quorum or itself.
 
+A new registrar lacks the locations of agents that are late, and of other machines until the store answers. So it
+removes only what an agent deregisters, until it knows all locations. Then subscribers get a snapshot.
+
 `decide` takes in one event. The caller performs the effects, and sends ClockAdvanced at `compute_next_deadline`.
 """
 
@@ -79,7 +82,10 @@ def decide(
     state: RegistrarState, event: Event, now: float, rules: RegistrarSettings
 ) -> tuple[RegistrarState, list[Effect]]:
     """Apply one event to the registrar, and return the new state and the effects to perform."""
+    knew_all_locations = state.knows_all_locations
     state, touched, effects = _handle_event(state, event, now, rules)
+    if state.knows_all_locations and not knew_all_locations:
+        state = replace(state, view=None, deregistered_keys=frozenset())
     state = _clear_error_if_recovered(state, now, rules)
     state, expired = _drop_locations_after_grace(state, now)
     touched = None if touched is None else touched | expired
@@ -88,7 +94,7 @@ def decide(
     state, writes = _plan_next_write(state, now)
     state, revocations = _plan_lease_revocation(state)
     effects += [*requests, *writes, *revocations]
-    if _can_notify_subscribers(state, now, rules):
+    if state.knows_all_locations or now >= state.created_at + rules.first_listing_timeout_s:
         state, notifications = notify_subscribers(state, touched, rules)
         effects += notifications
     return state, effects
@@ -100,7 +106,7 @@ def compute_next_deadline(state: RegistrarState, now: float, rules: RegistrarSet
         *follower.list_deadlines(state.follower, rules),
         *(held.expires_at for held in state.vanished_locations.values()),
     ]
-    if state.view is None and state.have_all_local_agents_registered:
+    if state.view is None:
         times.append(state.created_at + rules.first_listing_timeout_s)
     if state.rewrite_deleted_keys_at is not None:
         times.append(state.rewrite_deleted_keys_at)
@@ -129,10 +135,9 @@ def _handle_event(
         case OwnRegistrationsChanged():
             return *_apply_own_registration_changes(state, event), []
         case AllLocalRegistrationsReceived():
-            dirty = state.keys_to_sync | {
-                key for key in state.stored_locations if _should_delete_location_key(state, key)
-            }
-            return replace(state, have_all_local_agents_registered=True, keys_to_sync=dirty), None, []
+            state = replace(state, have_all_local_agents_registered=True)
+            stale = {key for key in state.stored_locations if _should_delete_location_key(state, key)}
+            return replace(state, keys_to_sync=state.keys_to_sync | stale), None, []
         case KeyWriteSucceeded():
             # A key without lease was in the view as another cluster's; now it is ours.
             return (
@@ -159,6 +164,9 @@ def _apply_own_registration_changes(
         {build_location_key(added.location): added for added in event.added_registrations},
         [build_location_key(location) for location in event.removed_locations],
     )
+    if not state.have_all_local_agents_registered:
+        removed = map(build_location_key, event.removed_locations)
+        state = replace(state, deregistered_keys=state.deregistered_keys.union(removed))
     touched = {*event.removed_locations, *(added.location for added in event.added_registrations)}
     dirty = state.keys_to_sync | {build_location_key(location) for location in touched}
     # A held location that is registered here is no longer another cluster's.
@@ -355,14 +363,6 @@ def _warn_once_of_unparsable_keys(
 # The view of subscribers
 
 
-def _can_notify_subscribers(state: RegistrarState, now: float, rules: RegistrarSettings) -> bool:
-    if state.view is not None:
-        return True
-    return state.have_all_local_agents_registered and (
-        state.has_listed_store_keys or now >= state.created_at + rules.first_listing_timeout_s
-    )
-
-
 def _drop_locations_after_grace(state: RegistrarState, now: float) -> tuple[RegistrarState, set[Location]]:
     """Drop the vanished locations whose grace period is over, and return the new state and those locations.
 
@@ -424,7 +424,8 @@ def _recompute_all_and_notify_subscribers(
     before = state.view
     state = replace(state, view=view)
     if before is None:
-        return state, [NotifySubscribers(is_snapshot=True, added_registrations=tuple(view.values()))]
+        first = NotifySubscribers(is_snapshot=state.knows_all_locations, added_registrations=tuple(view.values()))
+        return state, [first]
     added = tuple(each for location, each in view.items() if before.get(location) != each)
     removed = tuple(location for location in before if location not in view)
     return state, [
@@ -505,7 +506,7 @@ def _plan_next_write(state: RegistrarState, now: float) -> tuple[RegistrarState,
                 puts.append((key, state.own_registrations[key].location.service_name))
             else:
                 waiting.add(key)
-        elif stored is not None and state.have_all_local_agents_registered and _should_delete_location_key(state, key):
+        elif stored is not None and _should_delete_location_key(state, key):
             if len(removals) < MAX_OPERATIONS:
                 removals.append((key, stored.lease))
             else:
@@ -572,13 +573,14 @@ def _should_write_location_key(state: RegistrarState, key: str) -> bool:
 def _should_delete_location_key(state: RegistrarState, key: str) -> bool:
     """Return whether a key under one of our leases is stale and must be deleted from the store.
 
-    It is stale if this machine has no registration for it that belongs in the store.
+    It is stale if this machine has no registration for it that belongs in the store, and no late agent may bring one.
     """
     stored = state.stored_locations.get(key)
     return (
         not _should_publish_in_etcd(state, key)
         and stored is not None
         and stored.lease in state.current_and_past_lease_ids
+        and (state.have_all_local_agents_registered or key in state.deregistered_keys)
     )
 
 

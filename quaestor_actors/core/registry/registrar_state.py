@@ -26,7 +26,7 @@ class RegistrarSettings:
     refresh_interval_s: float = 1.0
     """The seconds between two renewals of the lease, which also show whether the store answers."""
     first_listing_timeout_s: float = 3.0
-    """The seconds to wait for the store's first answer before subscribers get a view without it."""
+    """The seconds to wait for the store's first answer, and for all agents, before subscribers get what is known."""
     vanished_location_grace_s: float = 3.0
     """The seconds for which other clusters' locations are still listed if they vanish just after an outage.
 
@@ -67,8 +67,10 @@ class RegistrarState:
     have_all_local_agents_registered: bool = False
     """Whether all agents of this machine have announced their registrations.
 
-    Before that, nothing is deleted from the store.
+    Before that, only `deregistered_keys` are deleted from the store.
     """
+    deregistered_keys: frozenset[str] = frozenset()
+    """The keys that agents have deregistered while others had not announced their registrations yet."""
     registrations_until_etcd_answers: tuple[Registration, ...] = ()
     """The registrations that subscribers get until the store answers for the first time."""
 
@@ -116,6 +118,11 @@ class RegistrarState:
     created_at: float = 0.0
 
     @property
+    def knows_all_locations(self) -> bool:
+        """Whether the agents and the store have answered, so that a location which the view lacks is not registered."""
+        return self.have_all_local_agents_registered and self.has_listed_store_keys
+
+    @property
     def lease(self) -> int:
         """The current lease, or `NO_LEASE`."""
         return NO_LEASE if self.follower.lease is None else self.follower.lease.number
@@ -160,7 +167,7 @@ class NotifySubscribers:
     """Send the registry's subscribers the registrations to add or replace, and the locations to remove."""
 
     is_snapshot: bool
-    """Whether the added registrations replace everything that the subscribers know."""
+    """Whether the added registrations are all there are, and replace everything that the subscribers know."""
     added_registrations: tuple[Registration, ...] = ()
     removed_locations: tuple[Location, ...] = ()
 

@@ -57,8 +57,8 @@ class ChildActorConnector:
 
         Messages to the registry carry this number, so that it can ignore those of a replaced supervisor.
         """
-        self._registered_supervisors: set[str] = set()
-        """The supervisors that may have sent registrations to the registry."""
+        self._removed_agents: list[str] = []
+        """The removed agents of which the registry has not been told yet. A starting one may await them."""
 
     def on_child_ready(self, name: str, address: ActorAddress | CarriedActorAddress) -> None:
         """Give a child actor that has just started the addresses and updates that it needs."""
@@ -74,12 +74,14 @@ class ChildActorConnector:
 
     def deregister_removed_agent(self, name: str) -> None:
         """Remove the registrations of a removed supervisor, because it may have ended without doing so."""
-        if name not in self._registered_supervisors:
-            return
-        self._registered_supervisors.remove(name)
-        if (registry := self._child_actors.find_address(REGISTRY_ACTOR_NAME)) is not None:
+        if (agent := parse_supervisor_name(name)) != name:
+            self._removed_agents.append(agent)
+            self._announce_removed_agents()
+
+    def _announce_removed_agents(self) -> None:
+        while self._removed_agents and (registry := self._child_actors.find_address(REGISTRY_ACTOR_NAME)) is not None:
             self._last_registry_connection_number += 1
-            owner, epoch = parse_supervisor_name(name), self._last_registry_connection_number
+            owner, epoch = self._removed_agents.pop(), self._last_registry_connection_number
             self._root_actor.send(
                 registry, AnnounceRegistrations(owner=owner, registry_connection_number=epoch, registrations=())
             )
@@ -103,7 +105,7 @@ class ChildActorConnector:
         supervisors = _select_clients_needing_server_address(
             self._child_actor_planner.agents, server=REGISTRY_ACTOR_NAME, new_child=name
         )
-        self._registered_supervisors.update(each for each in supervisors if each in self._child_actors.state.children)
+        self._announce_removed_agents()
         for supervisor in self._child_actors.list_addresses(supervisors):
             self._last_registry_connection_number += 1
             self._root_actor.send(

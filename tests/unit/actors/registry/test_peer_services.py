@@ -143,6 +143,15 @@ def test__services_of_groups__are_registered_as_the_daemon_lists_them(story: Reg
     assert story.owners() == {2: "shop/2"}
 
 
+def test__daemon_ends_before_its_first_list__a_new_registry_awaits_it_no_longer(
+    system: SimpleSystem, daemon: FakeDaemon, tmp_path: Path
+) -> None:
+    daemon.create_socket()
+    story = RegistryStory(system, tmp_path)
+    daemon.news.post(ConnectionResetError())
+    assert story.owners() == {}
+
+
 def test__service_of_an_agent__is_not_taken_twice(story: RegistryStory, daemon: FakeDaemon) -> None:
     story.send(
         AnnounceRegistrations(

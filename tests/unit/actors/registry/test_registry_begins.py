@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import logging
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.simple_system import SimpleSystem
+from support.simple_system import EXTERNAL, SimpleSystem
 
-from quaestor_actors.actors.messages.registry import AnnounceRegistrations, RegistryStatusReported, StartRegistry
+from quaestor_actors.actors.messages.registry import (
+    AnnounceRegistrations,
+    RegistryChanged,
+    StartRegistry,
+    SubscribeToRegistry,
+)
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.records.lease_file import LeaseFile
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.spec import StoreSpec
-
-OWNERS = 100
 
 
 @pytest.fixture
@@ -36,46 +40,36 @@ def pass_time(system: SimpleSystem, seconds: float) -> None:
     settle()
 
 
-def known_locations(system: SimpleSystem) -> int:
-    """Return the number of locations that balancers know."""
-    return [message.view.locations for message in system.heard if isinstance(message, RegistryStatusReported)][-1]
-
-
-def begin(system: SimpleSystem, folder: Path, announced: int) -> None:
-    """Start a registry that awaits all owners, and let some of them announce their registrations, one a second."""
-    identity = ActorIdentity(cluster="hello", name="registry", incarnation=2)
-    registry = system.create_actor(RegistryActor)
-    awaited = frozenset(f"A{number}" for number in range(OWNERS))
-    system.send(registry, StartRegistry(identity=identity, agents_to_wait_for=awaited, directory=folder))
-    for number in range(announced):
-        pass_time(system, 1.0)
-        assert known_locations(system) == 0, "a part of the locations would remove the others"
-        location = Location(service_name="S", host_name="localhost", port=5001 + number)
-        registrations = (Registration(location=location, incarnation=1),)
-        system.send(
-            registry,
-            AnnounceRegistrations(owner=f"A{number}", registry_connection_number=1, registrations=registrations),
-        )
-
-
-def test__many_owners__followers_get_nothing_before_the_last_one_has_announced(
-    system: SimpleSystem, tmp_path: Path
-) -> None:
-    begin(system, tmp_path, announced=OWNERS)
-    pass_time(system, 1.0)
-    assert known_locations(system) == OWNERS
-
-
-def test__missing_owners__are_not_waited_for_forever(
+def test__late_owner__followers_get_the_others_and_no_snapshot_until_it_has_announced(
     system: SimpleSystem, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    begin(system, tmp_path, announced=3)
-    # Nearly a hundred of them get more time than a few.
-    pass_time(system, 9.0)
-    assert known_locations(system) == 0
-    pass_time(system, 2.0)
-    assert known_locations(system) == 3
-    assert "A10, A11, A12 and 94 more did not announce any registrations in time" in caplog.text
+    caplog.set_level(logging.INFO)
+    registry = system.create_actor(RegistryActor)
+    identity = ActorIdentity(cluster="hello", name="registry", incarnation=2)
+    system.send(registry, StartRegistry(identity=identity, agents_to_wait_for=frozenset("AB"), directory=tmp_path))
+
+    def announce(owner: str, port: int) -> None:
+        registrations = (Registration(location=Location(service_name=owner, host_name="localhost", port=port)),)
+        system.send(
+            registry, AnnounceRegistrations(owner=owner, registry_connection_number=1, registrations=registrations)
+        )
+
+    def list_changes() -> list[tuple[bool, list[int]]]:
+        changes = [each for each in system.heard if isinstance(each, RegistryChanged)]
+        return [(each.is_snapshot, sorted(one.location.port for one in each.added_registrations)) for each in changes]
+
+    subscription = SubscribeToRegistry(follower=system._base.actorRegistry[EXTERNAL].address)
+    system.send(registry, subscription)
+    announce("A", 5001)
+    pass_time(system, 600.0)
+    # As for a balancer that has been replaced.
+    system.send(registry, subscription)
+    pass_time(system, 1.0)
+    assert list_changes() == [(False, [5001])] * 2
+    assert "still waiting for the registrations of B" in caplog.text
+    announce("B", 5002)
+    pass_time(system, 1.0)
+    assert list_changes()[-1] == (True, [5001, 5002])
 
 
 def test__lease__is_saved_again_after_the_folder_was_removed_and_a_failure_is_logged_once(

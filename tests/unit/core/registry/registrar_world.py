@@ -154,7 +154,7 @@ class Host:
                 assert effect.lease in self.leases - {self.state.lease}
                 self.store.revoke(effect.lease)
             case NotifySubscribers():
-                assert self.known is not None or effect.is_snapshot
+                assert self.state.knows_all_locations or not effect.is_snapshot
                 before = {} if self.known is None or effect.is_snapshot else self.known
                 left = {place: each for place, each in before.items() if place not in effect.removed_locations}
                 self.known = left | {each.location: each for each in effect.added_registrations}
@@ -183,7 +183,7 @@ class Host:
         puts, removals = {key for key, _ in write.puts}, {key for key, _ in write.removals}
         assert write.lease == self.state.lease
         assert (puts | removals) & own == puts
-        assert self.state.have_all_local_agents_registered or not removals
+        assert self.state.have_all_local_agents_registered or removals <= self.state.deregistered_keys
         assert {lease for _, lease in write.removals} <= self.leases
         assert MAX_OPERATIONS >= max(len(puts), len(removals)) > 0
         for key in puts:
@@ -267,12 +267,9 @@ class Host:
         assert self.known == state.view
         assert {build_location_key(location): each for location, each in self.own.items()} == state.own_registrations
         assert not state.vanished_locations.keys() & self.own.keys()
-        if state.have_all_local_agents_registered and (
-            state.has_listed_store_keys or now >= state.created_at + self.rules.first_listing_timeout_s
-        ):
+        if state.knows_all_locations or now >= state.created_at + self.rules.first_listing_timeout_s:
             assert state.view is not None
         if state.view is not None:
-            assert state.have_all_local_agents_registered
             assert state.view.items() >= self.own.items()
             assert notify_subscribers(replace(state, view=None), None, self.rules)[0].view == state.view
         assert self.wake_at is None or self.wake_at > now

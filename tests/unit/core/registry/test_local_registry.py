@@ -61,7 +61,6 @@ def test__registry__is_complete_when_every_awaited_owner_announced() -> None:
     state = local_registry.replace_registrations(state, "a", [])
     assert not state.has_all_registrations
     assert local_registry.replace_registrations(state, "b", []).has_all_registrations
-    assert local_registry.stop_awaiting_agent_registrations(state).has_all_registrations
 
 
 CHANGES = st.tuples(

@@ -182,6 +182,17 @@ def test__before_all_owners_have_announced__nothing_is_deleted(world: World) -> 
     assert world.store.under(lease) == {key_at(1), key_at(3)}
 
 
+def test__late_owner__delays_no_deregistration_of_another(world: World) -> None:
+    lease = world.store.grant(NEVER_S)
+    world.store.put(key_at(1), key_at(2), lease=lease)
+    host = Host(world.store, lease=lease)
+    world.hosts.append(host)
+    host.add(at(1))
+    host.remove(at(1))
+    world.settle()
+    assert world.store.under(lease) == {key_at(2)}
+
+
 def test__key_under_the_lease_of_another_cluster__is_left_alone_until_the_lease_ends(world: World) -> None:
     other = world.store.grant()
     world.store.put(key_at(1), lease=other)

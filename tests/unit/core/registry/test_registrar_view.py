@@ -244,14 +244,20 @@ def test__held_location_that_serves_here_now__leaves_the_view_when_it_stops(worl
 # The first view
 
 
-def test__first_view__waits_for_all_owners(world: World) -> None:
-    host = Host(world.store, fallback=(at(9),))
+@pytest.mark.parametrize("late", ["agent", "store"])
+def test__late_agent_or_store__subscribers_keep_what_they_know_until_it_answers(world: World, late: str) -> None:
+    host = Host(world.store)
     world.hosts.append(host)
     host.add(at(1))
-    world.pass_time(2 * RULES.first_listing_timeout_s, answering=True)
-    assert host.ports() is None
+    if late == "store":
+        host.on(AllLocalRegistrationsReceived())
+    world.pass_time(2 * RULES.first_listing_timeout_s, answering=late != "store")
     host.on(AllLocalRegistrationsReceived())
-    assert host.ports() == [1]
+    world.settle()
+    assert [each for each in host.effects if isinstance(each, NotifySubscribers)] == [
+        NotifySubscribers(is_snapshot=False, added_registrations=(at(1),)),
+        NotifySubscribers(is_snapshot=True, added_registrations=(at(1),)),
+    ]
 
 
 def test__first_view__waits_for_the_store_and_is_the_fallback_until_it_answers(world: World) -> None:
