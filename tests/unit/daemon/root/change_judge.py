@@ -195,7 +195,8 @@ class Judge:
         if run.role not in SERVERS or not self._cluster.is_healthy(run):
             return
         own = [each for each in self._cluster.alive if each.member == run.member and self._cluster.is_healthy(each)]
-        if own == [run] and run.program.is_good:
+        # The cluster cannot know yet of a process that serves since this very moment.
+        if own == [run] and run.program.is_good and run.ready_at != self._now:
             self._check_gap(run, "is stopped")
             self._check_turns(run)
         if own[0] is run and self._is_required(run.member) and _fits(self._good, run):
@@ -298,12 +299,17 @@ class Judge:
     def see_kill(self, victim: str) -> None:
         self.disturb()
         if victim == MACHINE:
-            # A reboot ends `scale`, so the change meets members that its plan did not know.
-            scaled = [each for name, each in self._good.agents.items() if self.counts[name] != {None}]
-            self._doubled |= {each.name for each in scaled}
-            self._gaps |= {each.name for each in scaled if each.may_stop_first}
-            self.counts.clear()
+            self.see_fresh_start()
             self._forget_untried_draft()
+
+    def see_fresh_start(self) -> None:
+        """Take in that `scale` and `stop` end, so that a change meets members that its plan did not know."""
+        reset = [
+            each for name, each in self._good.agents.items() if self.counts[name] != {None} or name in self.stopped
+        ]
+        self._doubled |= {each.name for each in reset}
+        self._gaps |= {each.name for each in reset if each.may_stop_first}
+        self.counts.clear()
 
     def _forget_untried_draft(self) -> None:
         """Let a reboot lose a bad file that no launcher has read: the manual promises no trial for it."""

@@ -56,8 +56,8 @@ class Run:
     offered_at: float
     balancer: RecordingBalancer | None
     """The newest one at its start."""
-    is_ready: bool = False
-    """Whether it serves, unless it is ill."""
+    ready_at: float | None = None
+    """Since when it serves, unless it is ill."""
 
     @property
     def agent(self) -> str:
@@ -267,8 +267,8 @@ class SimpleCluster(SimpleMachine):
         now = self.clock.now()
         for run in self.alive:
             if run.serves_at is not None and run.serves_at <= now:
-                run.serves_at, run.is_ready = None, True
-            if run.is_ready:
+                run.serves_at, run.ready_at = None, now
+            if run.ready_at is not None:
                 self.world.healths[run.process.start_ticks] = Health.NOT_SERVING if self.is_ill(run) else Health.SERVING
             if run.ends_at is not None and run.ends_at <= now:
                 self.note(f"EXIT {run}")

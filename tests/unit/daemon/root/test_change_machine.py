@@ -45,6 +45,7 @@ from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.actors.messages.operator import CommandRequest, ReloadRequest, ScaleRequest
+from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.changes.plan import ChangePlan
 
 REST_S = 60
@@ -121,6 +122,8 @@ class ChangeMachine(RuleBasedStateMachine):
         self.cluster.observer = self.judge = Judge(self.cluster)
         self.reports = ReportJudge(self.cluster, self.judge)
         self.cluster.is_ill, self.fault, self.has_lasted = self.is_ill, "", False
+        self.may_be_given_up: set[str] = set()
+        """The servers that have had an outage of their own, whose failures count towards their limits."""
         self.versions = count(2)
         self.is_automatic = apply_changes == "automatic"
         self.save(Draft.first(edits))
@@ -181,8 +184,15 @@ class ChangeMachine(RuleBasedStateMachine):
         self.cluster.note("> the outage ends")
         self.reports.forget_times()
         self.judge.disturb()
-        if fault == "store" or (fault in SERVERS and self.has_lasted):
-            self.command("start", "Store" if fault == "store" else fault)
+        if fault == "store":
+            self.command("start", "Store")
+        elif fault in SERVERS:
+            self.may_be_given_up.add(fault)
+
+    def start_what_has_failed_by_itself(self, status: TreeView) -> None:
+        for role in self.may_be_given_up & {role_of(each.member) for each in status.members if each.state == "failed"}:
+            self.may_be_given_up.remove(role)
+            self.command("start", role)
 
     def watch(self, seconds: int) -> None:
         for step in range(seconds // 5):
@@ -205,6 +215,7 @@ class ChangeMachine(RuleBasedStateMachine):
     def restart_quaestor(self) -> None:
         """Do what an upgrade does. The members keep running."""
         if self.cluster.launcher.is_running:
+            self.judge.see_fresh_start()
             self.cluster.act_as_launcher(self.cluster.launcher.terminate)
 
     def crash(self, role: str) -> None:
@@ -243,7 +254,8 @@ class ChangeMachine(RuleBasedStateMachine):
 
     def command(self, command: str, role: str) -> None:
         if name := self.find_agent(role):
-            if command != MemberCommand.START:
+            # The plan of a change does not know the members that are started in its middle.
+            if command != MemberCommand.START or (name in self.judge.stopped and self.judge.is_open):
                 (self.judge.stopped if command == MemberCommand.STOP else self.judge.restarted).add(name)
             self.cluster.ask(CommandRequest, command=MemberCommand(command), selectors=(name,))
 
@@ -326,6 +338,7 @@ class ChangeMachine(RuleBasedStateMachine):
         for _ in range(REST_S // 2):
             if (status := self.cluster.status()) is not None and self.cluster.launcher.is_running:
                 self.judge.check_pids(status)
+                self.start_what_has_failed_by_itself(status)
                 if not (unrest := list(self.judge.list_unrest(status))):
                     self.cluster.next_kill = None
                     self.judge.see_rest(status)
