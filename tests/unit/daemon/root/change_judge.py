@@ -384,12 +384,15 @@ class Judge:
                 if self._is_required(each.member) and (each.state != "serving" or each.member not in self._serving):
                     yield "the members in force serve", f"{each.member} is {each.state}: {each.reason}"
 
+    def forget_ended_stops(self, status: TreeView) -> None:
+        """Expect agents that serve again, and their dependants, to keep all promises."""
+        self.stopped &= {agent_of(each.member) for each in status.members if each.state != "serving"}
+
     def see_rest(self, status: TreeView) -> None:
         """Forget what was allowed only for a while."""
         self.has_outage = False
         self.restarted.clear()
         self._away.clear()
-        self.stopped &= {agent_of(each.member) for each in status.members if each.state != "serving"}
         if self.is_open:
             return
         self._gaps.clear()

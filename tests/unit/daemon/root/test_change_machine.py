@@ -84,8 +84,9 @@ Event = tuple[float | None, tuple[Any, ...]]
 _EVENT = st.tuples(st.sampled_from(PAUSES), st.sampled_from(EVENTS).flatmap(st.sampled_from))
 THEN = st.sampled_from([1, 0, 2, 3]).flatmap(lambda size: st.lists(_EVENT, min_size=size, max_size=size))
 
-OUTAGES = ["store", "store", "steps", "steps", "Web", "Mail"]
-"""Who fails: all that need the store while it is stopped, the steps for a cause outside, or a server by itself."""
+OUTAGES = ["store", "store", "cache", "steps", "steps", "Web", "Mail"]
+"""Who fails: all that need the stopped store, nobody if that is only a cache, the steps, or a server by itself."""
+STORE_OUTAGES = {"store", "cache"}
 IN_OUTAGE = [
     *(("kill", victim) for victim in (MACHINE, MACHINE, LAUNCHER, "root", "agents")),
     *2 * [("restart_quaestor",), ("crash", "Web"), ("last_long",)],
@@ -160,7 +161,7 @@ class ChangeMachine(RuleBasedStateMachine):
         self.wait(pause if not self.fault else REST)
         self.cluster.note(f"> outage of {fault}")
         self.fault, self.has_lasted, self.judge.has_outage = fault, False, True
-        if fault == "store":
+        if fault in STORE_OUTAGES:
             self.command("stop", "Store")
         for event, *arguments in then:
             self.cluster.note(f"> {event} {' '.join(map(str, arguments))}")
@@ -184,7 +185,7 @@ class ChangeMachine(RuleBasedStateMachine):
         self.cluster.note("> the outage ends")
         self.reports.forget_times()
         self.judge.disturb()
-        if fault == "store":
+        if fault in STORE_OUTAGES:
             self.command("start", "Store")
         elif fault in SERVERS:
             self.may_be_given_up.add(fault)
@@ -339,6 +340,8 @@ class ChangeMachine(RuleBasedStateMachine):
             if (status := self.cluster.status()) is not None and self.cluster.launcher.is_running:
                 self.judge.check_pids(status)
                 self.start_what_has_failed_by_itself(status)
+                if not any(self.judge.list_unrest(status)):
+                    self.judge.forget_ended_stops(status)
                 if not (unrest := list(self.judge.list_unrest(status))):
                     self.cluster.next_kill = None
                     self.judge.see_rest(status)
@@ -409,7 +412,7 @@ FOUND: dict[str, tuple[list[AnyEdit], list[dict[str, Any]]]] = {
     ),
     "an_adopted_member_restarts_while_its_dependency_is_stopped": (
         STORE,
-        [outage("store", ("kill", "root"), ("crash", "Web"))],
+        [outage("cache", ("kill", "root"), ("crash", "Web"))],
     ),
     "a_migration_that_fails_at_boot_needs_no_person": (
         [MIGRATION],
