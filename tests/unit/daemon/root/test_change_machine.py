@@ -84,18 +84,13 @@ Event = tuple[float | None, tuple[Any, ...]]
 _EVENT = st.tuples(st.sampled_from(PAUSES), st.sampled_from(EVENTS).flatmap(st.sampled_from))
 THEN = st.sampled_from([1, 0, 2, 3]).flatmap(lambda size: st.lists(_EVENT, min_size=size, max_size=size))
 
-OUTAGES = ["store", "store", "cache", "steps", "steps", "Web", "Mail"]
+OUTAGES = ["store", "cache", "steps", "Mail", "Web"]
 """Who fails: all that need the stopped store, nobody if that is only a cache, the steps, or a server by itself."""
 STORE_OUTAGES = {"store", "cache"}
-IN_OUTAGE = [
-    *(("kill", victim) for victim in (MACHINE, MACHINE, LAUNCHER, "root", "agents")),
-    *2 * [("restart_quaestor",), ("crash", "Web"), ("last_long",)],
-    ("crash", "Mail"),
-    ("apply_files",),
-    ("roll_back",),
-    ("start_ill_agent",),
-]
-"""What may happen during an outage."""
+_SETBACKS = [("restart_quaestor",), *(("kill", each) for each in ("root", MACHINE, MACHINE, LAUNCHER, "agents"))]
+_TRIES = [("crash", "Web"), ("last_long",), ("start_ill_agent",), ("crash", "Mail"), ("apply_files",), ("roll_back",)]
+IN_OUTAGE = st.tuples(*map(st.sampled_from, (_SETBACKS + _TRIES[:3], _TRIES[:3] + _TRIES, _TRIES + _SETBACKS)))
+"""What happens during an outage."""
 
 WAYS = ["apply", "apply", "apply", "save", "save", "canary", "canary", "save twice"]
 Kill = tuple[str, int] | None
@@ -151,14 +146,11 @@ class ChangeMachine(RuleBasedStateMachine):
             self.cluster.note(f"> {event} {' '.join(map(str, arguments))}")
             getattr(self, event)(*arguments)
 
-    @rule(
-        pause=st.sampled_from(PAUSES),
-        fault=st.sampled_from(OUTAGES),
-        then=st.lists(st.sampled_from(IN_OUTAGE), min_size=1, max_size=3),
-    )
-    def outage(self, pause: float | None, fault: str, then: list[tuple[Any, ...]]) -> None:
+    @rule(pause=st.sampled_from(PAUSES), fault=st.sampled_from(OUTAGES), then=IN_OUTAGE)
+    def outage(self, pause: float | None, fault: str, then: Sequence[tuple[Any, ...]]) -> None:
         """Begin an outage. It lasts until the next rest, so releases may fall into it."""
         self.wait(pause if not self.fault else REST)
+        fault = next(filter(self.can_have_outage, OUTAGES[OUTAGES.index(fault) :] + OUTAGES), "Web")
         self.cluster.note(f"> outage of {fault}")
         self.fault, self.has_lasted, self.judge.has_outage = fault, False, True
         if fault in STORE_OUTAGES:
@@ -170,6 +162,11 @@ class ChangeMachine(RuleBasedStateMachine):
             getattr(self, event)(*arguments)
             self.watch(5)
             self.promises_hold()
+
+    def can_have_outage(self, fault: str) -> bool:
+        if fault in STORE_OUTAGES:
+            return any(map(self.draft.needs_store, ("Web", "Mail")))
+        return any(map(self.find_agent, STEPS if fault == "steps" else [fault]))
 
     def is_ill(self, run: Run) -> bool:
         if self.fault != "store":
