@@ -44,8 +44,13 @@ class Problem:
 
     @property
     def is_harmless(self) -> bool:
-        """Whether it is worth knowing, but keeps nothing from serving."""
-        return self.kind is ProblemKind.RECOVERED or (self.member is not None and self.member.is_excused)
+        """Whether it is worth knowing, but needs nobody: a failed one-off step that holds nobody back."""
+        return self.member is not None and self.member.is_excused
+
+    @property
+    def is_mild(self) -> bool:
+        """Whether it is a warning, and not an error."""
+        return self.is_harmless or self.kind in {ProblemKind.LATE, ProblemKind.RECOVERED}
 
 
 def find_problems(

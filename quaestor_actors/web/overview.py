@@ -22,7 +22,6 @@ from quaestor_actors.actors.messages.view import (
     add_error_rates,
     map_loads_to_members,
 )
-from quaestor_actors.actors.problems import ProblemKind
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import (
@@ -457,9 +456,8 @@ def _build_problem_entry(
 
 
 def _build_member_problem_entry(problem: MemberProblem) -> OverviewProblemEntry:
-    is_mild = problem.first.is_harmless or problem.first.kind is ProblemKind.LATE
     return _build_problem_entry(
-        ProblemSeverity.WARNING if is_mild else ProblemSeverity.ERROR,
+        ProblemSeverity.WARNING if problem.first.is_mild else ProblemSeverity.ERROR,
         f"{problem.member_names_text} {problem.symptom}",
         why=problem.reason,
         remedy="" if problem.has_recovered else problem.remedy,

@@ -3,7 +3,7 @@
 import signal
 
 import pytest
-from support.simulation import agent
+from support.simulation import ETCD, agent
 
 QUICK = {"startupWaitSeconds": 5, "backoffInitialSeconds": 4, "backoffMaxSeconds": 60, "backoffJitter": 0}
 DB = agent("Db", count=1, port=6001, startupWaitSeconds=600)
@@ -65,6 +65,34 @@ def test__dependency_of_a_dependency_is_away__failures_count_towards_no_limit_ei
     fall_ill(cluster, "Web/1")
     cluster.advance(400)
     assert (cluster.states["Cache/1"], cluster.states["Web/1"]) == ("serving", "backing_off")
+
+
+def test__database_returns_behind_a_step_that_keeps_failing__the_dependant_tries_at_once(simulate):
+    cluster = simulate(DB, STEP | {"dependsOn": ["Db"]}, APP | QUICK)
+    end_step(cluster, 0)
+    reboot(cluster)
+    end_step(cluster, 1)
+    cluster.command("stop Db")
+    fall_ill(cluster, "Web/1")
+    cluster.advance(100)
+    assert cluster.states["Web/1"] == "backing_off"
+    assert "see why Db is not ready" in cluster.findings[0]
+    recover(cluster)
+    cluster.command("start Db")
+    assert cluster.states["Web/1"] == "serving"
+
+
+def test__etcd_elsewhere_is_away__failures_of_its_dependants_count_towards_no_limit(simulate):
+    cluster = simulate(ETCD, WEB | {"dependsOn": ["KeyValueStore"]}, memberMaxStartupRetries=2)
+    cluster.advance(5)
+    cluster.etcd.ignore_leases()
+    fall_ill(cluster, "Web/1")
+    cluster.advance(100)
+    assert cluster.states["Web/1"] == "backing_off"
+    recover(cluster)
+    cluster.etcd.recover()
+    cluster.advance(10)
+    assert cluster.states["Web/1"] == "serving"
 
 
 def test__limit_reached_while_all_dependencies_serve__gives_up__until_one_has_been_away(simulate):
@@ -151,6 +179,16 @@ def test__rolling_restart__of_a_dependant_begins_when_that_of_its_dependency_is_
     assert not set(cluster.pids.values()) & set(old.values())
 
 
+def test__rolling_restart__waits_for_the_end_of_a_step(simulate):
+    cluster = simulate(STEP, APP)
+    end_step(cluster, 0)
+    cluster.command("restart --rolling Migrate Web --no-wait")
+    cluster.advance(30)
+    assert len(cluster.started("Web/1")) == 1
+    end_step(cluster, 0)
+    assert len(cluster.started("Web/1")) == 2
+
+
 # One-off steps
 
 
@@ -200,7 +238,37 @@ def test__step_that_has_succeeded__runs_at_each_boot__and_its_failure_is_told_bu
         assert "it has succeeded before, so nothing waits for it" in finding
         cluster.advance(100)
     assert len(cluster.started("Migrate/1")) == 3
-    assert cluster.receivers.heard == ["trigger: Migrate/1 was given up"]
+    assert cluster.receivers.heard == []
+
+
+@pytest.mark.parametrize("restart", ["temporary", "transient"])
+def test__step_that_has_succeeded_and_is_needed_at_each_boot__is_tried_until_its_dependant_serves(simulate, restart):
+    cluster = simulate(STEP | {"restart": restart}, APP | QUICK | {"intensity": 1})
+    end_step(cluster, 0)
+    cluster.set_first_health("not_serving")
+    reboot(cluster)
+    for _ in range(100):
+        if "Migrate/1" in cluster.running:
+            cluster.exit("Migrate/1", 1)
+        cluster.advance(1)
+    while "Migrate/1" not in cluster.running:
+        assert cluster.states["Migrate/1"] == "backing_off"
+        cluster.advance(1)
+    recover(cluster)
+    cluster.exit("Migrate/1", 0)
+    assert cluster.states["Web/1"] == "serving"
+
+
+def test__step_with_another_password__is_excused_by_the_success_with_the_old_one(simulate, tmp_path):
+    (file := tmp_path / "app.env").touch(0o600)
+    file.write_text("PASSWORD=the-first-one")
+    cluster = simulate(STEP | {"envFile": str(file)}, APP, applyChanges="automatic")
+    end_step(cluster, 0)
+    cluster.advance(10)
+    file.write_text("PASSWORD=the-second-one")
+    reboot(cluster)
+    end_step(cluster, 1)
+    assert cluster.states["Web/1"] == "serving"
 
 
 def test__step_with_other_settings__is_not_excused_by_the_success_of_the_old_ones(simulate):
@@ -301,6 +369,27 @@ def test__agent_that_waits_for_another__is_a_problem_for_explain_doctor_and_aler
     cluster.command("stop Web")
     cluster.advance(60)
     assert (cluster.findings, cluster.receivers.actions) == ([], ["trigger", "resolve"])
+
+
+def test__ordinary_starts__do_not_add_up_to_an_alert__nor_join_that_of_another_agent(simulate):
+    slow = agent(count=1, startupWaitSeconds=600)
+    cluster = simulate(slow, DB, first="not_serving", notify=NOTIFY)
+    for _ in range(4):
+        cluster.advance(3)
+        cluster.set_health("Worker/1", "serving")
+        cluster.advance(10)
+        cluster.command("restart Worker --no-wait")
+    assert cluster.receivers.heard == ["trigger: Db/1 is unhealthy"]
+
+
+def test__member_that_serves_between_its_crashes__stays_a_problem(simulate):
+    cluster = simulate(agent(count=1, probe="none"))
+    for _ in range(2):
+        cluster.exit("Worker/1", 1)
+        cluster.advance(5)
+    assert (cluster.states, len(cluster.findings)) == ({"Worker/1": "serving"}, 1)
+    cluster.advance(30)
+    assert cluster.findings == []
 
 
 @pytest.mark.parametrize("attempt", ["start", "reboot"])

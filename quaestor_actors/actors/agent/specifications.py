@@ -15,7 +15,7 @@ from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.actors.messages.prober import ProbePlan, build_probe_plan
 from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.core.agent import earlier_specs
+from quaestor_actors.core.agent import earlier_specs, one_off
 from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.rules import build_registrations, must_end_before_other_settings_start
 from quaestor_actors.core.agent.state import AgentSpecChanged, AgentState
@@ -114,6 +114,7 @@ class AgentSpecifications:
         """
         plan = self.plan
         previous: dict[str, str] | None = {} if plan.is_new else None
+        steps = (plan.spec, plan.previous_spec) if plan.member_rules.is_one_off else ()
         event = replace(
             build_spec_changed_event(plan.spec),
             change_number=plan.change,
@@ -121,6 +122,7 @@ class AgentSpecifications:
             previous_ports={} if plan.previous_spec is None else build_spec_changed_event(plan.previous_spec).ports,
             stage=plan.stage,
             is_rollback=plan.is_rollback,
+            fingerprints_without_secrets=one_off.strip_secrets(filter(None, steps)),
             moved_states=plan.moved_states,
             members_stopped_for_conflict=plan.members_to_stop_early,
             change_stop_reason=plan.config_change_failure_reason,

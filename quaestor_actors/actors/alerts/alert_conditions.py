@@ -276,6 +276,8 @@ def _find_conditions_of_tree(views: LatestClusterViews, *, host: str, at: float)
     for one in members:
         subject = _format_subject(one.member, host, is_floating=one.agent in floating)
         problem = problems.pop(one.member, None)
+        if problem is not None and problem.is_harmless:
+            continue
         if one.agent in gave_up and problem is not None:
             # One message covers all members of an agent.
             found: list[AlertCondition | str] = [subject]
@@ -288,7 +290,7 @@ def _find_conditions_of_tree(views: LatestClusterViews, *, host: str, at: float)
         # An agent or a cluster that was given up has not recovered just because it was started again.
         subject = _format_subject(name, host, is_floating=name in floating)
         yield _build_agent_condition(views.agents[name], those, subject, at=at) if name in gave_up else subject
-        if any(one.job is None and not one.is_excused for one in those):
+        if any(one.job is None for one in those):
             yield WHOLE_CLUSTER_SUBJECT
     for problem in problems.values():
         yield _build_condition(problem, append_host_to_member_name(problem.subject, host), at=at)
@@ -320,6 +322,7 @@ def _build_condition(problem: Problem, subject: str, *, at: float) -> AlertCondi
         reason=reason,
         agent=problem.agent,
         has_grace_period=kind is IncidentKind.UNHEALTHY,
+        is_wait=problem.kind in {ProblemKind.BLOCKED, ProblemKind.LATE},
         member="" if one is None else one.member,
         number=one.job.verdict.number if one and one.job and one.job.verdict else None,
     )

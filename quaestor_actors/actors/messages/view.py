@@ -229,7 +229,7 @@ class AgentView(WireMessage):
     depends_on: tuple[str, ...] = ()
     """The agents in the agent's `dependsOn`."""
     dependencies_away: tuple[str, ...] = ()
-    """Those of them that do not serve, or need one that does not. Meanwhile the agent is not given up."""
+    """Agents that it needs, directly or not, and that do not serve. Meanwhile it is not given up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

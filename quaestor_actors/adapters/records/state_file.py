@@ -136,7 +136,7 @@ if TYPE_CHECKING:
         former_calls: NotRequired[dict[str, list[int]]]
         kept: NotRequired[bool]
         has_completed: NotRequired[bool]
-        dependency_away: NotRequired[bool]
+        dependencies_away: NotRequired[list[str]]
         has_time_limit: NotRequired[bool]
         trial: NotRequired[_TrialJson]
 
@@ -304,7 +304,7 @@ def _serialize_agent_state(group: AgentState) -> _AgentStateJson:
         },
         "kept": group.is_supervised,
         "has_completed": group.has_completed,
-        "dependency_away": group.dependencies.is_any_away,
+        "dependencies_away": list(group.dependencies.away),
         "has_time_limit": group.has_run_blocked_config_change,
         "trial": {
             "number": group.trial.change_number,
@@ -391,7 +391,7 @@ def _parse_agent_state(document: _AgentStateJson) -> AgentState:
         ),
         is_supervised=bool(document.get("kept")),
         has_completed=bool(document.get("has_completed")),
-        dependencies=Dependencies(is_any_away=bool(document.get("dependency_away"))),
+        dependencies=Dependencies(away=tuple(map(str, document.get("dependencies_away", ())))),
         has_run_blocked_config_change=bool(document.get("has_time_limit")),
         trial=_parse_trial(document["trial"]) if "trial" in document else Trial(),
     )

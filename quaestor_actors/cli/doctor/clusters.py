@@ -215,7 +215,7 @@ def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
         explain = shlex.join(("quaestor", "explain", problem.members[0], "--cluster", cluster))
         yield Finding(
             check="members",
-            severity=Severity.WARNING if problem.first.is_harmless else Severity.ERROR,
+            severity=Severity.WARNING if problem.first.is_mild else Severity.ERROR,
             what=f"{problem.member_names_text} of {cluster} {problem.symptom}: {problem.reason}",
             where=cluster,
             remedy=f"{problem.remedy}; {explain} says more",

@@ -59,6 +59,7 @@ from quaestor_actors.core.member.state import (
     LIVE_STATES,
     TERMINAL_STATES,
     DeadlinePassed,
+    DependantFailed,
     DrainRequested,
     Effect,
     FailedRunAwaited,
@@ -264,7 +265,7 @@ class _AgentStateTransition:
         if rules.failure_threshold == NEVER and not change.is_proven and change.is_process_running_new_spec(member):
             # Otherwise the change would wait for it without end.
             rules = replace(rules, failure_threshold=1)
-        return replace(rules, is_dependency_away=True) if self._agent_state.dependencies.is_any_away else rules
+        return replace(rules, is_dependency_away=True) if self._agent_state.dependencies.away else rules
 
     def _enter_phase(self, phase: AgentPhase, reason: str) -> None:
         self._agent_state = replace(self._agent_state, phase=phase, reason=reason)
@@ -284,10 +285,7 @@ class _AgentStateTransition:
                 if self._agent_state.phase in {AgentPhase.RUNNING, AgentPhase.WAITING}:
                     self._enter_phase(AgentPhase.WAITING, event.reason)
             case Dependencies():
-                is_back = self._agent_state.dependencies.is_any_away and not event.is_any_away
-                self._agent_state = replace(self._agent_state, dependencies=event)
-                if is_back:
-                    self._retry(RetryRequested(reason="tried again, because its dependencies serve"))
+                self._update_dependencies(event)
             case RetryRequested():
                 self._retry(event)
             case AgentStopRequested():
@@ -357,6 +355,13 @@ class _AgentStateTransition:
         if event.is_fresh_launch or self._agent_state.phase in {AgentPhase.WAITING, AgentPhase.RUNNING}:
             self._set_phase_to_running_or_waiting()
 
+    def _update_dependencies(self, new: Dependencies) -> None:
+        old, self._agent_state = self._agent_state.dependencies, replace(self._agent_state, dependencies=new)
+        if not set(old.away).issubset(new.away):
+            self._retry(RetryRequested(reason="tried again, because a dependency is back"))
+        if new.is_suspected and not old.is_suspected:
+            self._send_event_to_member_state_machines(list(self._members), DependantFailed())
+
     def _retry(self, event: RetryRequested) -> None:
         """Forgive all failures, also of members that were given up: an outage is seen only after it has begun."""
         if self._agent_state.phase in {AgentPhase.STOPPING, AgentPhase.DONE}:
@@ -400,6 +405,7 @@ class _AgentStateTransition:
             trial=change,
             ports=event.ports,
             previous_ports=event.previous_ports,
+            fingerprints_without_secrets=event.fingerprints_without_secrets,
             must_stop_old_processes_first=False,
         )
         has_new = self._set_configured_members(
@@ -656,7 +662,7 @@ class _AgentStateTransition:
             # It is part of a common restart that is already under way and already counted.
             return
         intensity = self._supervision_settings.intensity
-        if intensity is not None and not self._agent_state.dependencies.is_any_away:
+        if intensity is not None and not self._agent_state.dependencies.away:
             recent = (*intensity.recent(self._agent_state.restart_times, self._now), self._now)
             self._agent_state = replace(self._agent_state, restart_times=recent)
             if len(recent) > intensity.limit:
@@ -1006,14 +1012,18 @@ class _AgentStateTransition:
                     self._store_member(one_off.restore_completed_state(self._members[name], self._now))
                 else:
                     self._send_event_to_member_state_machines([name], StartRequested(reason=self._replacement_reason))
-        if self._agent_state.dependencies.is_awaited:
-            awaited = [name for name in configured if name in self._members and not self._members[name].is_excused]
-            self._send_event_to_member_state_machines(awaited, FailedRunAwaited())
+        needs = self._agent_state.dependencies
+        awaited = [
+            name
+            for name, member in self._members.items()
+            if name in configured and (needs.is_suspected or (needs.is_awaited and not member.is_excused))
+        ]
+        self._send_event_to_member_state_machines(awaited, FailedRunAwaited())
 
     def _judge_one_off_runs(self) -> None:
         """Remember the runs that have succeeded, and excuse the failures of such runs."""
         group = self._agent_state
-        if new := one_off.list_successful_runs(self._members) - group.successful_runs:
+        if new := one_off.list_successful_runs(self._members, group) - group.successful_runs:
             self._agent_state = group = replace(group, successful_runs=group.successful_runs | new)
         for member in list(self._members.values()):
             if (is_excused := one_off.is_failure_excused(member, group)) != member.is_excused:

@@ -1,8 +1,9 @@
 """Decides when a one-off step, such as a migration, runs, and what follows from its failure.
 
 A one-off step is an agent on which others depend with `completed`. In a change, the root actor tells it when to run,
-and if it fails, the change fails. Outside a change, a failed run is repeated while others wait for it. Nothing waits
-for one whose settings have succeeded before: after a rollback, a migration may refuse the newer data for good.
+and if it fails, the change fails. Outside a change, a failed run is repeated while others wait for it, or fail.
+Nothing waits for one whose settings have succeeded before: after a rollback, a migration may refuse the newer data for
+good.
 
 A running step is never replaced by a newer one. A rollback never runs the step, because the older version may not
 understand what the newer one has done to the data.
@@ -10,15 +11,17 @@ understand what the newer one has done to the data.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 
 from quaestor_actors.core.agent import trial
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import LIVE_STATES, MemberRules, SupervisedMember
 from quaestor_actors.core.member_name import MemberName
+from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.states import MemberState
 
 DEFAULT_ONE_OFF_TIMEOUT_S = MemberRules().max_run_s
@@ -92,14 +95,26 @@ def have_all_members_completed(names: Mapping[str, str], members: Mapping[str, S
     return all(name in members and members[name].counts_as_completed for name in names)
 
 
-def identify_run(member: SupervisedMember) -> str:
+def strip_secrets(specs: Iterable[AgentSpec]) -> dict[str, str]:
+    """Map the fingerprints of a step to those without `envFile`. A new password does not undo a migration."""
+    return {
+        fingerprint: stripped
+        for spec in specs
+        for fingerprint, stripped in zip(
+            *(compute_launch_fingerprints(each).values() for each in (spec, replace(spec, secrets=()))), strict=True
+        )
+    }
+
+
+def identify_run(member: SupervisedMember, group: AgentState) -> str:
     """Return one word for a member and the settings of its last process. Files hold it."""
-    return f"{MemberName.parse(member.member_id).number_text}:{member.fingerprint}"
+    settings = group.fingerprints_without_secrets.get(member.fingerprint, member.fingerprint)
+    return f"{MemberName.parse(member.member_id).number_text}:{settings}"
 
 
-def list_successful_runs(members: Mapping[str, SupervisedMember]) -> set[str]:
+def list_successful_runs(members: Mapping[str, SupervisedMember], group: AgentState) -> set[str]:
     """Return the runs of the members whose last process has succeeded."""
-    return {identify_run(each) for each in members.values() if each.completed and each.failed_at is None}
+    return {identify_run(each, group) for each in members.values() if each.completed and each.failed_at is None}
 
 
 def is_failure_excused(member: SupervisedMember, group: AgentState) -> bool:
@@ -110,7 +125,7 @@ def is_failure_excused(member: SupervisedMember, group: AgentState) -> bool:
         and not member.completed
         and not (change.is_in_progress and not change.is_proven)
         and member.fingerprint == group.configured_fingerprints.get(name)
-        and identify_run(member) in group.successful_runs
+        and identify_run(member, group) in group.successful_runs
     )
 
 

@@ -23,10 +23,12 @@ class Dependencies:
 
     are_met: bool = True
     """Whether the conditions of `dependsOn` have been met once, so that the members may start."""
-    is_any_away: bool = False
-    """Whether an agent that this one needs, directly or not, does not serve now."""
+    away: tuple[str, ...] = ()
+    """The dependencies that do not serve now, and for each dependency the nearest such agent that it needs itself."""
     is_awaited: bool = False
     """Whether another agent cannot start until this one has completed."""
+    is_suspected: bool = False
+    """Whether an agent that needs this one, directly or not, is failing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,6 +80,8 @@ class AgentState:
     """Whether all members of a one-off step have completed once since the cluster's start."""
     successful_runs: frozenset[str] = frozenset()
     """The runs of a one-off step that have ever succeeded, by `one_off.identify_run`. They outlive a boot."""
+    fingerprints_without_secrets: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    """For each fingerprint of a one-off step, what it would be without the values from `envFile`."""
     has_run_blocked_config_change: bool = False
     """Whether the current run of a one-off step has blocked a configuration change."""
     settles_at: float | None = None
@@ -203,6 +207,7 @@ class AgentSpecChanged:
     has_new_health_check: bool = False
     """Whether the new specification changes the members' health check."""
     is_rollback: bool = False
+    fingerprints_without_secrets: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     moved_states: Mapping[str, MovedMemberState] = field(default_factory=lambda: MappingProxyType({}))
     """The states in which floating members come from other hosts."""
 

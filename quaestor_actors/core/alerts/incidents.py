@@ -78,6 +78,8 @@ class AlertCondition:
 
     This is for problems that may go away by themselves.
     """
+    is_wait: bool = False
+    """Whether nothing has failed, as at an ordinary start. Such times do not add up."""
     member: str = ""
     """The member whose output may explain the condition."""
     stage: str = ""
@@ -343,7 +345,7 @@ def _keep_without_condition(pending: PendingAlert, observation: ConditionsObserv
         return None if pending.is_silenced or condition.reporters else pending
     # It may fail again at once. What was given up is started by somebody, and an incident covers short failures.
     is_unsure = condition.has_grace_period and condition.subject in observation.subjects_with_unknown_health
-    return replace(pending, is_active=False) if is_unsure else None
+    return replace(pending, is_active=False) if is_unsure and not condition.is_wait else None
 
 
 def _is_silenced(pending: PendingAlert, observation: ConditionsObserved) -> bool:

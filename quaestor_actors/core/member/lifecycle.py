@@ -30,6 +30,7 @@ from quaestor_actors.core.member.state import (
     CompletedOnOtherHost,
     CpuWaitMeasured,
     DeadlinePassed,
+    DependantFailed,
     DeregisterMember,
     DrainRequested,
     Effect,
@@ -111,6 +112,8 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
             return _on_retry_requested(member, fact, now)
         case FailedRunAwaited():
             return _repeat_failed_run(member, now, rules, random_draw), ()
+        case DependantFailed():
+            return member, _build_recheck_effects(member) if member.state in HEALTHY_STATES else ()
         case StopRequested():
             return _on_stop_requested(member, fact, now, rules)
         case ReplaceRequested():
@@ -647,10 +650,14 @@ def _on_degraded_deadline(
         member = replace(member, failed_checks=member.failed_checks + 1)
         if member.failed_checks >= rules.failure_threshold:
             return _on_unhealthy(member, f"{member.reason}; unhealthy", now, rules, random_draw)
-    # A new watch reports its first verdict even if that is the same as before.
     again = replace(member, is_health_recheck_pending=True, state_deadline=now + rules.probe_interval_s)
+    return again, _build_recheck_effects(member)
+
+
+def _build_recheck_effects(member: SupervisedMember) -> tuple[Effect, ...]:
+    # A new watch reports its first verdict even if that is the same as before.
     stop = StopProbe(member_id=member.member_id, incarnation=member.incarnation)
-    return again, (stop, StartProbe(member_id=member.member_id, incarnation=member.incarnation))
+    return stop, StartProbe(member_id=member.member_id, incarnation=member.incarnation)
 
 
 def _on_health_check_failed(

@@ -274,7 +274,12 @@ class RetryRequested:
 
 @dataclass(frozen=True, slots=True)
 class FailedRunAwaited:
-    """Others wait for a one-off step that has failed, so its run counts as a failed start, and is repeated."""
+    """Others may need a one-off step that has failed, so its run counts as a failed start, and is repeated."""
+
+
+@dataclass(frozen=True, slots=True)
+class DependantFailed:
+    """The member is checked at once. Otherwise an outage between two checks would count against its dependants."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -462,6 +467,7 @@ MemberEvent = (
     StartRequested
     | RetryRequested
     | FailedRunAwaited
+    | DependantFailed
     | StopRequested
     | ReplaceRequested
     | DrainRequested

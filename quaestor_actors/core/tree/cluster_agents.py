@@ -20,7 +20,7 @@ from quaestor_actors.core.agent.trial import TrialStage
 from quaestor_actors.core.chunked_map import ChunkedMap
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, TERMINAL_STATES, SupervisedMember
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
-from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, Condition
+from quaestor_actors.core.spec import KEY_VALUE_STORE, ActorSpec, AgentSpec, ClusterSpec, Condition
 from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.util.data_classes import dataclass
@@ -36,6 +36,8 @@ class AgentReport:
     """The dependency conditions, such as `serving`, that all members of the agent meet."""
     is_away: bool = False
     """Whether a member neither serves nor has completed. Before an agent has reported, nothing says so."""
+    is_failing: bool = False
+    """Whether a member has failed, and does not serve again yet."""
     to_replace: tuple[str, ...] = ()
     """Members that a rolling restart or a changed configuration has still to replace."""
     rollout_abort_reason: str = ""
@@ -81,17 +83,10 @@ class TrackedAgent:
     dependencies: Dependencies = field(default_factory=Dependencies)
     unmet_dependencies: tuple[str, ...] = ()
     """The dependencies that the agent waits for before it may start, as texts such as `KeyValueStore (serving)`."""
-    dependencies_away: tuple[str, ...] = ()
-    """The dependencies that do not serve now, or that need an agent that does not."""
     member_restart_times: tuple[float, ...] = ()
     """The times of the recent restarts of the agent's members."""
     agent_or_actor_label: str = "agent"
     """The word that messages use for this entry: `agent` or `actor`."""
-
-    @property
-    def is_or_needs_one_away(self) -> bool:
-        """Whether the agent may be the cause of its dependants' failures."""
-        return self.report.is_away or bool(self.dependencies_away)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,6 +99,7 @@ class ClusterAgents:
     agents: ChunkedMap[TrackedAgent] = field(default_factory=ChunkedMap)
     dependents: Mapping[str, Sequence[str]] = field(default_factory=lambda: MappingProxyType({}))
     """For each dependency, the agents that name it in `dependsOn`."""
+    is_store_away: bool = False
     strategy: Strategy = Strategy.ONE_FOR_ONE
     intensity: Intensity = field(default_factory=lambda: Intensity(limit=0, period_s=60.0))
     auto_shutdown: AutoShutdown = AutoShutdown.NEVER
@@ -127,7 +123,14 @@ class ClusterReconfigured:
     spec: ClusterSpec
 
 
-Event = AgentReported | ClusterReconfigured
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoreReported:
+    """The registry has reported on etcd, which may have no member on this host."""
+
+    is_away: bool
+
+
+Event = AgentReported | ClusterReconfigured | StoreReported
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -220,8 +223,13 @@ def build_agent_report(group: AgentState, *, is_one_off: bool = False) -> AgentR
     }
     met = frozenset(condition for condition, is_met in reached.items() if is_met)
     halted = (f"{m.member_id}: {m.reason}" for m in members.select_by_configuration(_is_halted, configured))
-    is_away = not (reached[Condition.COMPLETED] if is_one_off else is_true_for_none(_is_away))
-    return replace(report, met_conditions=met, is_away=is_away, member_needing_operator=next(halted, ""))
+    return replace(
+        report,
+        met_conditions=met,
+        is_away=not is_true_for_none(_is_unfinished_step if is_one_off else _is_away),
+        is_failing=not (is_one_off or is_true_for_none(_is_failing)),
+        member_needing_operator=next(halted, ""),
+    )
 
 
 def _has_yet_to_start(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
@@ -239,6 +247,16 @@ def _has_yet_to_complete(member: SupervisedMember, configured: Mapping[str, str]
 
 def _is_away(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
     return member.state not in HEALTHY_STATES and _has_yet_to_complete(member, configured)
+
+
+def _is_unfinished_step(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+    is_tried_again = member.is_excused and member.state not in TERMINAL_STATES
+    return is_tried_again or _has_yet_to_complete(member, configured)
+
+
+def _is_failing(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
+    has_failed = member.state in {MemberState.DEGRADED, MemberState.FAILED} or member.consecutive_failures > 0
+    return has_failed and member.state is not MemberState.STOPPED and _is_away(member, configured)
 
 
 def _is_halted(member: SupervisedMember, configured: Mapping[str, str]) -> bool:
@@ -295,6 +313,9 @@ def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsAnd
     match event:
         case ClusterReconfigured():
             return _apply_spec(cluster, event.spec)
+        case StoreReported():
+            cluster = replace(cluster, is_store_away=event.is_away)
+            return _update_dependencies(cluster, cluster.dependents.get(KEY_VALUE_STORE, ()))
         case AgentReported():
             before = cluster.agents.get(event.agent)
             if before is None:
@@ -303,9 +324,10 @@ def decide(cluster: ClusterAgents, event: Event, now: float) -> ClusterAgentsAnd
             cluster = replace(cluster, agents=cluster.agents.with_entries({event.agent: reported}))
             cluster, effects = _on_phase_changed(cluster, event.agent, before.report.phase, now)
             old, new = ((each.phase, each.met_conditions, each.is_away) for each in (before.report, event.report))
-            if old == new:
-                return cluster, effects
-            cluster, sent = _update_dependencies(cluster, [event.agent, *cluster.dependents.get(event.agent, ())])
+            affected = [] if old == new else [event.agent, *cluster.dependents.get(event.agent, ())]
+            if before.report.is_failing != event.report.is_failing:
+                affected += (other for other, _ in before.depends_on)
+            cluster, sent = _update_dependencies(cluster, affected)
             return cluster, (*effects, *sent)
         case _:
             assert_never(event)
@@ -386,10 +408,11 @@ def _update_dependencies(cluster: ClusterAgents, names: Iterable[str]) -> Cluste
         if after is before:
             continue
         agents = agents.with_entries({name: after})
-        told.setdefault(name, before.dependencies)
-        if after.is_or_needs_one_away != before.is_or_needs_one_away:
+        old, new = before.dependencies, after.dependencies
+        told.setdefault(name, old)
+        if new.away[:1] != old.away[:1]:
             due |= dict.fromkeys(cluster.dependents.get(name, ()))
-        if after.dependencies.are_met != before.dependencies.are_met:
+        if (new.are_met, new.is_suspected) != (old.are_met, old.is_suspected):
             due |= dict.fromkeys(other for other, _ in after.depends_on)
     effects = tuple(SendDependencies(agent=name) for name, old in told.items() if agents[name].dependencies != old)
     return replace(cluster, agents=agents), effects
@@ -405,18 +428,25 @@ def _judge_dependencies(cluster: ClusterAgents, agents: Mapping[str, TrackedAgen
         for other, condition, found in needed
         if not were_met and condition not in found.report.met_conditions
     )
-    away = tuple(other for other, _, found in needed if found.is_or_needs_one_away)
-    dependents = (agents[other] for other in cluster.dependents.get(name, ()))
+    # Only the nearest outage is passed on, or each step of a long chain's start would go through the whole chain.
+    away = [
+        other
+        for other, _, found in needed
+        if found.report.is_away or (other == KEY_VALUE_STORE and cluster.is_store_away)
+    ]
+    away += (each for _, _, found in needed for each in found.dependencies.away[:1])
+    dependents = [agents[other] for other in cluster.dependents.get(name, ())]
     dependencies = Dependencies(
         are_met=were_met or not (unmet or cluster.is_stopping),
-        is_any_away=bool(away),
+        away=tuple(dict.fromkeys(away)),
         is_awaited=any(
             not each.dependencies.are_met and (name, Condition.COMPLETED) in each.depends_on for each in dependents
         ),
+        is_suspected=any(each.report.is_failing or each.dependencies.is_suspected for each in dependents),
     )
-    if (dependencies, unmet, away) == (agent.dependencies, agent.unmet_dependencies, agent.dependencies_away):
+    if (dependencies, unmet) == (agent.dependencies, agent.unmet_dependencies):
         return agent
-    return replace(agent, dependencies=dependencies, unmet_dependencies=unmet, dependencies_away=away)
+    return replace(agent, dependencies=dependencies, unmet_dependencies=unmet)
 
 
 def compute_stop_ranks(agents: Iterable[AgentSpec]) -> dict[str, int]:

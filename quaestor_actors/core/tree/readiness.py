@@ -251,7 +251,7 @@ def format_status(state: ReadinessState) -> str:
     parts = [f"{serving}/{len(states) - stopped} members serving"]
     parts += [f"{drained} drained"] if drained else []
     parts += [f"{failed} failed"] if failed else []
-    done = sum(name in states for name in state.completed_members)
+    done = sum(states.get(name) is MemberState.STOPPED for name in state.completed_members)
     parts += [f"{stopped - done} stopped"] if stopped > done else []
     parts += [f"{done} done"] if done else []
     if blocked := _find_blocked_members(state):

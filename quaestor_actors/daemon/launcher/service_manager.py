@@ -120,6 +120,6 @@ class ServiceManagerNotifier(EventSource):
 
 def _choose_state_for_readiness(member: MemberView) -> MemberState:
     if member.is_excused:
-        return MemberState.STOPPED
+        return MemberState.FAILED
     is_unfinished = member.state == UNKNOWN_MEMBER_STATE or member.is_running_step
     return MemberState.STARTING if is_unfinished else MemberState(member.state)

@@ -133,7 +133,7 @@ class ActorAndAgentViews:
             phase=report.phase.value,
             reason=report.reason,
             waits_for=agent.unmet_dependencies,
-            dependencies_away=agent.dependencies_away,
+            dependencies_away=agent.dependencies.away,
             startup_retries=None if self._startup_retries == NEVER else max(1, self._startup_retries),
             restart_limit=None if intensity is None else intensity.limit,
             restart_period_s=None if intensity is None else intensity.period_s,

@@ -14,8 +14,8 @@ from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.registry import RegistryStatusReported
 from quaestor_actors.actors.messages.supervision import ListenStatusReported
 from quaestor_actors.core.spec import LOAD_BALANCER, Condition
-from quaestor_actors.core.states import AgentPhase
-from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported
+from quaestor_actors.core.states import AgentPhase, StoreConnectionState
+from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, StoreReported
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import parse_supervisor_name
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
@@ -79,6 +79,8 @@ class ChildReportDispatcher:
                 self._agent_start_order.apply_event(AgentReported(agent=LOAD_BALANCER, report=report))
             case RegistryStatusReported():
                 self._tree_subscribers.notify(self._root_status_view.apply_registry_report(message.view))
+                is_away = message.view.state in {StoreConnectionState.FALLBACK, StoreConnectionState.DEGRADED}
+                self._agent_start_order.apply_event(StoreReported(is_away=is_away))
             case ListenStatusReported():
                 self._tree_subscribers.notify(self._root_status_view.apply_port_report(message))
             case HostsChanged():

@@ -78,9 +78,9 @@ class MemberCommandSender:
         command, known = self._restarts[agent], self._members.get_agent_members(agent)
         if self._pending.is_waiting_for(name):
             return RestartProgress.BEGUN
-        if command.command is MemberCommand.RESTART_ROLLING:
-            is_rolling = self._agents.cluster_agents_state.agents[agent].report.to_replace
-            return RestartProgress.BEGUN if is_rolling else RestartProgress.OVER
+        report = self._agents.cluster_agents_state.agents[agent].report
+        if command.command is MemberCommand.RESTART_ROLLING and report.to_replace:
+            return RestartProgress.BEGUN
         # The restart has cleared their earlier failures.
         members = [known[each] for each in command.members if each in known and not known[each].failures]
         if any(each.state in {MemberState.DRAINING, MemberState.STOPPING} for each in members):

@@ -131,7 +131,7 @@ def sort_problems(problems: Iterable[MemberProblem]) -> list[MemberProblem]:
     return sorted(
         problems,
         key=lambda each: (
-            each.first.is_harmless,
+            each.first.is_harmless or each.has_recovered,
             each.first.kind in {ProblemKind.BLOCKED, ProblemKind.LATE},
             -len(each.members),
         ),
@@ -210,7 +210,7 @@ def _suggest_remedy(problem: Problem, agent: AgentView | None, host: str) -> str
     if problem.member is not None and problem.member.is_excused:
         return "nothing after a rollback, else see its output; it has succeeded before, so nothing waits for it"
     if agent is not None and agent.dependencies_away and problem.kind is not ProblemKind.JOB_FAILED:
-        other = agent.dependencies_away[0]
+        other = agent.dependencies_away[-1]
         explain = format_advised_command("explain", append_host_to_member_name(other, host))
         own = "" if agent.waits_for else f". Otherwise: {suggest_remedy(problem.reason, problem.agent)}"
         return f"see why {other} is not ready: {explain}; {problem.agent} follows by itself{own}"

@@ -263,3 +263,12 @@ def test__documented_tests__all_exist() -> None:
     }
     assert named
     assert not named - existing
+
+
+def test__agent_fails__all_that_it_needs_are_suspected_until_it_serves() -> None:
+    story = Story(replace(THREE, agents=(agent("A"), agent("B", ("A", SERVING)), agent("C", ("B", SERVING)))))
+    for is_failing in (True, False):
+        story.tell(AgentReported(agent="C", report=AgentReport(phase=AgentPhase.RUNNING, is_failing=is_failing)))
+        suspected = [name for name, each in story.cluster.agents.items() if each.dependencies.is_suspected]
+        assert suspected == ["A", "B"] * is_failing
+        assert {SendDependencies(agent="A"), SendDependencies(agent="B")} <= set(story.effects)

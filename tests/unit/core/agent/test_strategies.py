@@ -8,7 +8,7 @@ from typing import Self
 import pytest
 from support.agent_story import AgentStory
 
-from quaestor_actors.core.agent.state import MemberEventReported
+from quaestor_actors.core.agent.state import Dependencies, MemberEventReported
 from quaestor_actors.core.member.state import (
     DeregisterMember,
     Health,
@@ -18,6 +18,7 @@ from quaestor_actors.core.member.state import (
     ProcessExited,
     SpawnFailed,
     SpawnProcess,
+    StartProbe,
     StartRequested,
     StopProbe,
     StopRequested,
@@ -374,3 +375,11 @@ def test__auto_shutdown__all__the_last_normal_end_ends_all() -> None:
 
 def test__auto_shutdown__never__runs_on() -> None:
     assert Story(ONCE).serving().exited(1, normal=True).group.phase is AgentPhase.RUNNING
+
+
+def test__dependant_begins_to_fail__serving_members_are_checked_at_once__and_only_once() -> None:
+    story = Story().serving()
+    for is_suspected, checks in ((True, 1), (True, 0), (False, 0), (True, 1)):
+        story.feed(Dependencies(is_suspected=is_suspected))
+        assert [type(each) for each in story.effects] == [StopProbe, StartProbe] * checks
+    assert story.states == [SERVING]

@@ -188,9 +188,10 @@ class ChangeMachine(RuleBasedStateMachine):
             self.may_be_given_up.add(fault)
 
     def start_what_has_failed_by_itself(self, status: TreeView) -> None:
-        for role in self.may_be_given_up & {role_of(each.member) for each in status.members if each.state == "failed"}:
-            self.may_be_given_up.remove(role)
-            self.command("start", role)
+        failed = {each.agent for each in status.members if each.state == "failed"}
+        if own := tuple(sorted(each for each in failed if role_of(each) in self.may_be_given_up)):
+            self.may_be_given_up -= set(map(role_of, own))
+            self.cluster.ask(CommandRequest, command=MemberCommand.START, selectors=own)
 
     def watch(self, seconds: int) -> None:
         for step in range(seconds // 5):
