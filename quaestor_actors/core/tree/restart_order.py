@@ -13,7 +13,6 @@ from dataclasses import replace
 from enum import IntEnum
 from graphlib import TopologicalSorter
 
-from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.util.data_classes import dataclass
 
 
@@ -78,7 +77,7 @@ def advance_restart(order: RestartOrder, measure: Callable[[str], RestartProgres
 def list_holds(order: RestartOrder) -> dict[str, str]:
     """Return the agents that have stopped, or are about to, and must not start yet, each with the reason."""
     return {
-        name: f"waits for the restart of {format_member_list(sorted(each.needs))}"
+        name: f"waits for the restart of {min(each.needs)}"
         for name, each in order.items()
         if each.needs and each.is_sent and not each.is_rolling
     }
