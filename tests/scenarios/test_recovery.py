@@ -189,6 +189,14 @@ def test__rolling_restart__waits_for_the_end_of_a_step(simulate):
     assert len(cluster.started("Web/1")) == 2
 
 
+def test__rolling_restart__whose_step_fails__exits_with_1(simulate):
+    cluster = simulate(STEP, APP)
+    end_step(cluster, 0)
+    cluster.meanwhile += [lambda: None] * 6 + [lambda: end_step(cluster, 1)]
+    answer = cluster.run("restart --rolling all")
+    assert (answer.code, "Migrate/1: stopped: exited with code 1" in answer.err) == (1, True)
+
+
 # One-off steps
 
 
