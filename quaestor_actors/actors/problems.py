@@ -67,7 +67,7 @@ def find_problems(
     reported = {each.agent for each in members} if silent else set()
     for name in silent:
         if name not in reported and not by_name[name].reason:
-            reason = "its supervisor does not answer"
+            reason = "its supervisor has not reported yet"
             yield Problem(subject=f"agent/{name}", agent=name, kind=ProblemKind.UNKNOWN, since=None, reason=reason)
     for actor in actors:
         # The members of a supervisor keep running, and the next one reports them.

@@ -242,10 +242,10 @@ def test__http_server_under_a_grpc_probe__is_named_as_that(cluster: Cluster) -> 
 def test__member_that_fails__is_found(cluster: Cluster) -> None:
     cluster.write("- {agentType: Gone, executablePath: /bin/false, probe: none, backoffInitialSeconds: 30}\n")
     cluster.launch(wait_for=None)
-    found = wait_until(lambda: findings(cluster).get("members"), TIMEOUT_S, "the failure to be found")
-    assert found is not None
+    cluster.wait_for_output("next try after")
+    found = findings(cluster)["members"]
     assert found["what"].startswith("Gone/1 of ")
-    assert "quaestor status" in found["remedy"]
+    assert "quaestor explain Gone/1" in found["remedy"]
 
 
 @pytest.mark.long

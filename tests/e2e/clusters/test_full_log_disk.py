@@ -61,7 +61,7 @@ def test__full_disk_of_the_logs__is_the_reason_everywhere(tmp_path: Path) -> Non
         disk = f"the disk of {tmp_path}/log/test is full"
         cluster.wait_for_output(f"{disk}; exited with code 1")
         found = json.loads(cluster.run("doctor", "-o", "json").stdout)["findings"]
-        assert [each["check"] for each in found if disk in each["what"]] == ["disk"]
+        assert [each["check"] for each in found if disk in each["what"]] == ["disk", "members"]
         cluster.wait_for_output(f"{disk}; members are kept")
         assert cluster.run("stop", "Talker").returncode == 0
         subprocess.run([*cluster.prefix, "truncate", "-s", "0", tmp_path / "log/test/Talker-1.log"], check=True)

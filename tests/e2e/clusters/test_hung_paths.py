@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import urllib.error
@@ -99,7 +100,7 @@ def test__directory_or_program_hangs__only_its_agent_waits_and_recovers(cluster,
     waiting = {name: f"{path} does not answer; it starts when that is fixed" for name, path in needs.items()}
     wait_until(lambda: waiting.items() <= {name: each["reason"] for name, each in members(cluster).items()}.items())
     assert_no_actor_was_replaced(cluster)
-    assert f"of {cluster.name} cannot start: {share}" in cluster.run("doctor").stdout
+    assert re.search(rf"of {cluster.name} cannot start since \S+ {share}", cluster.run("doctor").stdout)
     mounts.detach(share)
     assert cluster.run("wait", "--timeout", "40").returncode == 0
     assert {each["failed_starts"] for each in members(cluster).values()} == {0}

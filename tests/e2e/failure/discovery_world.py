@@ -218,6 +218,16 @@ def _in_short(word: NotifySubscribers | int) -> str:
     return f"tells{' the whole' if word.is_snapshot else ''}: + {' '.join(added)} - {' '.join(removed)}"
 
 
+def _list_locations(method, request):
+    """Ask a balancer. Its refusal while it checks the only location has the same bounds as an empty answer."""
+    try:
+        return method(request, timeout=PATIENCE_S).service_locations
+    except grpc.RpcError as error:
+        if "does not know the locations" not in error.details():
+            raise
+        return ()
+
+
 class Clients:
     """Threads that ask one balancer without pause."""
 
@@ -247,7 +257,7 @@ class Clients:
                     method, max_count = next(questions)
                     asked = time.monotonic()
                     request = service_discovery_pb2.DiscoverServicesRequest(service_name=SERVICE, max_count=max_count)
-                    found = method(request, timeout=PATIENCE_S).service_locations
+                    found = _list_locations(method, request)
                     self.answers.append(
                         Answer(
                             client=client,
@@ -321,7 +331,8 @@ class World:
 
     def history(self, promises: Promises) -> History:
         """Return the history."""
-        assert [failure for clients in self.clients for failure in clients.failures] == []
+        failures = [failure for clients in self.clients for failure in clients.failures]
+        assert not failures, failures
         return History(
             owners={
                 worker.location.port: self.sites[owner].name

@@ -81,7 +81,8 @@ def test__last_saved_group__is_loaded(tmp_path_factory: pytest.TempPathFactory, 
         assert AgentStateFile(file.path).load() == group
 
 
-@pytest.mark.parametrize("name", [field.name for field in fields(SupervisedMember)])
+# Each decision derives `is_excused` from the successful runs, which have their own file.
+@pytest.mark.parametrize("name", [field.name for field in fields(SupervisedMember) if field.name != "is_excused"])
 def test__each_field_of_a_member__is_saved_and_loaded(path: Path, name: str) -> None:
     others = {"state": MemberState.FAILED, "afterwards": MemberState.FAILED, "health": Health.BUSY, "process": None}
     value = getattr(EXAMPLE, name)

@@ -31,6 +31,7 @@ from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
     DeadlinePassed,
     DrainRequested,
+    FailedRunAwaited,
     ForeignProcessFound,
     Health,
     HealthReported,
@@ -41,6 +42,7 @@ from quaestor_actors.core.member.state import (
     ProcessExited,
     ProcessSpawned,
     ReplaceRequested,
+    RetryRequested,
     RulesChanged,
     SpawnFailed,
     StartAdmitted,
@@ -117,6 +119,8 @@ def facts(incarnation: int) -> list[MemberEvent]:
         UndrainRequested(reason="r"),
         StartAdmitted(fingerprint="f1"),
         RulesChanged(),
+        RetryRequested(reason="r"),
+        FailedRunAwaited(),
         ProcessSpawned(incarnation=incarnation, process=PROCESS, port=1),
         *(
             ForeignProcessFound(incarnation=incarnation, process=each, port=1, process_description="h")
