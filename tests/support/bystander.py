@@ -114,9 +114,11 @@ class Bystander:
     def knows_gates(self, agents: Iterable[AgentSpec]) -> None:
         """Remember the dependencies of each agent. After a reload pass none, as they cannot be checked from outside."""
         known = {each.agent_type: each for each in agents}
+        adopted = {member_of(each).rpartition("/")[0] for each in self.started if each.is_alive}
         self._gates = {
             name: [(known[other], condition) for other, condition in each.depends_on if other in known]
             for name, each in known.items()
+            if name not in adopted
         }
 
     def _has_been(self, agent: AgentSpec, condition: Condition) -> bool:

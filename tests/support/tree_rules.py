@@ -149,6 +149,7 @@ class TreeRules(RuleBasedStateMachine):
     def stranger_takes_a_port(self, port: int, is_hidden: bool) -> None:  # noqa: FBT001 - by name
         if self.tree.processes.listener(port) is None:
             self.tree.processes.start("stranger", port=port).is_hidden = is_hidden
+            self.settle()
 
     @rule()
     def strangers_end(self) -> None:
