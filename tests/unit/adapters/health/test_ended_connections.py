@@ -128,8 +128,8 @@ def test__connection_ends_with_the_process__is_lost() -> None:
 
         report = wait_until(last, 10, "the loss")
         assert report is not None
-        # Older versions of gRPC add its number.
-        assert "Connection refused" in report.detail
+        # A listener that closes resets the connections in its backlog. Older versions of gRPC add the error's number.
+        assert "Connection refused" in report.detail or "Connection reset" in report.detail
 
 
 def test__server_ends_every_connection__no_call_outlives_its_connection() -> None:
