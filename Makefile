@@ -50,7 +50,7 @@ LIBRARY_TESTS := $(addprefix tests/unit/,$(addsuffix .py, \
   $(addprefix adapters/etcd/test_store_,contract etcd_login etcd_races) adapters/xds/test_control_plane adapters/dns/test_dns_server \
   $(addprefix config/test_,encodings errors loading tls unintended_values values yaml_errors) \
   $(addprefix cli/,test_exit_codes test_help commands/test_schema_command commands/test_version_and_completion) \
-  adapters/members/test_session_usage core/job/test_schedule core/secrets/test_variable_files importing/test_pm2 \
+  adapters/members/test_usage core/job/test_schedule core/secrets/test_variable_files importing/test_pm2 \
   transport/test_sealing))
 LIBRARY_TESTS += tests/unit/adapters/connections tests/e2e/clusters/test_sample.py tests/e2e/xds/test_real_clients.py \
   $(addprefix tests/e2e/api/test_,guards.py reading.py streams.py)

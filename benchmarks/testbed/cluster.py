@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 from dataclasses import dataclass, field
+from itertools import filterfalse
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from textwrap import dedent, indent
@@ -17,6 +18,7 @@ from typing import Any
 
 import psutil
 
+from quaestor_actors.adapters.members.environment_tags import NO_MEMBER_TAG, read_rlimit_tag
 from testbed.command_line import quaestor
 from testbed.ports import free_port
 from testbed.processes import is_alive
@@ -218,10 +220,10 @@ agents:
         return any(each["name"] == name and each["state"] == "running" and each["pid"] != former for each in actors)
 
     def processes(self) -> list[psutil.Process]:
-        """Return the launcher, every actor and every member."""
+        """Return the launcher, every actor and every member, but not the members' output relays."""
         assert self.launcher is not None
         launcher = psutil.Process(self.launcher.pid)
-        return [launcher, *launcher.children(recursive=True)]
+        return [launcher, *filterfalse(is_output_relay, launcher.children(recursive=True))]
 
     def stop(self, number: signal.Signals = signal.SIGTERM, *, timeout_s: float = STOP_TIMEOUT_S) -> int:
         """End the launcher with a signal and return its exit code."""
@@ -261,8 +263,13 @@ agents:
         for file in Path(mark).glob("*/admin.pid"):
             with contextlib.suppress(psutil.NoSuchProcess, FileNotFoundError, ValueError, IndexError):
                 admin = psutil.Process(int(file.read_text().split()[0]))
-                found |= {admin, *admin.children(recursive=True)}
+                found |= {admin, *filterfalse(is_output_relay, admin.children(recursive=True))}
         return sorted(filter(is_alive, found), key=lambda process: process.pid)
+
+
+def is_output_relay(process: psutil.Process) -> bool:
+    """Return whether a process copies a member's output. It ends by itself after the member."""
+    return read_rlimit_tag(process.pid) == NO_MEMBER_TAG
 
 
 def _environment(process: psutil.Process) -> dict[str, str]:

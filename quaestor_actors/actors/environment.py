@@ -24,7 +24,8 @@ from quaestor_actors.adapters.members.cpu_waits import measure_longest_cpu_wait_
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess, measure_own_busy_s, read_activity
 from quaestor_actors.adapters.output.own_output import make_stream_nonblocking
 from quaestor_actors.core.agent.launch import LaunchSpec
-from quaestor_actors.core.member.process_tags import Orphan
+from quaestor_actors.core.member.process_tags import MemberProcess
+from quaestor_actors.core.member.socket_files import SocketFile
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import ports
@@ -67,7 +68,7 @@ class ProcessOperations(Protocol):
     def send_stop_signal(self, watched: WatchedProcess, number: signal.Signals, target: str) -> None:
         """Ask a member to exit, also if it is suspended."""
 
-    def reap(self, watched: WatchedProcess) -> ProcessExit:
+    def reap(self, watched: WatchedProcess, *, ends_group: bool = True) -> ProcessExit:
         """Clean up after a member's process has ended, and return how it ended.
 
         This ends the rest of its process group and closes its pidfd.
@@ -85,7 +86,16 @@ class ProcessOperations(Protocol):
     def find_tagged(self, prefix: str) -> dict[ProcessId, str]:
         """Return the member processes whose environment tag has this prefix, each with the rest of its tag."""
 
-    def list_orphans(self) -> list[Orphan]:
+    def list_member_processes(self) -> list[MemberProcess]:
+        """Return the live processes of all members of this machine."""
+
+    def list_children(self, pid: int) -> list[int]:
+        """Return the children of a process's first thread. That is far quicker than a scan."""
+
+    def is_kin(self, pid: int, main_pid: int) -> bool:
+        """Return whether a process cannot be another user's that has only copied a member's tags."""
+
+    def list_orphans(self) -> list[MemberProcess]:
         """Return the processes that any member has started, and that have outlived it or left its session."""
 
     def is_tagged(self, process: ProcessId, prefix: str) -> bool:
@@ -93,6 +103,9 @@ class ProcessOperations(Protocol):
 
     def listens_on(self, process: ProcessId, port: int) -> bool:
         """Return whether a process can be seen to listen on a port."""
+
+    def find_socket_files(self, ports: Mapping[int, int | None]) -> dict[int, list[SocketFile]]:
+        """Return the Unix sockets on which members listen, by the pids in `ports`."""
 
     def rss_bytes(self, pid: int) -> int | None:
         """Return the resident memory of a process."""

@@ -73,6 +73,13 @@ class EventRecorder:
             if not had_failed:
                 self._owning_actor.log.error("cannot write events to %s: %s", self._log.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
 
+    def write_member_event(self, member: str, label: str, reason: str, *, pid: int | None = None) -> None:
+        """Record something that has happened to a member, and that is no change of its state."""
+        event = Event(
+            at=self.now, kind=EventKind.MEMBER, subject=member, before=None, after=label, reason=reason, pid=pid
+        )
+        self.write([event])
+
     def _correct_pending_times(self) -> None:
         """Move the pending events by any step of the wall clock, because their lines will claim the current clock."""
         booted_at = self.now - self._owning_actor.env.boot_clock()

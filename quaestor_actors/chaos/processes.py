@@ -20,9 +20,9 @@ from quaestor_actors.chaos.plan import FaultTargetRole
 from quaestor_actors.core.member.process_tags import TaggedProcess, select_member_processes
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import KEY_VALUE_STORE
+from quaestor_actors.util.process_stat import read_stat
 
-_STOPPED_PROC_STATES = (b"T", b"t")
-_DEAD_PROC_STATES = (b"Z", b"X")
+_STOPPED_PROC_STATES = ("T", "t")
 _SUPERVISOR_CARRIER_ACTOR_NAME = "agents"
 """The name of the actor whose process runs the supervisors of all agents."""
 _ROLES_BY_PROCESS_TITLE = {
@@ -149,10 +149,9 @@ def _read_process(
         variables = [] if is_actor else _read_proc_file(pid, "environ").split(b"\0")
         if not is_actor and f"QUAESTOR_RUNTIME_DIR={identity.runtime_directory}".encode() not in variables:
             return None
-        fields = _read_proc_file(pid, "stat").rpartition(b")")[2].split()
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return None
-    if fields[0] in _DEAD_PROC_STATES:
+    if (stat := read_stat(pid)) is None or not stat.is_alive:
         return None
     role, name, port, tagged_leader = None, title, None, None
     if is_actor:
@@ -163,12 +162,12 @@ def _read_process(
         role, name, port = _parse_member_tag(tag)
     seen = ObservedProcess(
         pid=pid,
-        start_ticks=int(fields[19]),
-        parent_pid=int(fields[1]),
+        start_ticks=stat.start_ticks,
+        parent_pid=stat.parent,
         role=role,
         name=name,
         port=port,
-        is_stopped=fields[0] in _STOPPED_PROC_STATES,
+        is_stopped=stat.state in _STOPPED_PROC_STATES,
         is_actor=is_actor,
     )
     return seen, tagged_leader

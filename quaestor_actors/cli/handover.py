@@ -14,6 +14,7 @@ import sys
 import time
 
 from quaestor_actors.util import system_calls
+from quaestor_actors.util.process_stat import TICKS_PER_S, read_stat
 
 HANDOVER_COMMANDS = frozenset(
     {
@@ -186,9 +187,8 @@ def _connect_to_launcher() -> _socket.socket | None:
 
 
 def _compute_launcher_ready_timeout_s() -> float:
-    with open("/proc/self/stat", "rb") as file:  # noqa: PTH123 - pathlib takes milliseconds
-        started_at = int(file.read().rpartition(b")")[2].split()[19]) / os.sysconf("SC_CLK_TCK")
-    started_within_s = time.clock_gettime(time.CLOCK_BOOTTIME) - started_at
+    stat = read_stat("self")
+    started_within_s = time.clock_gettime(time.CLOCK_BOOTTIME) - stat.start_ticks / TICKS_PER_S if stat else 0.0
     return min(
         max(MIN_LAUNCHER_READY_TIMEOUT_S, _STARTUP_TIME_TO_TIMEOUT_FACTOR * started_within_s),
         MAX_LAUNCHER_READY_TIMEOUT_S,

@@ -106,7 +106,7 @@ def _build_probe_spec(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSp
     """
     if keys.schedule is not None or parse_assume_healthy(keys.environment_variables) or parse_assume_healthy(environ):
         return ProbeSpec(kind=ProbeKind.NONE)
-    return build_spec(ProbeSpec, keys)
+    return build_spec(ProbeSpec, keys, notify_access=keys.notify_access.value)
 
 
 def _build_restart_spec(keys: AgentKeys) -> RestartSpec:

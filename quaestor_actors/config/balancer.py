@@ -87,6 +87,7 @@ _PROBE_KEYS = frozenset(
         "failureThreshold",
         "maxBusySeconds",
         "watchdogSeconds",
+        "notifyAccess",
     }
 )
 

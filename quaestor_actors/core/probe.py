@@ -37,6 +37,13 @@ class ProbeKind(StrEnum):
         return self not in {ProbeKind.NOTIFY, ProbeKind.NONE}
 
 
+class NotifyAccess(StrEnum):
+    """Whose messages count for a member with a `notify` check."""
+
+    ALL = "all"
+    MAIN = "main"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeSpec:
     """The health check of an agent's members."""
@@ -64,6 +71,8 @@ class ProbeSpec:
 
     A new release then changes the health check, and replaces no member.
     """
+    notify_access: str = NotifyAccess.ALL.value
+    """The value of a `NotifyAccess`. It is plain text, because a running launcher may not know that class."""
 
 
 def can_distinguish_processes(probe: ProbeSpec, environment: Iterable[tuple[str, str]]) -> bool:

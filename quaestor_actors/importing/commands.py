@@ -90,7 +90,7 @@ def convert_shell_command_to_argv(command: str, shell: Sequence[str] = ("sh", "-
     ):
         return [*shell, _insert_exec_before_last_program(command)]
     if _SHELL_EXPANSION_PATTERN.search(bare) or has_placeholders(command) or re.search("['\"]", bare):
-        # With `exec` the program itself is the member, and the cluster waits for its end.
+        # With `exec` the program itself is the member, and the cluster learns its exit code.
         return [*shell, f"exec {command}"]
     return shlex.split(command)
 

@@ -25,7 +25,8 @@ from pathlib import Path
 
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
 from quaestor_actors.core.agent.launch import LaunchSpec
-from quaestor_actors.core.member.process_tags import Orphan
+from quaestor_actors.core.member.process_tags import MemberProcess, compute_rlimit_tag
+from quaestor_actors.core.member.socket_files import SocketFile
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, StopSignalTarget
 from quaestor_actors.errors import SpawnError
@@ -80,6 +81,12 @@ class FakeProcess:
     """All signals that the process has received."""
     ending: ProcessExit | None = None
     """The exit status of the process, or None while it is alive."""
+    parent: int = 1
+    """The pid of the process that has forked it."""
+    input_pipe: int = 0
+    """The number of the pipe that is its standard input, or 0."""
+    output_pipe: int = 0
+    socket_files: list[SocketFile] = field(default_factory=list)
 
     @property
     def is_alive(self) -> bool:
@@ -173,7 +180,7 @@ class FakeProcesses:
             takes_port: The child listens on the parent's port, too, and keeps it after the parent's end.
         """
         child = self.start(parent.name, port=parent.port if takes_port else None, tag=parent.tag)
-        child.is_forked = True
+        child.is_forked, child.parent = True, parent.pid
         if not leaves_group:
             child.group = parent.group
         return child
@@ -291,7 +298,7 @@ class FakeProcesses:
     def signal_group(self, watched: WatchedProcess, number: signal.Signals) -> None:
         """Send a signal to all live processes of the group that the process leads."""
         for each in list(self._processes_by_pid.values()):
-            if each.group == watched.process.pid and each.is_alive:
+            if each.group == watched.group and each.is_alive:
                 self.send(each, number)
 
     def send_stop_signal(self, watched: WatchedProcess, number: signal.Signals, target: str) -> None:
@@ -300,15 +307,14 @@ class FakeProcesses:
         if self.is_stopped(watched.process.pid):
             self.signal_group(watched, signal.SIGCONT)
 
-    def reap(self, watched: WatchedProcess) -> ProcessExit:
+    def reap(self, watched: WatchedProcess, *, ends_group: bool = True) -> ProcessExit:
         """Kill the rest of an ended member's group, close its descriptor, and return how the member ended."""
         process = self._get_process(watched)
         try:
+            if ends_group and (process.is_child or self.start_ticks(process.pid) is None):
+                self.signal_group(watched, signal.SIGKILL)
             if not process.is_child:
-                if self.start_ticks(process.pid) is None:
-                    self.signal_group(watched, signal.SIGKILL)
                 return ProcessExit(reason=UNKNOWN_EXIT_STATUS_REASON, normal=False)
-            self.signal_group(watched, signal.SIGKILL)
             del self._processes_by_pid[process.pid]
             return process.ending or ProcessExit(reason="ended", normal=False)
         finally:
@@ -341,9 +347,35 @@ class FakeProcesses:
             each.id: each.tag.removeprefix(prefix) for each in self._list_tagged_group_leaders(prefix) if each.is_forked
         }
 
-    def list_orphans(self) -> list[Orphan]:
+    def list_member_processes(self) -> list[MemberProcess]:
+        """Return the live processes of all members. Each group is a session of its own."""
+        return [
+            MemberProcess(
+                process=each.id,
+                rlimit_tag=compute_rlimit_tag(0, each.tag),
+                name=each.name,
+                parent=each.parent,
+                group=each.group,
+                session=each.group,
+                input_pipe=each.input_pipe,
+                output_pipe=each.output_pipe,
+            )
+            for each in self.alive
+            if each.tag
+        ]
+
+    def list_children(self, pid: int) -> list[int]:
+        """Return the live processes that a process has forked."""
+        return [each.pid for each in self._processes_by_pid.values() if each.parent == pid and each.is_alive]
+
+    def is_kin(self, pid: int, main_pid: int) -> bool:
+        """Return whether a process has the user of a main process."""
+        return self.process(pid).is_hidden == self.process(main_pid).is_hidden
+
+    def list_orphans(self) -> list[MemberProcess]:
         """Return the orphans of all members."""
-        return [Orphan(process=process, environment_tag=tag) for process, tag in self.find_remains("").items()]
+        orphans = self.find_remains("")
+        return [each for each in self.list_member_processes() if each.process in orphans]
 
     def is_tagged(self, process: ProcessId, prefix: str) -> bool:
         """Return whether a process leads a session and has an environment tag with this prefix.
@@ -359,6 +391,10 @@ class FakeProcesses:
     def listens_on(self, process: ProcessId, port: int) -> bool:
         """Return whether a live process listens on a port and does not belong to another user."""
         return any(each.id == process and each.port == port and not each.is_hidden for each in self.alive)
+
+    def find_socket_files(self, ports: Mapping[int, int | None]) -> dict[int, list[SocketFile]]:
+        """Return the Unix sockets of the live processes with these pids."""
+        return {pid: list(self.process(pid).socket_files) for pid in ports if self.start_ticks(pid) is not None}
 
     def rss_bytes(self, pid: int) -> int | None:
         """Return the resident memory of a live process."""
@@ -400,7 +436,8 @@ class FakeProcesses:
     def _open_pidfd(self, process: FakeProcess) -> WatchedProcess:
         self._last_descriptor += 1
         self._processes_by_pidfd[self._last_descriptor] = process
-        return WatchedProcess(process=process.id, pidfd=self._last_descriptor)
+        other_group = process.group if process.tag and process.group != process.pid else None
+        return WatchedProcess(process=process.id, pidfd=self._last_descriptor, other_group=other_group)
 
     def _get_process(self, watched: WatchedProcess) -> FakeProcess:
         if watched.pidfd not in self._processes_by_pidfd:

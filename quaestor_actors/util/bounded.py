@@ -24,6 +24,7 @@ from typing import Any, Final, Generic, TypeVar, cast
 
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util.mounts import is_on_root_disk, is_remote, list_remote_mount_ids
+from quaestor_actors.util.process_stat import read_stat
 
 CALL_TIMEOUT_S: Final = 1.0
 """The seconds for which a caller waits for a file system or a name service.
@@ -129,11 +130,9 @@ class BackgroundCall(Generic[ResultT]):
         """Return whether the call's thread is blocked, and not just waiting for a CPU."""
         if self.thread_id is None:
             return False
-        try:
-            with open(f"/proc/self/task/{self.thread_id}/stat", "rb") as file:  # noqa: PTH123 - a text
-                return file.read().rpartition(b")")[2].split()[0] != b"R"
-        except OSError:
-            return True
+        with contextlib.suppress(OSError):
+            return (stat := read_stat(f"self/task/{self.thread_id}")) is None or stat.state != "R"
+        return True
 
     def run_on_current_thread(self, before_end: Callable[[], object]) -> None:
         """Run the function on the current thread."""

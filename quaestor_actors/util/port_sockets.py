@@ -10,6 +10,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.process_stat import read_stat
 
 _TCP_LISTEN_STATE = "0A"
 
@@ -66,18 +67,27 @@ def find_socket_process(inode: int, among: Iterable[int] | None = None) -> tuple
     for pid in (int(each.name) for each in Path("/proc").iterdir() if each.name.isdigit()) if among is None else among:
         # It has ended meanwhile, or is hidden from this user.
         with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
-            if _has_socket(pid, inode):
-                name, _, rest = Path(f"/proc/{pid}/stat").read_bytes().partition(b"(")[2].rpartition(b")")
-                names[pid], parents[pid] = name.decode(errors="replace"), int(rest.split()[1])
+            if inode in list_socket_inodes(pid) and (stat := read_stat(pid)) is not None:
+                names[pid], parents[pid] = stat.name, stat.parent
     found = min(names, key=lambda pid: (pid == 1, parents[pid] in names and parents[pid] != 1, pid), default=None)
     return None if found is None else (found, names[found])
 
 
-def _has_socket(pid: int, inode: int) -> bool:
-    directory, target = f"/proc/{pid}/fd", f"socket:[{inode}]"
+def list_socket_inodes(pid: int) -> set[int]:
+    """Return the sockets that a process has open.
+
+    Raises:
+        OSError: it has ended, or is hidden from this user.
+    """
+    directory, found = f"/proc/{pid}/fd", set()
     for number in os.listdir(directory):  # noqa: PTH208 - a machine may have 100,000 descriptors
-        # It was closed meanwhile, or its path is too long for a socket's.
-        with suppress(OSError):
-            if os.readlink(f"{directory}/{number}") == target:  # noqa: PTH115 - the same
-                return True
-    return False
+        try:
+            target = os.readlink(f"{directory}/{number}")  # noqa: PTH115 - the same
+        except PermissionError:
+            raise
+        except OSError:
+            # It was closed meanwhile, or its path is too long for a socket's.
+            continue
+        if target.startswith("socket:["):
+            found.add(int(target[8:-1]))
+    return found

@@ -29,7 +29,7 @@ from quaestor_actors.actors.messages.status import StatusDifferenceReply, Status
 from quaestor_actors.actors.messages.view import LoadView, map_loads_to_members
 from quaestor_actors.actors.tree_versions import TreeCopy
 from quaestor_actors.adapters.machine.host_usage import HostUsage, measure_host_usage
-from quaestor_actors.adapters.members.session_usage import SessionUsageMeter
+from quaestor_actors.adapters.members.usage import UsageMeter
 from quaestor_actors.adapters.records.usage_ring import SAMPLE_INTERVAL_S, UsageSample, read_samples, write_samples
 from quaestor_actors.core.hosts.selector import match_name_ignoring_case
 from quaestor_actors.util.bounded import UnresponsiveError
@@ -75,7 +75,7 @@ class HostObserver:
         self._is_tree_outdated = True
         """Whether the stored supervision tree may be stale because there were no subscribers for a while."""
         self._is_waiting_for_balancer_loads = False
-        self._usage_meter = SessionUsageMeter()
+        self._usage_meter = UsageMeter()
         self._last_timed_host_usage: tuple[float, HostUsage] | None = None
         """The time and result of the last measurement of the machine's CPU and memory usage."""
         self._last_written_usage_interval: float | None = None

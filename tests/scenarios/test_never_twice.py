@@ -3,14 +3,16 @@
 import signal
 
 import pytest
-from scenarios.test_stops import fork_stubborn_daemon
+from scenarios.test_stops import fork_stubborn_daemon, list_kills
 from support.simulation import agent
 
-DB = agent("Db", count=1, port=None, neverRunTwice=True)
+DB = agent("Db", count=1, port=None, neverRunTwice=True, maxShutdownTimeSeconds=3)
 KINDS = {
     "key": DB,
-    "value": agent("Db", count=1, port=None, memberValues=["0"], commandLineArguments="{MemberValue}"),
-    "number": agent("Db", count=1, port=None, commandLineArguments="--gpu {MemberNumber}"),
+    "value": agent(
+        "Db", count=1, port=None, memberValues=["0"], commandLineArguments="{MemberValue}", maxShutdownTimeSeconds=3
+    ),
+    "number": agent("Db", count=1, port=None, commandLineArguments="--gpu {MemberNumber}", maxShutdownTimeSeconds=3),
 }
 NEW = {"environmentVariables": {"VERSION": "2"}}
 
@@ -47,8 +49,10 @@ def test__child_in_its_own_session__ends_before_the_next_process_starts(simulate
     CAUSES[cause](cluster, KINDS[kind])
     cluster.advance(1)
     assert (child.is_alive, len(cluster.started())) == (True, 1)
-    assert f"waits for the end of pid {child.pid}" in cluster.member("Db/1")["reason"]
+    member = cluster.member("Db/1")
+    assert member["state"] == "stopping" or f"waits for the end of pid {child.pid}" in member["reason"]
     cluster.advance(4)
+    assert list_kills(cluster) == [f"SIGKILL for pid {child.pid} (Db), which had not ended"]
     assert (child.is_alive, len(cluster.started()), cluster.states) == (False, 2, {"Db/1": "serving"})
 
 
@@ -139,3 +143,21 @@ def test__stopped_member__whose_value_moves__stays_stopped(simulate):
     cluster.apply(trainer("ba"))
     cluster.advance(10)
     assert cluster.states == {"W/1": "serving", "W/2": "stopped"}
+
+
+@pytest.mark.parametrize("dies", [None, "root"])
+def test__value_moves_to_another_agent__its_holder_ends_first(simulate, dies):
+    def gpus(**values):
+        keys = {"port": None, "commandLineArguments": "{MemberValue}"}
+        return [agent(name, count=len(each), memberValues=each, **keys) for name, each in values.items()]
+
+    cluster = simulate(*gpus(Chat=["0", "1"], Embed=["2"]))
+    (holder := cluster.process("Chat/2")).ignores.add(signal.SIGTERM)
+    cluster.apply(*gpus(Chat=["0"], Embed=["2", "1"]))
+    if dies:
+        cluster.kill(dies)
+    cluster.advance(10)
+    assert (holder.signals[0], cluster.started("Embed/2")) == (signal.SIGTERM, [])
+    cluster.exit(holder)
+    cluster.advance(10)
+    assert list(cluster.running) == ["Chat/1", "Embed/1", "Embed/2"]

@@ -23,6 +23,10 @@ def fork_stubborn_daemon(cluster, member):
     return child
 
 
+def list_kills(cluster):
+    return [each["reason"] for each in cluster.events() if each["after"] == "killed"]
+
+
 def test__member_ignores_sigterm_and_has_children__all_are_killed_at_the_deadline(simulate):
     cluster = simulate(agent(count=1, maxShutdownTimeSeconds=7))
     stubborn = cluster.process("Worker/1")
@@ -33,6 +37,80 @@ def test__member_ignores_sigterm_and_has_children__all_are_killed_at_the_deadlin
     assert (stubborn.is_alive, cluster.offered) == (True, [])
     cluster.advance(0.125)
     assert (stubborn.is_alive, child.is_alive, cluster.states) == (False, False, {"Worker/1": "stopped"})
+    assert list_kills(cluster) == [
+        f"SIGKILL for pid {stubborn.pid} (Worker), pid {child.pid} (Worker), which had not ended"
+    ]
+
+
+@pytest.mark.parametrize("command", ["stop", "restart"])
+@pytest.mark.parametrize("target", ["group", "main"])
+@pytest.mark.parametrize("finishes", [True, False])
+def test__wrapper_ends_at_once__its_server_gets_one_signal_and_all_the_time(simulate, command, target, finishes):
+    cluster = simulate(app(stopSignalTarget=target, maxShutdownTimeSeconds=20))
+    server = cluster.processes.fork(cluster.process("App/1"))
+    worker = cluster.processes.fork(server, leaves_group=True)
+    server.ignores.add(TERM)
+    cluster.command(f"{command} App --no-wait")
+    cluster.advance(19)
+    assert (server.signals, worker.signals, cluster.states) == ([TERM], [], {"App/1": "stopping"})
+    if finishes:
+        cluster.exit(server)
+    cluster.advance(0.5 if finishes else 1.5)
+    assert (server.is_alive, worker.is_alive) == (False, command == "restart")
+    assert cluster.states == {"App/1": "stopped" if command == "stop" else "serving"}
+    assert [f"pid {server.pid} (App)" in each for each in list_kills(cluster)] == ([] if finishes else [True])
+    assert cluster.processes.zombies == []
+
+
+def test__wrapper_crashes__its_server_is_killed_and_the_restart_waits_for_nothing(simulate):
+    cluster = simulate(app())
+    server = cluster.processes.fork(cluster.process("App/1"))
+    cluster.exit("App/1", 1)
+    assert (server.signals, cluster.states, len(cluster.started())) == ([KILL], {"App/1": "serving"}, 2)
+
+
+@pytest.mark.parametrize("keys", [{}, {"stopCommand": "true"}], ids=["signal", "command"])
+@pytest.mark.parametrize("finishes", [True, False])
+def test__supervisor_dies_after_the_main_process__the_next_one_goes_on_waiting_and_sends_nothing(
+    simulate, keys, finishes
+):
+    cluster = simulate(app(maxShutdownTimeSeconds=20, **keys))
+    cluster.advance(1)
+    main = cluster.process("App/1")
+    if not keys:
+        cluster.processes.fork(main).ignores.add(TERM)
+    cluster.command("restart App --no-wait")
+    cluster.exit(main)
+    last = find_stop_command(cluster)
+    cluster.kill("agent/App")
+    cluster.advance(19)
+    assert (last.signals, cluster.states) == ([] if keys else [TERM], {"App/1": "stopping"})
+    if finishes:
+        cluster.exit(last)
+    cluster.advance(0.5 if finishes else 1.5)
+    assert (last.is_alive, cluster.states) == (False, {"App/1": "serving"})
+
+
+def test__pipeline__the_reader_gets_the_signal_only_after_its_writer(simulate):
+    cluster = simulate(app())
+    server, reader = (cluster.processes.fork(cluster.process("App/1")) for _ in range(2))
+    server.output_pipe = reader.input_pipe = 7
+    server.ignores.add(TERM)
+    cluster.command("stop App --no-wait")
+    cluster.advance(10)
+    assert (server.signals, reader.signals) == ([TERM], [])
+    cluster.exit(server)
+    assert (reader.signals, cluster.states) == ([TERM], {"App/1": "stopped"})
+
+
+@pytest.mark.parametrize("evidence", ["su", "port"])
+def test__service_in_a_session_of_its_own__does_not_outlive_a_restart(simulate, evidence):
+    cluster = simulate(app(port=5001))
+    main = cluster.process("App/1")
+    server = cluster.processes.fork(main, leaves_group=True, takes_port=evidence == "port")
+    main.name, main.port = "su" if evidence == "su" else main.name, None
+    cluster.command("restart App")
+    assert (server.signals[0], len(cluster.started())) == (TERM, 2)
 
 
 def test__busy_member__is_drained_before_it_is_asked_to_end(simulate):
@@ -110,15 +188,19 @@ def test__stop_command__fails__the_signal_follows(simulate, can_start):
     assert (cluster.states, main.signals[0]) == ({"App/1": "stopped"}, TERM)
 
 
-def test__stop_command__outlives_its_member__ends_before_the_next_process_starts(simulate):
-    cluster = simulate(app(stopCommand="true"))
+@pytest.mark.parametrize("finishes", [True, False])
+def test__stop_command__outlives_its_member__has_the_whole_time_before_the_next_process_starts(simulate, finishes):
+    cluster = simulate(app(stopCommand="true", maxShutdownTimeSeconds=20))
     cluster.command("restart App --no-wait")
     command = find_stop_command(cluster)
     cluster.exit("App/1")
-    cluster.advance(2)
-    assert (command.signals, cluster.states) == ([], {"App/1": "starting"})
+    cluster.advance(19)
+    assert (command.signals, cluster.states) == ([], {"App/1": "stopping"})
+    if finishes:
+        cluster.exit(command)
     cluster.advance(2)
     assert (command.is_alive, cluster.states, cluster.processes.zombies) == (False, {"App/1": "serving"}, [])
+    assert list_kills(cluster) == ([] if finishes else [f"SIGKILL for pid {command.pid} (App), which had not ended"])
 
 
 @pytest.mark.parametrize("dies", [False, True])
@@ -174,12 +256,13 @@ def test__change_of_the_stop_alone__holds_for_the_running_process(simulate):
 
 
 def test__member_is_restarted__its_daemon_goes_on__and_is_stopped_with_it(simulate):
-    cluster = simulate(agent())
+    cluster = simulate(agent(maxShutdownTimeSeconds=4))
     daemons = [fork_stubborn_daemon(cluster, name) for name in cluster.running]
     cluster.command("restart Worker/1")
     cluster.advance(5)
     assert [each.is_alive for each in daemons] == [True, True]
-    cluster.command("stop Worker/1")
+    cluster.command("stop Worker/1 --no-wait")
+    assert cluster.states["Worker/1"] == "stopping"
     cluster.advance(5)
     assert ([each.is_alive for each in daemons], daemons[0].signals[0]) == ([False, True], TERM)
 
@@ -195,7 +278,7 @@ def test__work_that_ends__may_leave_a_helper__until_it_is_stopped(simulate):
 
 
 def test__orphan__starts_another_while_it_ends__that_ends_too(simulate):
-    cluster = simulate(app())
+    cluster = simulate(app(maxShutdownTimeSeconds=3))
     orphan = fork_stubborn_daemon(cluster, "App/1")
     cluster.command("stop App --no-wait")
     cluster.advance(1)
@@ -205,8 +288,17 @@ def test__orphan__starts_another_while_it_ends__that_ends_too(simulate):
 
 
 def test__cluster_stops__while_an_orphan_has_its_time__it_is_killed(simulate):
-    cluster = simulate(app(clusterShutdownAction="None"))
+    cluster = simulate(app(clusterShutdownAction="None", restart="transient"))
     orphan = fork_stubborn_daemon(cluster, "App/1")
+    cluster.exit("App/1")
     cluster.command("stop App --no-wait")
     cluster.terminate()
     assert not orphan.is_alive
+
+
+def test__memory_of_children__counts_for_recycling(simulate):
+    cluster = simulate(app(recyclingMemoryMegabytes=100))
+    child = cluster.processes.fork(cluster.process("App/1"), leaves_group=True)
+    child.resident_bytes = 200_000_000
+    cluster.advance(25)
+    assert (child.is_alive, "recycled: it uses" in cluster.member("App/1")["reason"]) == (False, True)

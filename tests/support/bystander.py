@@ -62,7 +62,7 @@ class Bystander:
         self.started.append(process)
 
     def sees_signal(self, sender: str, process: FakeProcess, number: signal.Signals) -> None:
-        if not process.tag:
+        if not process.tag or process.is_forked:
             return
         _, incarnation, port = process.tag.rsplit(" ", 2)
         owner = member_of(process).rpartition("/")[0]

@@ -18,7 +18,7 @@ from quaestor_actors.actors.messages.view import (
     XdsClientView,
 )
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
-from quaestor_actors.adapters.members.session_usage import SessionUsage
+from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.cli.commands.discover import DiscoveryQuery, FoundLocation, build_discover_listing
 from quaestor_actors.cli.commands.doctor import build_doctor_listing
 from quaestor_actors.cli.commands.health import HealthAnswer, build_health_listing
@@ -370,8 +370,8 @@ def load_view(port: int, load: float | None, *, service: str = "Worker") -> Load
 
 MEASURED = TopMeasurements(
     usage_by_pid={
-        4121: SessionUsage(cpu_percent=12.34, memory_bytes=40_960_000),
-        4123: SessionUsage(cpu_percent=None, memory_bytes=3_000_000_000),
+        4121: Usage(cpu_percent=12.34, memory_bytes=40_960_000),
+        4123: Usage(cpu_percent=None, memory_bytes=3_000_000_000),
     },
     machine_usage=MachineLoadAndMemory(load_average=5.694, cpu_count=2, memory_percent=61.5),
 )

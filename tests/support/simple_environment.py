@@ -29,7 +29,7 @@ from quaestor_actors.adapters.machine.heartbeat import Heartbeat
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.path_watch import PathWatch
 from quaestor_actors.adapters.machine.timer import Timer
-from quaestor_actors.adapters.members import fencing_watchdog, start_prerequisites
+from quaestor_actors.adapters.members import fencing_watchdog, output_relay, start_prerequisites
 from quaestor_actors.adapters.members.floating_processes import FloatingMemberKiller
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.file_watch import OneShotFileWatch
@@ -536,6 +536,9 @@ class World:
             PathWatch: self._new_path_watch,
             start_prerequisites.describe_missing_prerequisite: lambda spec: self.lacking.get(spec.agent_type, ""),
             EtcdStore: lambda *_, **__: self.store,
+            output_relay.open_relay: lambda _: None,
+            output_relay.adopt_relay: lambda *_: None,
+            output_relay.find_readers: dict,
             FloatingMemberKiller: partial(Marked, self),
             fencing_watchdog.ensure_watchdog: lambda _: self._start_warden(),
             PollableQueue: self._new_mailbox,

@@ -132,7 +132,7 @@ class SimpleLauncher:
         self._setup = loop._host_setup
         self._setup.directories.create()
         loop._tree_runner._current_run, self._deploys = self._run, loop._deploys
-        self._deploys._port_operations = self._ports
+        self._deploys._port_operations = self._deploys._process_operations = self._ports
         self._deploys.choose_start_spec(running_agents)
         self._deploys.edit_current_and_rollback_specs(
             scale_file.load_saved_manual_scaling(self._setup.directories.runtime)

@@ -30,6 +30,7 @@ from testbed.command_line import Answer, quaestor
 from quaestor_actors.cli.doctor.clusters import _check_running_cluster
 from quaestor_actors.core.configuration import CLUSTER_FILE
 from quaestor_actors.core.member import Health
+from quaestor_actors.core.member.socket_files import SocketFile
 from quaestor_actors.operations.queries import hosts
 from quaestor_actors.testing.processes import FakeProcess
 
@@ -197,6 +198,11 @@ class Simulation:
     def starve(self, target: str | FakeProcess, seconds: float) -> None:
         """Have a process wait for a CPU for so long."""
         self._machine.world.waited_s[self._find(target).pid] = seconds
+
+    def listen(self, process: FakeProcess, path: str, *, file: int | None, is_for_control: bool = False) -> None:
+        """Let a process listen on a Unix socket. `file` numbers the file at its path, or is None if that is gone."""
+        name = path.rpartition("/")[2]
+        process.socket_files = [SocketFile(path=path, spellings=(name,), inode=file, is_for_control=is_for_control)]
 
     def lose_state_file(self, agent: str) -> None:
         (file := self.runtime / "agents" / f"{agent}.json").unlink()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
+from quaestor_actors.actors.agent.member_stops import MemberStopper
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.agent.adoption import plan_adoption, upgrade_etcd_fingerprint
@@ -14,6 +15,7 @@ def adopt_members(
     owner: TreeActor,
     specs: AgentSpecifications,
     processes: MemberProcesses,
+    stopper: MemberStopper,
     recorded_group: AgentState,
     reconfiguration: AgentSpecChanged,
 ) -> AgentStateAndEffects:
@@ -36,6 +38,10 @@ def adopt_members(
     if specs.plan.previous_spec is not None:
         specs.remember_spec_of_running_members(plan.agent_state.members, specs.plan.previous_spec)
     owner.log.info("adopted %d members", len(alive))
+    for member in plan.agent_state.all_processes:
+        main = None if member.has_foreign_process else member.process
+        if main and not processes.find(member.member_id, main) and stopper.resume(member, main, plan.agent_state):
+            alive.append(member.member_id)
     return resume_agent_state(
         plan.agent_state, alive, owner.env.clock(), specs.plan.member_rules, owner.env.random_fraction()
     )

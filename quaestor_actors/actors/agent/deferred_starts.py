@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from quaestor_actors.actors.agent.member_orphans import ORPHAN_SIGKILL_DELAY_S, OrphanCleaner
 from quaestor_actors.actors.agent.member_processes import MemberExit, MemberProcesses
+from quaestor_actors.actors.agent.member_sockets import MemberSockets
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.agent.launch import build_launch_spec, compute_launch_fingerprints
@@ -16,7 +16,6 @@ from quaestor_actors.core.agent.state import AgentState, Event, MemberEventRepor
 from quaestor_actors.core.hosts import floating_step
 from quaestor_actors.core.hosts.floating_step import FloatingOneOffStepState
 from quaestor_actors.core.member.state import (
-    EndOrphans,
     MemberEvent,
     PortHeldByMember,
     SpawnFailed,
@@ -63,6 +62,7 @@ class MemberStarter:
         self._agent_specs = specs
         self._processes = processes
         self._orphan_cleaner = orphans
+        self.sockets = MemberSockets(owner.env.processes)
         self._deferred_spawns: dict[SpawnProcess, StartDeferred | PortHeldByMember] = {}
         self.floating_one_off_state = FloatingOneOffStepState()
 
@@ -73,8 +73,10 @@ class MemberStarter:
     def start(self, effect: SpawnProcess, group: AgentState) -> MemberEventReported:
         """Start a member's process, unless it has to wait or is not needed."""
         spec = self._agent_specs.select_start_spec(effect.member_id, group)
-        fact: MemberEvent | None = self._defer_start_for_orphans(effect, spec) or self._defer_start_for_value(
-            effect, spec, group
+        fact: MemberEvent | None = (
+            self._defer_start_for_orphans(effect, spec)
+            or self._defer_start_for_value(effect, spec, group)
+            or self.sockets.check_start(effect, spec, group)
         )
         if fact is None and self._agent_specs.plan.spec.step_digest:
             fact = self._decide_floating_one_off_start(effect, spec)
@@ -97,28 +99,16 @@ class MemberStarter:
         starts = predict_immediate_restarts(group, facts, now, self._agent_specs.plan.member_rules)
         return {effect: self.start(effect, group) for effect in starts}
 
-    def end_orphans(self, effect: EndOrphans) -> None:
-        """End the orphaned processes of a stopped member.
-
-        If it must never run twice, they are searched for at once.
-        """
-        if self._agent_specs.plan.spec.never_run_twice and effect.incarnation is None:
-            number = signal.SIGKILL if effect.force else self._agent_specs.stop_signal
-            self._orphan_cleaner.signal_orphans_now(effect.member_id, number)
-        else:
-            self._orphan_cleaner.request_cleanup(effect)
-
     def _defer_start_for_orphans(self, effect: SpawnProcess, spec: AgentSpec) -> StartDeferred | None:
-        """Defer a member's start until its stop command has ended, and its orphans if it must never run twice."""
-        name, runs_once = effect.member_id, spec.runs_each_member_once
-        if not (runs_once or spec.stop.command) or name != strip_successor_suffix(name):
+        """Defer a member's start until its orphans have ended, if it must never run twice."""
+        name = effect.member_id
+        if not spec.runs_each_member_once or name != strip_successor_suffix(name):
             return None
-        if runs_once and self._orphan_cleaner.find_ending_orphan(name) is None:
-            self._orphan_cleaner.signal_orphans_now(name, signal.Signals[spec.stop.signal])
-        if (orphan := self._orphan_cleaner.find_ending_orphan(name)) is None:
+        if (orphan := self._orphan_cleaner.end_orphans_for_start(name, spec.stop)) is None:
             return None
         waits = f"waits for the end of pid {orphan.pid}, a leftover of its previous process"
-        return StartDeferred(incarnation=effect.incarnation, reason=waits, extra_time_s=ORPHAN_SIGKILL_DELAY_S)
+        time_s = max(ORPHAN_SIGKILL_DELAY_S, self._agent_specs.plan.member_rules.shutdown_deadline_s)
+        return StartDeferred(incarnation=effect.incarnation, reason=waits, extra_time_s=time_s)
 
     def _defer_start_for_value(self, effect: SpawnProcess, spec: AgentSpec, group: AgentState) -> StartDeferred | None:
         """Defer a member's start while a process of another configuration has its item of `memberValues`."""

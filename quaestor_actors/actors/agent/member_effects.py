@@ -86,7 +86,7 @@ class MemberEffectDispatcher:
             case TerminateProcess() | KillProcess():
                 self._end_process(effect, group)
             case EndOrphans():
-                self._member_starter.end_orphans(effect)
+                self._member_stopper.end_orphans(effect, group)
             case PromoteSuccessor():
                 self._switch_to_successor(effect.member_id, group)
             case StartProbe():
@@ -108,7 +108,7 @@ class MemberEffectDispatcher:
         # The registry is told first: clients must not find a member that ends.
         self._supervisor.flush_messages()
         if isinstance(effect, KillProcess):
-            self._processes.kill(effect.member_id, effect.process)
+            self._member_stopper.kill(effect, group)
         else:
             self._member_stopper.ask_to_exit(effect, group)
 

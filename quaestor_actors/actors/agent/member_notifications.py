@@ -8,20 +8,26 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
 from pathlib import Path
 
+from quaestor_actors.actors.agent.child_reaper import ChildReaper
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.carrier import CarriedActor, Carrier
+from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.adapters.members import notify_socket, standby_connection
-from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.agent.state import AgentState, MemberEventReported
 from quaestor_actors.core.member import notifications
 from quaestor_actors.core.member.notifications import NotifiedState
-from quaestor_actors.core.member.state import Health, HealthReported, SupervisedMember, strip_successor_suffix
+from quaestor_actors.core.member.state import (
+    Health,
+    HealthReported,
+    SettingsAnnounced,
+    SupervisedMember,
+    strip_successor_suffix,
+)
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.process_id import ProcessId
@@ -32,23 +38,8 @@ STATUS_INTERVAL_S = 0.5
 STANDBY_RETRY_INTERVAL_S = 1.0
 """The least time between two connections to the standby for one process."""
 MAX_STATUS_LENGTH = 200
-_MICROSECONDS_PER_S = 1_000_000
-
-
-class _StandbyReaper:
-    """Reaps the standbys that the supervisors of a carrier have started. They may outlive those supervisors."""
-
-    def __init__(self, carrier: Carrier) -> None:
-        self._carrier = carrier
-
-    def watch_standby(self, pid: int) -> None:
-        watched = self._carrier.env.processes.watch_child(pid)
-        self._carrier.watch(watched.pidfd, partial(self._on_standby_ended, watched))
-
-    def _on_standby_ended(self, watched: WatchedProcess) -> None:
-        self._carrier.unwatch(watched.pidfd)
-        if not (ending := self._carrier.env.processes.reap(watched)).normal:
-            self._carrier.log.warning("the standby for the members' notifications has ended: %s", ending.reason)
+_MAX_WAITING_MESSAGES = 512
+"""The most messages that a socket holds, by the highest usual net.unix.max_dgram_qlen."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -59,6 +50,7 @@ class _Listener:
     member_id: str
     incarnation: int
     process: ProcessId
+    is_main_only: bool
     bound: socket.socket | None
     """The socket, or None until the standby has sent it."""
     state: NotifiedState
@@ -72,7 +64,13 @@ class MemberNotifications:
     """The notify sockets of one agent's processes, by their environment tags."""
 
     def __init__(
-        self, owner: CarriedActor, specs: AgentSpecifications, *, tag: str, on_report: Callable[..., None]
+        self,
+        owner: CarriedActor,
+        specs: AgentSpecifications,
+        *,
+        tag: str,
+        on_report: Callable[..., None],
+        follow_main_process: Callable[[str, int], ProcessId | None],
     ) -> None:
         """Create the object without any sockets.
 
@@ -81,11 +79,13 @@ class MemberNotifications:
             specs: the agent's specifications.
             tag: the agent's part of its members' environment tags.
             on_report: gets the `MemberEventReported` for each change of health.
+            follow_main_process: see `MemberProcesses.follow_main_process`.
         """
         self._supervisor = owner
         self._agent_specs = specs
         self._agent_tag = tag
         self._on_report = on_report
+        self._follow_main_process = follow_main_process
         self._sockets_of_starts: dict[str, socket.socket] = {}
         """The sockets of the processes that were just started, and that the agent's state does not have yet."""
         self._listeners: dict[str, _Listener] = {}
@@ -99,7 +99,9 @@ class MemberNotifications:
         """
         name = notify_socket.build_socket_name(environment_tag)
         self._sockets_of_starts[environment_tag] = notify_socket.bind_notify_socket(name)
-        watchdog = {"WATCHDOG_USEC": str(max(1, round(watchdog_s * _MICROSECONDS_PER_S)))} if watchdog_s else {}
+        watchdog = (
+            {"WATCHDOG_USEC": str(max(1, round(watchdog_s * notifications.MICROSECONDS_PER_S)))} if watchdog_s else {}
+        )
         return {"NOTIFY_SOCKET": f"@{name}", **watchdog}
 
     def report_health(self, member: SupervisedMember, group: AgentState) -> MemberEventReported:
@@ -141,6 +143,14 @@ class MemberNotifications:
                 self._report_if_changed(listener)
         self._schedule_wake()
 
+    def read_last_messages(self, process: ProcessId) -> None:
+        """Handle what a main process has sent before its exit. It may have named another one in its place."""
+        for listener in [each for each in self._listeners.values() if each.process == process]:
+            for _ in range(_MAX_WAITING_MESSAGES):
+                if not self._handle_next_message(listener):
+                    break
+            self._schedule_wake()
+
     def release_all(self) -> None:
         """Close all sockets. The standby then reads those of the processes that still run."""
         while self._listeners:
@@ -156,13 +166,15 @@ class MemberNotifications:
         tag, number = self._build_tag(member), MemberName.parse(strip_successor_suffix(member.member_id)).number
         launch = build_launch_spec(self._agent_specs.select_running_member_spec(member, group), number)
         # Of a process whose settings are lost, nobody knows whether it was told about a watchdog.
-        watchdog_s = launch.watchdog_s if launch.fingerprint == member.fingerprint else 0.0
+        are_settings_known = launch.fingerprint == member.fingerprint
+        watchdog_s = launch.watchdog_s if are_settings_known else 0.0
         now = self._supervisor.env.clock()
         listener = self._listeners[tag] = _Listener(
             name=notify_socket.build_socket_name(tag),
             member_id=member.member_id,
             incarnation=member.incarnation,
             process=member.process,
+            is_main_only=launch.only_main_may_notify and are_settings_known,
             bound=None,
             state=notifications.restore_notified_state(member, watchdog_s=watchdog_s, now=now),
             reported=(member.health, member.check),
@@ -197,7 +209,7 @@ class MemberNotifications:
                 listener.process,
                 listener.name,
                 listener.bound,
-                self._supervisor.get_shared_part(_StandbyReaper).watch_standby,
+                self._reap_standby_later,
             )
         except OSError as error:
             if not self._has_logged_standby_error:
@@ -205,9 +217,18 @@ class MemberNotifications:
             self._has_logged_standby_error = True
             return
         self._has_logged_standby_error = False
-        if listener.state.is_ready:
-            standby_connection.report_readiness(listener.standby)
+        self._update_standby(listener)
         self._supervisor.watch(listener.standby.fileno(), partial(self._on_standby_answer, listener, listener.standby))
+
+    def _reap_standby_later(self, pid: int) -> None:
+        standby = self._supervisor.env.processes.watch_child(pid)
+        self._supervisor.get_shared_part(ChildReaper).reap_later(standby, "the standby for the members' notifications")
+
+    @staticmethod
+    def _update_standby(listener: _Listener) -> None:
+        if listener.standby is not None:
+            speaker = listener.process.pid if listener.is_main_only else None
+            standby_connection.update_standby(listener.standby, is_ready=listener.state.is_ready, only_speaker=speaker)
 
     def _on_standby_answer(self, listener: _Listener, connection: socket.socket) -> None:
         bound, was_ready = standby_connection.receive_socket(connection)
@@ -237,37 +258,53 @@ class MemberNotifications:
 
         It stays in the socket until the agent's state is saved, in case this process dies.
         """
-        pid = listener.process.pid
-        message = listener.bound and notify_socket.read_message(listener.bound, pid, should_remove=False)
-        if not isinstance(message, str):
+        if listener.bound is None:
             return False
+        read = partial(notify_socket.read_message, listener.bound, is_main_only=listener.is_main_only)
+        if (message := read(listener.process.pid, should_remove=False)) is None:
+            return False
+        if not message and listener.is_main_only:
+            listener.state = replace(listener.state, has_ignored_helper=True)
         self._apply_message(listener, message)
         if listener.bound is not None:
-            notify_socket.read_message(listener.bound, pid, should_remove=True)
+            read(listener.process.pid, should_remove=True)
         return True
 
     def _apply_message(self, listener: _Listener, message: str) -> None:
-        was_ready = listener.state.is_ready
+        before, numbers = (listener.state.is_ready, listener.process), notifications.parse_announcement(message)
         listener.state = notifications.apply_notification(listener.state, message, self._supervisor.env.clock())
-        if listener.state.is_ready and not was_ready and listener.standby is not None:
-            standby_connection.report_readiness(listener.standby)
-        self._report_if_changed(listener)
+        if numbers.main_pid and numbers.main_pid != listener.process.pid:
+            listener.process = self._follow_main_process(listener.member_id, numbers.main_pid) or listener.process
+        if before != (listener.state.is_ready, listener.process):
+            self._update_standby(listener)
+        if numbers == notifications.Announcement():
+            self._report_if_changed(listener)
+            return
+        fact = SettingsAnnounced(
+            incarnation=listener.incarnation,
+            main_process=listener.process,
+            needed_s=numbers.needed_s or 0.0,
+            watchdog_s=numbers.watchdog_s,
+        )
+        # The time that it needs may be that of the stop which the same message begins.
+        self._report_if_changed(listener, MemberEventReported(member_id=listener.member_id, fact=fact))
 
     def _judge_health(self, listener: _Listener) -> tuple[Health, str]:
         health, detail = notifications.judge_health(listener.state, self._supervisor.env.clock())
         line = "".join(each if each.isprintable() else " " for each in self._agent_specs.mask_secrets(detail))
         return health, line if len(line) <= MAX_STATUS_LENGTH else f"{line[: MAX_STATUS_LENGTH - 3]}..."
 
-    def _report_if_changed(self, listener: _Listener) -> None:
-        now = self._supervisor.env.clock()
+    def _report_if_changed(self, listener: _Listener, *following: MemberEventReported) -> None:
+        now, events = self._supervisor.env.clock(), following
         verdict = notifications.judge_health(listener.state, now)
         is_early = verdict[0] is listener.reported[0] and now < listener.reported_at + STATUS_INTERVAL_S
-        if verdict == listener.reported or is_early:
-            return
-        listener.reported, listener.reported_at = verdict, now
-        health, detail = self._judge_health(listener)
-        fact = HealthReported(incarnation=listener.incarnation, health=health, detail=detail)
-        self._on_report(MemberEventReported(member_id=listener.member_id, fact=fact))
+        if verdict != listener.reported and not is_early:
+            listener.reported, listener.reported_at = verdict, now
+            health, detail = self._judge_health(listener)
+            fact = HealthReported(incarnation=listener.incarnation, health=health, detail=detail)
+            events = (MemberEventReported(member_id=listener.member_id, fact=fact), *following)
+        if events:
+            self._on_report(*events)
 
     def _schedule_wake(self) -> None:
         now, times = self._supervisor.env.clock(), []

@@ -1,203 +1,208 @@
-"""Ends the orphans (leftover child processes) of an agent's members once a member is stopped for good.
-
-If a member must never run twice, its orphans also end before its next process starts.
-
-Finding orphans requires a scan of all processes on the machine. So all agents share their scans, and there is at most
-one every tenth of a second.
-"""
+"""Ends what is left of an agent's members after their main processes: first by the stop signal, then by SIGKILL."""
 
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from functools import partial
+from math import inf
 
-from quaestor_actors.actors.carrier import CarriedActor, Carrier
+from quaestor_actors.actors.agent.member_processes import MemberProcesses
+from quaestor_actors.actors.agent.process_scan import ProcessScan
+from quaestor_actors.actors.carrier import CarriedActor
+from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.members.processes import WatchedProcess
-from quaestor_actors.core.member.process_tags import Orphan
-from quaestor_actors.core.member.state import EndOrphans, strip_successor_suffix
+from quaestor_actors.core.member import leftovers
+from quaestor_actors.core.member.process_tags import MemberProcess, shorten_incarnation
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.spec import StopSpec
 
-ORPHAN_SIGKILL_WAKE_KEY = "orphans"
-SCAN_WAKE_KEY = "orphan scan"
-SCAN_INTERVAL_S = 0.1
-MAX_SCAN_INTERVAL_S = 1.0
-MAX_SHARE_OF_TIME_FOR_SCANS = 0.1
-"""The share of the carrier's time that scans may take. With thousands of processes, they become rarer."""
+CLEANUP_WAKE_KEY = "orphans"
 ORPHAN_SIGKILL_DELAY_S = 3.0
-"""The seconds between an orphan's stop signal and SIGKILL.
-
-It must be shorter than the extra time that a stopping supervisor gets after the stop timeouts of its members.
-"""
+"""The seconds between the stop signal and SIGKILL for the orphans of a failed member, whose next start waits."""
 
 
-class _OrphanScanRateLimit:
-    """The limit on how often the machine is scanned for orphans, shared by all agents of a carrier."""
+@dataclass(slots=True, kw_only=True, eq=False)
+class Cleanup:
+    """The end of some processes of one member: those of `incarnations`, and those in `sessions`."""
 
-    def __init__(self, _carrier: Carrier) -> None:
-        self.next_at = 0.0
-
-
-@dataclass(slots=True)
-class _EndingOrphan:
-    """An orphan whose end is awaited."""
-
-    member_id: str
-    watched: WatchedProcess
-    kill_at: float | None
-    """The time at which it gets SIGKILL, or None if it has got that."""
-    incarnation: int | None
-    """The incarnation whose orphans are searched again after this one has ended, or None."""
+    member: str
+    settings: StopSpec
+    incarnations: set[int] = field(default_factory=set)
+    adds_orphans: bool = False
+    """Whether the next scan adds the incarnations that have no main process."""
+    sessions: set[int] = field(default_factory=set)
+    kill_at: float = inf
+    on_end: Callable[[], None] | None = None
+    asked: set[int] = field(default_factory=set)
+    """The receivers that have had the stop signal."""
+    killed: set[ProcessId] = field(default_factory=set)
+    watched: dict[ProcessId, WatchedProcess] = field(default_factory=dict)
+    needs_scan: bool = True
 
 
 class OrphanCleaner:
-    """Finds and ends the orphans of one agent, the processes that its members have left behind."""
+    """Carries out the cleanups of one agent."""
 
-    def __init__(self, owner: CarriedActor, *, tag: str, on_gone: Callable[[], None]) -> None:
-        """Create the object without any orphans.
+    def __init__(
+        self,
+        owner: CarriedActor,
+        processes: MemberProcesses,
+        ring: EventRecorder,
+        *,
+        tag: str,
+        on_change: Callable[[], None],
+    ) -> None:
+        """Create the object without any cleanups.
 
         Args:
-            owner: the agent's supervisor, which watches their descriptors.
+            owner: the agent's supervisor, which watches the descriptors.
+            processes: the main processes of the agent's members.
+            ring: the agent's events.
             tag: the agent's part of its members' environment tags.
-            on_gone: called after the last orphan of a member has ended.
+            on_change: called when a process has ended, and has to lead to `advance`.
         """
         self._supervisor = owner
-        self._processes = owner.env.processes
+        self._system = owner.env.processes
+        self._main_processes = processes
+        self._event_recorder = ring
+        self._scan = owner.get_shared_part(ProcessScan)
         self._agent_tag = tag
-        self._on_orphans_gone = on_gone
-        self._pending_scans: dict[tuple[str, int | None], bool] = {}
-        """The members and incarnations whose orphans the next scan must find.
-
-        Each value says whether to kill the orphans at once.
-        """
-        self._orphans: dict[ProcessId, _EndingOrphan] = {}
-        self._incarnations_to_scan_again: dict[str, set[int]] = {}
-        """The incarnations of each member whose orphans have ended, and may have started others meanwhile."""
+        self._on_change = on_change
+        self._cleanups: dict[Cleanup, None] = {}
 
     @property
     def are_all_orphans_gone(self) -> bool:
-        """Whether all orphans have ended, and no search is pending."""
-        return not self._pending_scans and not self._orphans
+        """Whether all cleanups have ended."""
+        return not self._cleanups
 
     @property
     def has_ending_orphans(self) -> bool:
-        """Whether the end of any orphan is awaited."""
-        return bool(self._orphans)
+        """Whether any cleanup has found processes."""
+        return any(each.watched or each.asked or each.killed for each in self._cleanups)
 
-    def find_ending_orphan(self, member_id: str) -> ProcessId | None:
-        """Return one of the member's orphans whose end is awaited, or None."""
-        return next((process for process, each in self._orphans.items() if each.member_id == member_id), None)
+    def list_processes(self, member: str) -> Sequence[MemberProcess]:
+        """Return the live processes of all incarnations of a member."""
+        return self._scan.find_processes(f"{self._agent_tag} {member}")
 
-    def request_cleanup(self, effect: EndOrphans) -> None:
-        """Queue a member that has ended for the next scan for orphans."""
-        self._pending_scans[strip_successor_suffix(effect.member_id), effect.incarnation] = effect.force
+    def begin(self, cleanup: Cleanup, *, is_urgent: bool = False) -> None:
+        """Take on a cleanup. Unless it is urgent, it begins with the next `advance`."""
+        self._cleanups[cleanup] = None
+        if is_urgent:
+            self._take_step(cleanup)
 
-    def signal_orphans(self, stop_signal: signal.Signals) -> None:
-        """Find the orphans of all members that are queued for cleanup, and send them the stop signal.
+    def end_orphans_for_start(self, member: str, settings: StopSpec) -> ProcessId | None:
+        """End all that earlier processes of a member have left, and return one of them that still runs, or None."""
+        if not any(each.member == member and each.watched for each in self._cleanups):
+            for each in [each for each in self._cleanups if each.member == member]:
+                self._take_step(each)
+        if not any(each.member == member for each in self._cleanups):
+            kill_at = self._supervisor.env.clock() + ORPHAN_SIGKILL_DELAY_S
+            self.begin(Cleanup(member=member, settings=settings, adds_orphans=True, kill_at=kill_at), is_urgent=True)
+        self._schedule_wake()
+        return next((process for each in self._cleanups if each.member == member for process in each.watched), None)
 
-        Scans are rate-limited. If it is too early for one, this only sets the supervisor's timer `SCAN_WAKE_KEY`, on
-        which the supervisor calls this method again.
-        """
-        if not self._pending_scans:
-            return
-        found = self._supervisor.cache_result_during_message("orphans", self._scan_for_orphans)
-        if found is None:
-            self._supervisor.wake_at(SCAN_WAKE_KEY, self._supervisor.get_shared_part(_OrphanScanRateLimit).next_at)
-            return
-        pending_scans, self._pending_scans = self._pending_scans, {}
-        for (member_id, incarnation), force in pending_scans.items():
-            self._end_orphans_of_member(found, member_id, incarnation, signal.SIGKILL if force else stop_signal)
+    def advance(self) -> None:
+        """Take the steps that are due, or set the timer `CLEANUP_WAKE_KEY` if it is too early for a scan."""
+        now = self._supervisor.env.clock()
+        for each in [each for each in self._cleanups if each.needs_scan or (each.kill_at <= now and not each.killed)]:
+            if each in self._cleanups and self._scan.is_due():
+                self._take_step(each)
+        self._schedule_wake()
 
-    def signal_orphans_now(self, member_id: str, number: signal.Signals) -> None:
-        """Find all orphans of one member at once, and send them a signal."""
-        self._end_orphans_of_member(self._processes.list_orphans(), member_id, None, number)
+    def ask_to_exit(self, cleanup: Cleanup, due: Sequence[MemberProcess]) -> None:
+        """Send a cleanup's stop signal to those of these processes that have not had it."""
+        number, target = signal.Signals[cleanup.settings.signal], cleanup.settings.signal_target
+        for receiver, each in leftovers.choose_unasked(due, cleanup.asked, target).items():
+            cleanup.asked.add(receiver)
+            if (watched := self._system.watch(each.process)) is not None:
+                self._supervisor.log.info("%s has %s running: ending it, too", cleanup.member, each.process)
+                with suppress(PermissionError):
+                    self._system.send_stop_signal(replace(watched, other_group=each.group), number, target)
+                self._system.forget(watched)
 
-    def _end_orphans_of_member(
-        self, found: Iterable[Orphan], member_id: str, incarnation: int | None, number: signal.Signals
-    ) -> None:
-        tag = f"{self._agent_tag} {member_id}"
-        for each in found:
-            if each.belongs_to(tag, incarnation):
-                self.end_orphan(member_id, each.process, number, incarnation=each.find_incarnation(tag))
-
-    def end_orphan(
-        self, member_id: str, process: ProcessId, number: signal.Signals | None, *, incarnation: int | None = None
-    ) -> None:
-        """Watch for the end of an orphan that still runs, and kill it after a delay.
-
-        Args:
-            member_id: the member that has left it.
-            process: the orphan.
-            number: the signal that it gets now, or None.
-            incarnation: that of the process that has left it. If given, what the orphan starts meanwhile is killed.
-        """
-        if process in self._orphans:
-            if number is signal.SIGKILL:
-                self._processes.kill(self._orphans[process].watched)
-            return
-        if (watched := self._processes.watch(process)) is None:
-            return
-        kill_at = self._supervisor.env.clock() + ORPHAN_SIGKILL_DELAY_S
-        self._orphans[process] = _EndingOrphan(member_id, watched, kill_at, incarnation)
-        self._supervisor.watch(watched.pidfd, partial(self._on_orphan_ended, process))
-        if number is not None:
-            self._supervisor.log.info("%s left %s running: ending it, too", member_id, process)
-            self._processes.kill(watched, number)
-            self._processes.kill(watched, signal.SIGCONT)
-        self._schedule_next_kill()
-
-    def _scan_for_orphans(self) -> list[Orphan] | None:
-        """Scan the machine for the orphans of all agents, or return None if the last scan was too recent."""
-        now, schedule = self._supervisor.env.clock(), self._supervisor.get_shared_part(_OrphanScanRateLimit)
-        if now < schedule.next_at:
-            return None
-        found = self._processes.list_orphans()
-        interval_s = (self._supervisor.env.clock() - now) / MAX_SHARE_OF_TIME_FOR_SCANS
-        schedule.next_at = now + min(max(interval_s, SCAN_INTERVAL_S), MAX_SCAN_INTERVAL_S)
-        return found
-
-    def _schedule_next_kill(self) -> None:
-        times = (each.kill_at for each in self._orphans.values() if each.kill_at is not None)
-        self._supervisor.wake_at(ORPHAN_SIGKILL_WAKE_KEY, min(times, default=None))
-
-    def kill_overdue_orphans(self) -> None:
-        """Kill the orphans that have not ended in their time."""
-        for each in self._orphans.values():
-            if each.kill_at is not None and each.kill_at <= self._supervisor.env.clock():
-                each.kill_at = None
-                self._processes.kill(each.watched)
-        self._schedule_next_kill()
+    def kill(self, cleanup: Cleanup) -> None:
+        """Kill the processes of a cleanup now."""
+        cleanup.kill_at = -inf
+        self.begin(cleanup, is_urgent=True)
 
     def kill_due_orphans_now(self) -> None:
-        """Kill all orphans whose end is due, because nobody will wait for them."""
-        pending_scans, self._pending_scans = self._pending_scans, {}
-        found = self._processes.list_orphans() if pending_scans else ()
-        for member_id, incarnation in pending_scans:
-            self._end_orphans_of_member(found, member_id, incarnation, signal.SIGKILL)
-        for each in self._orphans.values():
-            self._processes.kill(each.watched)
+        """Kill all orphans whose end is due, because nobody will wait for them. A stop goes on by itself."""
+        for each in [each for each in self._cleanups if each.on_end is None]:
+            self.kill(each)
 
     def has_orphans(self, members: Iterable[str]) -> bool:
-        """Return whether any of these members has left a process that still runs."""
-        found = self._supervisor.cache_result_during_message("orphans at the stop", self._processes.list_orphans)
-        return any(each.belongs_to(f"{self._agent_tag} {name}") for name in members for each in found)
+        """Return whether any of these members, which have no main process, has left a process that still runs."""
+        return any(map(self.list_processes, members))
 
     def release_all(self) -> None:
-        """Stop watching all orphans."""
-        for each in self._orphans.values():
-            self._supervisor.unwatch(each.watched.pidfd)
-            self._processes.forget(each.watched)
-        self._orphans.clear()
+        """Stop watching all processes."""
+        for each in self._cleanups:
+            for process in list(each.watched):
+                self._unwatch(each, process)
+        self._cleanups.clear()
 
-    def _on_orphan_ended(self, process: ProcessId) -> None:
-        ended = self._orphans.pop(process)
-        self._supervisor.unwatch(ended.watched.pidfd)
-        self._processes.forget(ended.watched)
-        if ended.incarnation is not None:
-            self._incarnations_to_scan_again.setdefault(ended.member_id, set()).add(ended.incarnation)
-        if self.find_ending_orphan(ended.member_id) is None:
-            for incarnation in self._incarnations_to_scan_again.pop(ended.member_id, ()):
-                self._pending_scans[ended.member_id, incarnation] = True
-            self._schedule_next_kill()
-            self._on_orphans_gone()
+    def _schedule_wake(self) -> None:
+        now = self._supervisor.env.clock()
+        times = (now if each.needs_scan else inf if each.killed else each.kill_at for each in self._cleanups)
+        at = max(min(times, default=inf), self._scan.next_at)
+        self._supervisor.wake_at(CLEANUP_WAKE_KEY, None if at == inf else at)
+
+    def _take_step(self, cleanup: Cleanup) -> None:
+        """Signal the processes whose turn it is, and watch them; or end the cleanup if none is left."""
+        scanned = self._find_processes(cleanup)
+        found = [each for each in scanned if self._system.start_ticks(each.process.pid) == each.process.start_ticks]
+        is_late = self._supervisor.env.clock() >= cleanup.kill_at
+        chosen = found if is_late else leftovers.select_next(found)
+        due = [each for each in chosen if self._watch(cleanup, each.process)]
+        # A process that has ended since the scan may have started another.
+        cleanup.needs_scan = len(found) < len(scanned) or len(due) < len(chosen)
+        if is_late:
+            self._kill(cleanup, [each for each in due if each.process not in cleanup.killed])
+        else:
+            self.ask_to_exit(cleanup, due)
+        if not cleanup.watched and not cleanup.needs_scan:
+            del self._cleanups[cleanup]
+            if cleanup.on_end is not None:
+                cleanup.on_end()
+
+    def _find_processes(self, cleanup: Cleanup) -> list[MemberProcess]:
+        found = self.list_processes(cleanup.member)
+        if cleanup.adds_orphans:
+            cleanup.adds_orphans = False
+            running = map(shorten_incarnation, self._main_processes.list_running_incarnations(cleanup.member))
+            cleanup.incarnations |= {each.incarnation for each in found}.difference(running)
+        incarnations = set(map(shorten_incarnation, cleanup.incarnations))
+        return [each for each in found if each.incarnation in incarnations or each.session in cleanup.sessions]
+
+    def _kill(self, cleanup: Cleanup, due: Sequence[MemberProcess]) -> None:
+        if not due:
+            return
+        reason = f"SIGKILL for {leftovers.name_processes(due)}, which had not ended"
+        self._event_recorder.write_member_event(cleanup.member, "killed", reason)
+        for each in due:
+            cleanup.killed.add(each.process)
+            try:
+                self._system.kill(cleanup.watched[each.process])
+            except PermissionError:
+                self._supervisor.log.warning("this user may not end %s of %s", each.process, cleanup.member)
+                self._unwatch(cleanup, each.process)
+
+    def _watch(self, cleanup: Cleanup, process: ProcessId) -> bool:
+        """Watch for the end of a process, and return whether it still runs."""
+        if process not in cleanup.watched and (watched := self._system.watch(process)) is not None:
+            cleanup.watched[process] = watched
+            self._supervisor.watch(watched.pidfd, partial(self._on_process_ended, cleanup, process))
+        return process in cleanup.watched
+
+    def _unwatch(self, cleanup: Cleanup, process: ProcessId) -> None:
+        watched = cleanup.watched.pop(process)
+        self._supervisor.unwatch(watched.pidfd)
+        self._system.forget(watched)
+
+    def _on_process_ended(self, cleanup: Cleanup, process: ProcessId) -> None:
+        self._unwatch(cleanup, process)
+        cleanup.needs_scan = True
+        self._on_change()

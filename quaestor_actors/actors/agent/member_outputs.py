@@ -11,15 +11,15 @@ from pathlib import Path
 from stat import ST_SIZE
 
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
+from quaestor_actors.actors.agent.member_relays import MemberRelays
 from quaestor_actors.actors.carrier import CarriedActor
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.machine import disk_errors
 from quaestor_actors.adapters.members.processes import ProcessExit
 from quaestor_actors.adapters.output import rotation
 from quaestor_actors.adapters.output.member_output import build_log_path, read_last_error, read_log_excerpt
-from quaestor_actors.adapters.output.output_file import LogFileProblem, MemberLogFile
+from quaestor_actors.adapters.output.output_file import MemberLogFile
 from quaestor_actors.adapters.output.rotation import LogRotationError
-from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import strip_successor_suffix, to_successor_id
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import OutputSpec
@@ -151,6 +151,8 @@ class MemberLogFiles:
 
         The kernel reports the next change of the others.
         """
+        self._relays = MemberRelays(owner)
+        self._maybe_unused_relays: set[str] = set()
         self._rotation_limits: OutputSpec | None = None
         self._log_sizes_at_process_start: dict[str, int] = {}
         """The size of each member's log file when this supervisor started or adopted the member."""
@@ -163,11 +165,23 @@ class MemberLogFiles:
         """A member's id and its log file. A start asks for the same path several times, and building it is slow."""
 
     def prepare_log(self, member_id: str) -> Path:
-        """Return the log file for a member that is about to start."""
+        """Return the path for the output of a member that is about to start."""
         status = self._statuses_before_start[member_id] = self._stat_log(member_id)
         self._log_sizes_at_process_start[member_id] = 0 if status is None else status.st_size
         self._adopted_members.discard(member_id)
-        return self.get_log_path(member_id)
+        self._maybe_unused_relays.add(name := strip_successor_suffix(member_id))
+        return self._relays.prepare(name, self.get_log_path(member_id), status)
+
+    def get_output_path(self, name: str) -> Path:
+        """Return the path for the output of a command that belongs to a running member."""
+        return self._relays.get_path(name, self.get_log_path(name))
+
+    def close_unused_relays(self) -> None:
+        """Close the relays of the members whose process has ended, and that have not got another at once."""
+        while self._maybe_unused_relays:
+            name = self._maybe_unused_relays.pop()
+            if name not in self._files and to_successor_id(name) not in self._files:
+                self._relays.close(name)
 
     def get_log_path(self, member_id: str) -> Path:
         """Return the log file of a member."""
@@ -202,9 +216,11 @@ class MemberLogFiles:
             found: the status of the file when the process was started; None: the current status.
         """
         self.untrack_output(member_id)
-        path = self.get_log_path(member_id)
-        file = self._files[member_id] = MemberLogFile(path, process, found)
-        if member_id == strip_successor_suffix(member_id):
+        name, path = strip_successor_suffix(member_id), self.get_log_path(member_id)
+        if member_id not in self._log_sizes_at_process_start:
+            self._relays.adopt(name, path, process)
+        file = self._files[member_id] = MemberLogFile(path, self._relays.get_reader(name) or process, found)
+        if member_id == name:
             self._resume_polling(member_id, file)
         if member_id not in self._log_sizes_at_process_start:
             self._log_sizes_at_process_start[member_id] = rotation.read_file_size(path)
@@ -229,12 +245,13 @@ class MemberLogFiles:
             if process is None:
                 self.untrack_output(member_id)
             elif member_id in self._files:
-                self._files[member_id].set_writing_process(process)
+                self._files[member_id].set_writing_process(self._relays.get_reader(name) or process)
             else:
                 self.track_output(member_id, process)
 
     def untrack_output(self, member_id: str) -> None:
         """Stop tracking a member's log file."""
+        self._maybe_unused_relays.add(strip_successor_suffix(member_id))
         if (file := self._files.pop(member_id, None)) is not None:
             file.close()
             self._polled_files.pop(member_id, None)
@@ -257,7 +274,8 @@ class MemberLogFiles:
         file = self._files.pop(member_id)
         self._polled_files.pop(member_id, None)
         self._last_used_log = member_id, file.path
-        name = strip_successor_suffix(member_id)
+        self._maybe_unused_relays.add(name := strip_successor_suffix(member_id))
+        self._relays.wait_until_written(name)
         if name == member_id:
             self._check_log_file(member_id, file)
         return EndedProcessOutput(
@@ -270,7 +288,10 @@ class MemberLogFiles:
         )
 
     def poll_logs(self, limits: OutputSpec) -> None:
-        """Repair the log files that were renamed or removed, and rotate those that are too large."""
+        """Repair killed relays and log files that were renamed or removed, and rotate logs that are too large."""
+        for name, reader in self._relays.repair().items():
+            for member_id in self._files.keys() & {name, to_successor_id(name)}:
+                self.track_output(member_id, reader)
         now = self._supervisor.env.clock()
         self._poll_count += 1
         if limits != self._rotation_limits:
@@ -323,7 +344,7 @@ class MemberLogFiles:
             return False
         if problem is not None:
             self._reset_start_offsets(member_id)
-            self._record_log_event(member_id, problem)
+            self._event_recorder.write_member_event(member_id, problem.label, problem.reason)
         return True
 
     def _reset_start_offsets(self, name: str) -> None:
@@ -343,14 +364,3 @@ class MemberLogFiles:
         if member_id not in self._rotation_retry_times:
             self._supervisor.log.warning("%s", error)
         self._rotation_retry_times[member_id] = self._supervisor.env.clock() + ROTATION_RETRY_DELAY_S
-
-    def _record_log_event(self, member_id: str, problem: LogFileProblem) -> None:
-        event = Event(
-            at=self._event_recorder.now,
-            kind=EventKind.MEMBER,
-            subject=member_id,
-            before=None,
-            after=problem.label,
-            reason=problem.reason,
-        )
-        self._event_recorder.write([event])

@@ -10,9 +10,12 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from quaestor_actors.actors.agent.child_reaper import ChildReaper
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
+from quaestor_actors.actors.agent.member_notifications import MemberNotifications
 from quaestor_actors.actors.agent.member_outputs import EndedProcessOutput, MemberLogFiles
 from quaestor_actors.actors.agent.port_pool import MemberPortPool
+from quaestor_actors.actors.agent.process_scan import ProcessScan
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.agent.tagged_members import TaggedMemberScan
 from quaestor_actors.actors.carrier import CarriedActor
@@ -81,7 +84,7 @@ class MemberProcesses:
         log_directory: Path,
         ring: EventRecorder,
         tag: str,
-        open_notify_socket: Callable[[str, float], Mapping[str, str]],
+        notifications: MemberNotifications,
     ) -> None:
         """Create the object without any processes.
 
@@ -93,9 +96,9 @@ class MemberProcesses:
             ring: the agent's events.
             tag: the agent's part of its members' environment tags, unique on this machine: the path of its state file.
                 The file `floating.term` in the same directory says which floating members this host may run.
-            open_notify_socket: see `MemberNotifications.open_socket`.
+            notifications: the notify sockets of the processes.
         """
-        self._open_notify_socket = open_notify_socket
+        self._notifications = notifications
         self._agent_specs = specs
         self._cached_launch_spec: tuple[AgentSpec, LaunchSpec] | None = None
         """A cached pair of an agent's specification and the launch settings that were built from it.
@@ -114,10 +117,15 @@ class MemberProcesses:
         self._pending_exits: list[MemberExit] = []
         """The process exits that `pop_pending_exits` has not returned yet."""
         self._processes: dict[str, WatchedProcess] = {}
+        self._incarnations: dict[str, int] = {}
+        self._announced_processes: set[ProcessId] = set()
+        """The main processes that `MAINPID` has named. Only their own parents learn their exit status."""
+        self._exit_holds: dict[ProcessId, Callable[[], None]] = {}
+        """The processes whose exit is not reported yet, each with the function that learns of it instead."""
         self._untracked_outputs: dict[str, tuple[ProcessId, os.stat_result | None]] = {}
         """The new processes whose logs are not tracked yet, with each log's `stat` result, by member id."""
-        self._killed_members: set[str] = set()
-        """The members to which this supervisor has sent SIGKILL."""
+        self._killed_members: set[ProcessId] = set()
+        """The main processes to which this supervisor has sent SIGKILL."""
         self._killed_groups: dict[str, tuple[int, float]] = {}
         """The process group that each member with a fixed port has left last, and the time of its kill."""
 
@@ -168,7 +176,7 @@ class MemberProcesses:
         environment = self._build_environment(name, launch)
         try:
             if launch.has_notify_socket:
-                environment = {**environment, **self._open_notify_socket(environment_tag, launch.watchdog_s)}
+                environment = {**environment, **self._notifications.open_socket(environment_tag, launch.watchdog_s)}
         except OSError as error:
             return SpawnFailed(
                 incarnation=effect.incarnation, reason=f"cannot open its notify socket: {error.strerror}"
@@ -338,10 +346,31 @@ class MemberProcesses:
         self, member_id: str, incarnation: int, watched: WatchedProcess, *, is_foreign: bool = False
     ) -> None:
         self.unwatch_process(member_id)
-        self._processes[member_id] = watched
+        self._processes[member_id], self._incarnations[member_id] = watched, incarnation
         self._untracked_outputs[member_id] = watched.process, self._log_files.take_status_at_start(member_id)
         handler = self._on_externally_started_process_exit if is_foreign else self._on_process_exited
         self._supervisor.watch(watched.pidfd, lambda: handler(member_id, incarnation))
+
+    def follow_main_process(self, member_id: str, pid: int) -> ProcessId | None:
+        """Make another process of a member its main process, and return it; or None if it is not the member's.
+
+        A stop that has begun waits for all processes anyway.
+        """
+        former, incarnation = self._processes.get(member_id), self._incarnations.get(member_id)
+        if former is None or incarnation is None or former.process in self._exit_holds:
+            return None
+        new = next((self._env.processes.watch(each) for each in self._list_others(member_id) if each.pid == pid), None)
+        if new is None:
+            self._supervisor.log.warning("%s has sent MAINPID=%d, which is none of its processes", member_id, pid)
+            return None
+        self._supervisor.unwatch(former.pidfd)
+        self._supervisor.get_shared_part(ChildReaper).reap_later(former)
+        self._control_groups.untrack_cgroup(former.process.pid)
+        self._control_groups.track_cgroup(pid, self._control_groups.find_cgroup(pid))
+        self._announced_processes = self._announced_processes - {former.process} | {new.process}
+        self._processes[member_id] = new
+        self._supervisor.watch(new.pidfd, partial(self._on_process_exited, member_id, incarnation))
+        return new.process
 
     def track_new_outputs(self) -> None:
         """Start tracking the log files of newly started processes.
@@ -351,6 +380,7 @@ class MemberProcesses:
         new, self._untracked_outputs = self._untracked_outputs, {}
         for member_id, (process, found) in new.items():
             self._log_files.track_output(member_id, process, found)
+        self._log_files.close_unused_relays()
 
     def pop_pending_exits(self) -> list[MemberExit]:
         """Return and clear the process exits that were collected since the last call."""
@@ -358,15 +388,26 @@ class MemberProcesses:
         return exits
 
     def _on_process_exited(self, member_id: str, incarnation: int) -> None:
-        watched = self._processes.pop(member_id)
+        watched = self._processes[member_id]
+        self._notifications.read_last_messages(watched.process)
+        if self._processes.get(member_id) is not watched:
+            # It has named another main process, or has another id now.
+            return
         self._supervisor.unwatch(watched.pidfd)
+        if watched.process in self._exit_holds:
+            self._exit_holds[watched.process]()
+            return
+        del self._processes[member_id], self._incarnations[member_id]
         ending = self._env.processes.reap(watched)
+        if watched.process in self._announced_processes:
+            self._announced_processes.remove(watched.process)
+            ending = replace(ending, reason=f"pid {watched.process.pid}, which it had named in MAINPID, has ended")
         if self._spec.ports:
-            self._killed_groups[strip_successor_suffix(member_id)] = watched.process.pid, self._env.clock()
+            self._killed_groups[strip_successor_suffix(member_id)] = watched.group, self._env.clock()
         if ending.code in self._spec.restart.normal_exit_codes:
             ending = replace(ending, normal=True)
-        was_killed = member_id in self._killed_members
-        self._killed_members.discard(member_id)
+        was_killed = watched.process in self._killed_members
+        self._killed_members.discard(watched.process)
         fact = ProcessExited(
             incarnation=incarnation,
             reason=ending.reason,
@@ -433,7 +474,7 @@ class MemberProcesses:
         ):
             # Any of them may have ended at this moment.
             if watched is not None:
-                self._processes[member_id] = watched
+                self._processes[member_id], self._incarnations[member_id] = watched, incarnation
                 self._supervisor.unwatch(watched.pidfd)
                 self._supervisor.watch(watched.pidfd, partial(self._on_process_exited, member_id, incarnation))
         both = (None if watched is None else watched.process for watched in (new, previous))
@@ -441,9 +482,10 @@ class MemberProcesses:
 
     def unwatch_process(self, member_id: str) -> None:
         """Stop watching a member's process without ending it."""
-        self._killed_members.discard(member_id)
         self._untracked_outputs.pop(member_id, None)
+        self._incarnations.pop(member_id, None)
         if watched := self._processes.pop(member_id, None):
+            self._killed_members.discard(watched.process)
             self._supervisor.unwatch(watched.pidfd)
             self._log_files.untrack_output(member_id)
             self._control_groups.untrack_cgroup(watched.process.pid)
@@ -458,25 +500,42 @@ class MemberProcesses:
         """Stop watching the processes of all members without ending them."""
         for member_id in list(self._processes):
             self.unwatch_process(member_id)
+        self._log_files.close_unused_relays()
+        self._exit_holds.clear()
 
-    def is_running(self, process: ProcessId) -> bool:
-        """Return whether a process is a member's, and its end has not been noticed."""
-        return any(each.process == process for each in self._processes.values())
+    def find(self, member_id: str, process: ProcessId) -> WatchedProcess | None:
+        """Return a member's main process, if it is the given one and its exit has not been reported."""
+        watched = self._processes.get(member_id)
+        return watched if watched is not None and watched.process == process else None
+
+    def list_running_incarnations(self, name: str) -> list[int]:
+        """Return the incarnations of a member and its successor whose exits have not been reported."""
+        return [self._incarnations[each] for each in (name, to_successor_id(name)) if each in self._processes]
+
+    def hold_exit(self, process: ProcessId, on_exit: Callable[[], None]) -> None:
+        """Neither reap a process nor report its exit until `release_exit`. The rest of its group lives on."""
+        self._exit_holds[process] = on_exit
+
+    def release_exit(self, name: str, process: ProcessId) -> None:
+        """Report the exit of a process of a member, when it has ended."""
+        del self._exit_holds[process]
+        for member_id in (name, to_successor_id(name)):
+            if (watched := self.find(member_id, process)) is not None:
+                self._supervisor.unwatch(watched.pidfd)
+                handler = partial(self._on_process_exited, member_id, self._incarnations[member_id])
+                self._supervisor.watch(watched.pidfd, handler)
 
     def kill(self, member_id: str, process: ProcessId) -> None:
         """Kill the process group of a member, if that process still lives."""
-        watched = self._processes.get(member_id)
-        if watched is not None and watched.process == process:
-            self._killed_members.add(member_id)
+        if (watched := self.find(member_id, process)) is not None:
+            self._killed_members.add(process)
             self._env.processes.signal_group(watched, signal.SIGKILL)
 
-    def send_stop_signal(self, member_id: str, process: ProcessId, stop: StopSpec) -> None:
-        """Send the stop signal to a member, if that process still lives."""
-        watched, number = self._processes.get(member_id), signal.Signals[stop.signal]
-        if number is signal.SIGKILL:
-            self.kill(member_id, process)
-        elif watched is not None and watched.process == process:
-            self._env.processes.send_stop_signal(watched, number, stop.signal_target)
+    def send_stop_signal(self, main: WatchedProcess, stop: StopSpec) -> None:
+        """Send the stop signal to a member whose exit has not been reported."""
+        if (number := signal.Signals[stop.signal]) is signal.SIGKILL:
+            self._killed_members.add(main.process)
+        self._env.processes.send_stop_signal(main, number, stop.signal_target)
 
     def spawn_command(self, launch: LaunchSpec, member: SupervisedMember) -> WatchedProcess:
         """Start a command that belongs to a member's running process, and writes into its log.
@@ -490,20 +549,31 @@ class MemberProcesses:
             member=f"{self._agent_tag} {name} {member.incarnation} {member.port}",
             port=member.port,
             environment=self._environment,
-            log_path=self._log_files.get_log_path(name),
+            log_path=self._log_files.get_output_path(name),
         )
 
     # Regular checks
 
     def measure_memory(self, members: Mapping[str, SupervisedMember]) -> list[MemberEventReported]:
-        """Return the resident memory of every member that has a process."""
+        """Return the resident memory of every member that has a process, as `top` shows it."""
         measured = []
-        for name, watched in self._processes.items():
-            used = self._env.processes.rss_bytes(watched.process.pid)
-            if used is not None and name in members:
-                fact = MemoryMeasured(incarnation=members[name].incarnation, resident_bytes=used)
-                measured.append(MemberEventReported(member_id=name, fact=fact))
+        for name in filter(members.__contains__, self._processes):
+            processes = (self._processes[name].process, *self._list_others(name))
+            used = sum(self._env.processes.rss_bytes(each.pid) or 0 for each in processes)
+            fact = MemoryMeasured(incarnation=self._incarnations[name], resident_bytes=used)
+            measured.append(MemberEventReported(member_id=name, fact=fact))
         return measured
+
+    def _list_others(self, member_id: str) -> list[ProcessId]:
+        """Return the processes of a running member other than its main process."""
+        tag, main = f"{self._agent_tag} {strip_successor_suffix(member_id)}", self._processes[member_id].process
+        return [
+            each.process
+            for each in self._supervisor.get_shared_part(ProcessScan).find_processes(tag)
+            if each.process != main
+            and each.belongs_to(tag, self._incarnations[member_id])
+            and self._env.processes.is_kin(each.process.pid, main.pid)
+        ]
 
     def measure_cpu_waits(self, group: AgentState) -> list[MemberEventReported]:
         """For each member that is overdue in starting, measure how long its process has waited for a CPU."""

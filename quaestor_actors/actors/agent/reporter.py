@@ -107,6 +107,8 @@ class AgentReporter:
         if self._agent_specs.plan.spec.never_run_twice and self._orphan_cleaner.has_ending_orphans:
             # An agent that takes over its data waits for these processes, too.
             report = replace(report, has_processes=True)
+        if undecided := self._member_starter.sockets.list_undecided(group):
+            report = replace(report, to_replace=tuple(dict.fromkeys((*report.to_replace, *undecided))))
         return _AgentStatusSummary(
             report=report,
             applied_grant_number=self._agent_specs.plan.grant_number,

@@ -6,7 +6,6 @@ Also, a process that was started with an older address or certificate must be ch
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -57,11 +56,6 @@ class AgentSpecifications:
         if previous is not None:
             rules = plan.previous_member_rules or plan.member_rules
             self._previous_probe_plan = build_probe_plan(replace(self.plan, spec=previous, member_rules=rules))
-
-    @property
-    def stop_signal(self) -> signal.Signals:
-        """The signal that asks a member to end."""
-        return signal.Signals[self.plan.spec.stop.signal]
 
     @property
     def may_have_notifying_members(self) -> bool:

@@ -20,6 +20,7 @@ from quaestor_actors.actors.agent import (
     member_orphans,
     member_outputs,
     member_probes,
+    member_relays,
     offer_requests,
 )
 from quaestor_actors.actors.agent.adoption import adopt_members
@@ -65,6 +66,7 @@ from quaestor_actors.core.agent.state import (
 )
 from quaestor_actors.core.hosts.grants import StoredFloatingJobHistory
 from quaestor_actors.core.member.state import Effect, ProcessSpawned, RetryRequested, SupervisedMember
+from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import ShutdownAction
 from quaestor_actors.core.states import AgentPhase, MemberState
 
@@ -100,7 +102,13 @@ class AgentSupervisor(CarriedActor):
         self._start_gate = AgentStartGate(self, specs)
         self._state_recorder = AgentStateAndEventWriter(self, specs, state_path=state_path, log_directory=logs)
         ring = self._state_recorder.event_recorder
-        self._notifications = MemberNotifications(self, specs, tag=tag, on_report=self._apply_events)
+        self._notifications = MemberNotifications(
+            self,
+            specs,
+            tag=tag,
+            on_report=self._apply_events,
+            follow_main_process=self._follow_main_process,
+        )
         self._processes = MemberProcesses(
             self,
             specs,
@@ -108,9 +116,9 @@ class AgentSupervisor(CarriedActor):
             log_directory=logs,
             ring=ring,
             tag=tag,
-            open_notify_socket=self._notifications.open_socket,
+            notifications=self._notifications,
         )
-        self._orphan_cleaner = OrphanCleaner(self, tag=tag, on_gone=self._apply_events)
+        self._orphan_cleaner = OrphanCleaner(self, self._processes, ring, tag=tag, on_change=self._apply_events)
         self._member_stopper = MemberStopper(self, specs, self._processes, self._orphan_cleaner, ring)
         self._member_starter = MemberStarter(self, specs, self._processes, self._orphan_cleaner)
         self._probes = MemberProbes(self, specs, self._notifications.report_health)
@@ -130,7 +138,7 @@ class AgentSupervisor(CarriedActor):
 
         gate_events, reconfiguration = self._start_gate.update_blocking_reason(), specs.build_reconfigured_event()
         self._agent_state, effects = adopt_members(
-            self, specs, self._processes, self._state_recorder.load(), reconfiguration
+            self, specs, self._processes, self._member_stopper, self._state_recorder.load(), reconfiguration
         )
         if message.dependencies.are_met or has_met_dependencies(self._agent_state):
             self._start_gate.open()
@@ -190,15 +198,13 @@ class AgentSupervisor(CarriedActor):
         match key:
             case _ if key == PERIODIC_CHECK_WAKE_KEY:
                 self._run_periodic_check()
-            case deferred_starts.PORT_POLL_WAKE_KEY | member_orphans.SCAN_WAKE_KEY:
+            case deferred_starts.PORT_POLL_WAKE_KEY | member_orphans.CLEANUP_WAKE_KEY:
                 self._apply_events()
-            case member_orphans.ORPHAN_SIGKILL_WAKE_KEY:
-                self._orphan_cleaner.kill_overdue_orphans()
             case member_notifications.NOTIFICATION_WAKE_KEY:
                 self._notifications.check_deadlines()
             case member_probes.PROBER_PING_WAKE_KEY:
                 self._probes.ping_prober(self._agent_state)
-            case member_outputs.LOG_POLL_WAKE_KEY:
+            case member_outputs.LOG_POLL_WAKE_KEY | member_relays.RELAY_REPAIR_WAKE_KEY:
                 self._processes.poll_logs()
             case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
                 self._state_recorder.event_recorder.write(())
@@ -223,16 +229,22 @@ class AgentSupervisor(CarriedActor):
         Replacements are started first, because clients are waiting for them. Details of the exits, such as the last log
         line, are collected afterwards.
         """
+        has_cleanups = self._member_stopper.begin_cleanups(self._agent_state)
         if not (exits := self._processes.pop_pending_exits()):
+            if has_cleanups:
+                self._apply_events()
             return
-        self._member_stopper.limit_commands_of_ended_members()
         moment = self._decider.sample_decision_inputs()
         spawn_results = self._member_starter.start_replacements(exits, self._agent_state, moment.now)
         has_started = any(isinstance(result.fact, ProcessSpawned) for result in spawn_results.values())
         gate_events = () if has_started else self._start_gate.check_prerequisites()
         facts = [MemberEventReported(member_id=each.member_id, fact=each.build_detailed_exit_event()) for each in exits]
+        facts += self._member_starter.sockets.check_survivors((each.member_id for each in exits), self._agent_state)
         # A start that has failed because of a missing prerequisite does not count as failed.
         self._apply_events(*gate_events, *facts, moment=moment, spawn_results=None if gate_events else spawn_results)
+
+    def _follow_main_process(self, member_id: str, pid: int) -> ProcessId | None:
+        return self._processes.follow_main_process(member_id, pid)
 
     def _apply_new_plan(self, message: ConfigureAgent) -> None:
         self._agent_specs.remember_spec_of_running_members(self._agent_state.members, self._agent_specs.plan.spec)
@@ -255,7 +267,9 @@ class AgentSupervisor(CarriedActor):
             self._agent_specs.plan.member_rules.recycling_memory_bytes or self._state_recorder.has_unsaved_changes
         )
         interval_s = min(MAX_PERIODIC_CHECK_INTERVAL_S, self._agent_specs.plan.heartbeat_interval_s)
-        self.wake_at(PERIODIC_CHECK_WAKE_KEY, self.env.clock() + interval_s if is_due_again else None)
+        # Agents that check at the same moment share one scan of the processes.
+        at = (self.env.clock() // interval_s + 1) * interval_s
+        self.wake_at(PERIODIC_CHECK_WAKE_KEY, at if is_due_again else None)
 
     # From events to effects
 
@@ -283,7 +297,11 @@ class AgentSupervisor(CarriedActor):
                 (*effects, *caused), self._agent_state, spawn_results or {}
             )
             effects, moment = (), None
-        if facts := self._member_starter.retry_deferred_starts(self._agent_state):
+        self._orphan_cleaner.advance()
+        if facts := self._member_stopper.take_exits(self._agent_state):
+            ended = [each.member_id for each in facts]
+            self._apply_events(*facts, *self._member_starter.sockets.check_survivors(ended, self._agent_state))
+        elif facts := self._member_starter.retry_deferred_starts(self._agent_state):
             self._apply_events(*facts)
         else:
             self._sync_components_with_agent_state()
@@ -294,8 +312,6 @@ class AgentSupervisor(CarriedActor):
             self._agent_state.phase is AgentPhase.STOPPING,
             are_all_members_stopped(self._agent_state),
         )
-        if have_stopped or not is_stopping:
-            self._orphan_cleaner.signal_orphans(self._agent_specs.stop_signal)
         if len(self._agent_state.members) < self._last_member_count:
             self._processes.forget_removed_members(self._agent_state.members)
         self._last_member_count = len(self._agent_state.members)

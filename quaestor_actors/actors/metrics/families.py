@@ -12,7 +12,7 @@ from dataclasses import field
 
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.adapters.machine.host_usage import HostUsage
-from quaestor_actors.adapters.members.session_usage import SessionUsageTotal
+from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.agent.restart_kind import RESTART_KINDS
 from quaestor_actors.core.etcd.space import SPACE_METRIC_DESCRIPTIONS
 from quaestor_actors.core.job.record import JobRunOutcome
@@ -69,7 +69,7 @@ class HostMeasurements:
     loads: Sequence[LoadView] = ()
     """The loads of this host's members."""
     hosts: Sequence[HostView] = ()
-    member_usage_by_pid: Mapping[int, SessionUsageTotal] = field(default_factory=dict)
+    member_usage_by_pid: Mapping[int, Usage] = field(default_factory=dict)
     """The CPU and memory usage of the members, by pid."""
     host_resource_usage: HostUsage | None = None
     certificates: Mapping[str, tuple[float, float]] = field(default_factory=dict)

@@ -26,7 +26,7 @@ from quaestor_actors.adapters.connections.metrics_server import MetricsServer, s
 from quaestor_actors.adapters.machine.host_usage import measure_host_usage
 from quaestor_actors.adapters.machine.mailbox import PollableQueue
 from quaestor_actors.adapters.machine.package_version import get_package_version
-from quaestor_actors.adapters.members.session_usage import SessionTotalsMeter
+from quaestor_actors.adapters.members.usage import UsageMeter
 from quaestor_actors.adapters.records.counter_file import read_counters
 from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.location import join_address
@@ -79,7 +79,7 @@ class MetricsActor(ProcessActor):
         """The number of the last request to the root."""
         self._replies_by_type: dict[type, Any] = {}
         """The replies received so far to the last request for the cluster's state, by message type."""
-        self._member_usage_meter = SessionTotalsMeter()
+        self._member_usage_meter = UsageMeter()
         self._peers_directory = find_peers_directory(os.environ)
         self._peer_group_metrics_client: GroupMetricsClient | None = None
 

@@ -1,8 +1,10 @@
-"""Reads from /proc a process's state, its start time (which reveals a reused pid) and its CPU waits."""
+"""Reads from /proc the pids, a process's start time (which reveals a reused pid) and its CPU waits."""
 
 from __future__ import annotations
 
 import os
+
+from quaestor_actors.util.process_stat import read_stat
 
 _NANOSECONDS_PER_S = 1_000_000_000
 
@@ -10,6 +12,14 @@ _NANOSECONDS_PER_S = 1_000_000_000
 def list_pids() -> list[int]:
     """Return the pids of all processes."""
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208 - three times as fast
+
+
+def list_children(pid: int, thread_id: int | None = None) -> list[int]:
+    """Return the children that a process's first thread, or another one, has started; none if it has ended."""
+    try:
+        return [int(each) for each in read_whole_file(f"/proc/{pid}/task/{thread_id or pid}/children").split()]
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return []
 
 
 def read_time_waiting_for_cpu_s(directory: str) -> float:
@@ -29,29 +39,8 @@ def read_start_ticks(pid: int) -> int | None:
 
     It is None for a zombie, for a missing or hidden process (hidepid), and for a thread's id, which /proc also has.
     """
-    try:
-        fields = _read_stat_fields(pid)
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
-        return None
-    # No parent gets a signal at the end of a thread.
-    is_thread = fields[35] == b"-1"
-    return None if is_thread or fields[0] in {b"Z", b"X"} else int(fields[19])
-
-
-def read_state_and_start_ticks(pid: int) -> tuple[bytes, int]:
-    """Return the state and start time of a process, also of a zombie.
-
-    Raises:
-        FileNotFoundError: the process is missing, or was just reaped (also ProcessLookupError).
-    """
-    fields = _read_stat_fields(pid)
-    return fields[0], int(fields[19])
-
-
-def _read_stat_fields(pid: int) -> list[bytes]:
-    """Return the fields of proc_pid_stat(5) from the third on."""
-    # The command name in parentheses may contain spaces and parentheses: count fields after the last parenthesis.
-    return read_small_file(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+    stat = read_stat(pid)
+    return stat.start_ticks if stat is not None and stat.is_alive else None
 
 
 def read_whole_file(path: str) -> bytes:

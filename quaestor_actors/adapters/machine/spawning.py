@@ -7,7 +7,6 @@ C library's posix_spawn through ctypes, unless the program cannot block.
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import functools
 import os
@@ -16,6 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from quaestor_actors.adapters.machine import proc_stat
+from quaestor_actors.util.process_stat import read_stat
 
 POPEN_BLOCKS_THREADS: Final = sys.version_info < (3, 11, 5)
 """Whether `subprocess.Popen` without a `preexec_fn` blocks all threads; see gh-104372 of CPython."""
@@ -24,20 +24,23 @@ _POSIX_SPAWN_SETSIGDEF: Final = 0x04
 _POSIX_SPAWN_SETSID: Final = 0x80
 _PosixSpawnStructBuffer: Final = ctypes.c_uint64 * 128
 """A buffer type that is larger than the structures of posix_spawn(3) in glibc and musl."""
-_FORKED_WITHOUT_EXEC_FLAG: Final = 0x40
-"""The flag PF_FORKNOEXEC of proc_pid_stat(5), set while a forked process has not run exec."""
 
 _libc = ctypes.CDLL(None)
 
 
 def spawn_holding_gil(
-    command: Sequence[str], environment: Mapping[str, str], *, output: int, default_signals: tuple[int, ...]
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    *,
+    output: int,
+    default_signals: tuple[int, ...],
+    source: str = os.devnull,
 ) -> int:
     """Do the same as `spawn` in less time, but block all threads until the program has begun."""
     actions = (
         (os.POSIX_SPAWN_DUP2, output, 1),
         (os.POSIX_SPAWN_DUP2, output, 2),
-        (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
+        (os.POSIX_SPAWN_OPEN, 0, source, os.O_RDONLY, 0),
     )
     try:
         return os.posix_spawn(
@@ -45,19 +48,25 @@ def spawn_holding_gil(
         )
     except NotImplementedError:
         # This Python was built against old headers.
-        return spawn(command, environment, output=output, default_signals=default_signals)
+        return spawn(command, environment, output=output, default_signals=default_signals, source=source)
 
 
 def spawn(
-    command: Sequence[str], environment: Mapping[str, str], *, output: int, default_signals: tuple[int, ...]
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    *,
+    output: int,
+    default_signals: tuple[int, ...],
+    source: str = os.devnull,
 ) -> int:
-    """Start a program in a session of its own, without input, and return its pid.
+    """Start a program in a session of its own, and return its pid.
 
     Args:
         command: the path of the program, and its arguments.
         environment: all its variables.
         output: its standard output and standard error.
         default_signals: the signals that get their default effect.
+        source: the path of its standard input.
 
     Raises:
         OSError: it was not started.
@@ -76,7 +85,7 @@ def spawn(
         number = (
             _libc.posix_spawn_file_actions_adddup2(actions, output, 1)
             or _libc.posix_spawn_file_actions_adddup2(actions, output, 2)
-            or _libc.posix_spawn_file_actions_addopen(actions, 0, b"/dev/null", os.O_RDONLY, 0)
+            or _libc.posix_spawn_file_actions_addopen(actions, 0, os.fsencode(source), os.O_RDONLY, 0)
             or _libc.posix_spawn(
                 ctypes.byref(pid), arguments[0], actions, _build_spawn_attributes(default_signals), arguments, variables
             )
@@ -109,11 +118,5 @@ def _build_spawn_attributes(default_signals: Iterable[int]) -> ctypes.Array[ctyp
 
 def list_children_before_exec(thread_id: int | None) -> list[int]:
     """Return the child processes of one of this process's threads that have forked but not yet run exec."""
-    found = []
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        for child in map(int, proc_stat.read_whole_file(f"/proc/self/task/{thread_id}/children").split()):
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                fields = proc_stat.read_small_file(f"/proc/{child}/stat").rpartition(b")")[2].split()
-                if int(fields[6]) & _FORKED_WITHOUT_EXEC_FLAG and fields[0] != b"Z":
-                    found.append(child)
-    return found
+    children = map(read_stat, proc_stat.list_children(os.getpid(), thread_id) if thread_id else ())
+    return [each.pid for each in children if each and each.is_before_exec and each.is_alive]

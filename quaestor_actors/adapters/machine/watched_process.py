@@ -19,6 +19,13 @@ class WatchedProcess:
 
     process: ProcessId
     pidfd: int
+    other_group: int | None = None
+    """Its process group, if it does not lead one."""
+
+    @property
+    def group(self) -> int:
+        """The process group that ends with it."""
+        return self.other_group or self.process.pid
 
 
 def open_pidfd(process: ProcessId) -> WatchedProcess | None:

@@ -11,10 +11,8 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.core.member.process_tags import (
-    Orphan,
     TaggedProcess,
     compute_rlimit_tag,
-    is_pid_encoded_in_rlimit_tag,
     select_member_processes,
 )
 from quaestor_actors.core.process_id import ProcessId
@@ -30,33 +28,32 @@ _RLIMIT_USED_FOR_TAG = 10
 
 It has had no effect since Linux 2.4.25 (getrlimit(2)), so no program changes it.
 """
+NO_MEMBER_TAG = 0
+"""The rlimit tag of a process that certainly belongs to no member."""
 _NO_RLIMIT_TAG = -1
 """The rlimit tag of a process that has no such limit, or whose limits cannot be read."""
 _RLIMIT_TAG_PATTERN = re.compile(rb"^Max file locks +([0-9]+) ", re.MULTILINE)
 
-_SHARED_SERVICE_MODULES = frozenset(
-    {b"quaestor_actors.peers", b"quaestor_actors.adapters.warden", b"quaestor_actors.adapters.members.notify_standby"}
-)
-"""The programs that a member may start for the whole machine, and that must outlive it.
 
-They drop the environment tag. Those of earlier versions know no other tag, so they are recognised by their command.
-"""
-
-
-@contextlib.contextmanager
-def set_rlimit_tag_for_child(tag: str, main_pid: int | None = None) -> Iterator[None]:
+def set_rlimit_tag_for_child(tag: str, main_pid: int | None = None) -> contextlib.AbstractContextManager[None]:
     """Set a member's rlimit tag on this process during the block, so that the member inherits it.
 
     Tagging the member after its start could be too late: it may start children at once, and this process may be killed
     before it learns the member's pid. The tag depends on that pid, so it is computed for the next free pid, which the
     member most likely gets. A process that belongs to a running member gets that member's `main_pid` instead.
     """
-    own = resource.getrlimit(_RLIMIT_USED_FOR_TAG)
     # The last field is the latest pid, see proc_loadavg(5).
     expected = main_pid or int(proc_stat.read_small_file("/proc/loadavg").split()[-1]) + 1
+    return pass_on_rlimit_tag(compute_rlimit_tag(expected, tag))
+
+
+@contextlib.contextmanager
+def pass_on_rlimit_tag(rlimit_tag: int) -> Iterator[None]:
+    """Let the processes that are started during the block inherit an rlimit tag."""
+    own = resource.getrlimit(_RLIMIT_USED_FOR_TAG)
     # A hard limit may forbid it. Then the oldest process with the environment tag counts as the member.
     with contextlib.suppress(ValueError):
-        resource.setrlimit(_RLIMIT_USED_FOR_TAG, (compute_rlimit_tag(expected, tag), own[1]))
+        resource.setrlimit(_RLIMIT_USED_FOR_TAG, (rlimit_tag, own[1]))
     try:
         yield
     finally:
@@ -94,65 +91,24 @@ def find_tagged_processes(prefix: str) -> dict[ProcessId, str]:
     return found
 
 
-def list_orphans() -> list[Orphan]:
-    """Return the processes that any member has started, and that have outlived it or have left its session.
-
-    Most processes are ruled out by their rlimit tag and their session, which are a hundred times faster to read than
-    their environment.
-    """
-    found = []
-    for pid in proc_stat.list_pids():
-        if not _may_be_orphan(pid, rlimit_tag := _read_rlimit_tag(pid)):
-            continue
-        tag = _read_environment_tag(pid, "") or ""
-        is_tagged = tag or (rlimit_tag > 0 and not _is_service_of_quaestor(pid))
-        if is_tagged and (ticks := proc_stat.read_start_ticks(pid)) is not None:
-            process = ProcessId(pid=pid, start_ticks=ticks)
-            found.append(Orphan(process=process, environment_tag=tag, rlimit_tag=rlimit_tag))
-    return found
-
-
-def _may_be_orphan(pid: int, rlimit_tag: int) -> bool:
-    try:
-        session = os.getsid(pid)
-    except ProcessLookupError:
-        return False
-    if rlimit_tag == _NO_RLIMIT_TAG:
-        # `su` and `sudo` reset the limits of their child, and give it a session. Threads of the kernel have session 0.
-        return session == pid or (session > 0 and proc_stat.read_start_ticks(session) is None)
-    if is_pid_encoded_in_rlimit_tag(rlimit_tag, pid):
-        return False
-    return not is_pid_encoded_in_rlimit_tag(rlimit_tag, session) or proc_stat.read_start_ticks(session) is None
-
-
-def _is_service_of_quaestor(pid: int) -> bool:
-    """Return whether a process is one of `_SHARED_SERVICE_MODULES`, or runs below one."""
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
-        while pid > 1 and _read_rlimit_tag(pid) != _NO_RLIMIT_TAG:
-            if not _SHARED_SERVICE_MODULES.isdisjoint(proc_stat.read_whole_file(f"/proc/{pid}/cmdline").split(b"\0")):
-                return True
-            pid = int(proc_stat.read_small_file(f"/proc/{pid}/stat").rpartition(b")")[2].split()[1])
-    return False
-
-
 def is_tagged_session_leader(process: ProcessId, prefix: str) -> bool:
     """Return whether a process is a session leader whose environment tag begins with the prefix.
 
     Such a process is either a member, or was started by a member and has inherited its tag.
     """
     try:
-        return _read_environment_tag(process.pid, prefix) is not None and os.getsid(process.pid) == process.pid
+        return read_environment_tag(process.pid, prefix) is not None and os.getsid(process.pid) == process.pid
     except ProcessLookupError:
         return False
 
 
 def _iter_tagged_pids(prefix: str) -> Iterator[tuple[int, str]]:
     for pid in proc_stat.list_pids():
-        if (tag := _read_environment_tag(pid, prefix)) is not None:
+        if (tag := read_environment_tag(pid, prefix)) is not None:
             yield pid, tag
 
 
-def _read_environment_tag(pid: int, prefix: str) -> str | None:
+def read_environment_tag(pid: int, prefix: str) -> str | None:
     """Return the tag in a process's initial environment if it begins with the prefix.
 
     This must be fast: hundreds of supervisors check every process of the machine when they start.
@@ -179,12 +135,13 @@ def read_session_leader(pid: int, tag: str) -> TaggedProcess | None:
     return TaggedProcess(
         process=ProcessId(pid=pid, start_ticks=ticks),
         environment_tag=tag,
-        rlimit_tag=_read_rlimit_tag(pid),
+        rlimit_tag=read_rlimit_tag(pid),
         command=tuple(command),
     )
 
 
-def _read_rlimit_tag(pid: int) -> int:
+def read_rlimit_tag(pid: int) -> int:
+    """Return the value of a process's limit that serves as a tag, or -1."""
     try:
         limit = resource.prlimit(pid, _RLIMIT_USED_FOR_TAG)[0]
     except ProcessLookupError:

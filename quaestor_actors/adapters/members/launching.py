@@ -50,11 +50,14 @@ _SPEC_FIELDS_THAT_NEED_NO_FORK = frozenset(
     {
         *("agent_type", "executable", "arguments", "host_name", "port", "release", "links", "is_program_found"),
         *("environment", "secrets", "token", "number", "member_value", "has_notify_socket", "watchdog_s", "main_pid"),
+        "only_main_may_notify",
         # These take effect through the account and through `control_group`.
         *("user", "memory_limit_bytes", "cpu_limit"),
     }
 )
 """The fields of `LaunchSpec` that need no fork. A start that sets any other field takes `_start_with_popen`."""
+PIPE_DIRECTORY = Path("/proc/self/fd")
+"""A log path in this directory names the pipe of an `output_relay.OutputRelay`."""
 _STDERR_FD = 2
 _SPAWN_POLL_INTERVAL_S = 0.01
 _MAX_GROUPS = 65_536
@@ -331,7 +334,7 @@ def _find_user(user: str) -> pwd.struct_passwd | None:
 
 def _open_log(path: Path) -> int:
     try:
-        return open_output(path)
+        return os.open(path, os.O_RDWR) if path.parent == PIPE_DIRECTORY else open_output(path)
     except OSError as error:
         raise SpawnError(
             f"cannot write its output: {error.strerror}: {path}; "
@@ -380,7 +383,7 @@ def _start_prepared_process(
         require_responsive_paths(spec)
     if _can_use_posix_spawn(spec, account):
         # `subprocess.Popen` takes three times as long.
-        signals = _prepare_process_for_spawning()
+        signals = prepare_process_for_spawning()
         if loads_only_from_root_disk(command[0]):
             with set_rlimit_tag_for_child(environment_tag, spec.main_pid), file_limit.use_original_file_limit():
                 return spawning.spawn_holding_gil(command, environment, output=log, default_signals=signals)
@@ -423,7 +426,7 @@ def require_responsive_paths(spec: LaunchSpec) -> None:
 
 
 @functools.cache
-def _prepare_process_for_spawning() -> tuple[int, ...]:
+def prepare_process_for_spawning() -> tuple[int, ...]:
     """Prepare this process once for starting members, and return the signals whose handling they reset."""
     make_fds_non_inheritable()
     # A pidfd tells the end of each member. Thespian's handler would connect to this process first, for each of them.

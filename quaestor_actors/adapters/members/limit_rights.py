@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 
 from quaestor_actors.adapters.machine import control_groups, systemd
-from quaestor_actors.adapters.members import environment_tags
+from quaestor_actors.adapters.members import environment_tags, output_relay
 from quaestor_actors.adapters.members.member_groups import MemberCgroups
 from quaestor_actors.core.diagnosis import limit_rights
 from quaestor_actors.core.diagnosis.limit_rights import (
@@ -87,7 +87,8 @@ def find_cluster_pids(launcher: int, agents_directory: Path) -> set[int]:
     if home is None or not parents or is_service_main_process(launcher):
         # Everything in a service descends from this launcher or from an earlier one.
         return set(parents)
-    marked = {each.pid for each in environment_tags.find_tagged_processes(f"{agents_directory}/")}
+    members, readers = environment_tags.find_tagged_processes(f"{agents_directory}/"), output_relay.find_readers()
+    marked = {each.pid for member in members for each in (member, output_relay.find_log_writer(member, readers))}
     moved = map(int, control_groups.read_control_file_words(home / LAUNCHER_CGROUP_NAME / "cgroup.procs"))
     # A process may have been started while its parent was moved.
     family = {**parents, **{pid: _read_parent_pid(pid) or 0 for pid in moved}}

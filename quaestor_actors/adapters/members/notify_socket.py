@@ -13,6 +13,7 @@ import socket
 import struct
 
 from quaestor_actors.adapters.machine import proc_stat
+from quaestor_actors.adapters.members.membership import is_kin, is_shared_service
 
 MAX_MESSAGE_BYTES = 4096
 """The size of the longest message that systemd takes."""
@@ -42,7 +43,7 @@ def bind_notify_socket(name: str) -> socket.socket:
     return bound
 
 
-def read_message(bound: socket.socket, main_pid: int, *, should_remove: bool) -> str | None:
+def read_message(bound: socket.socket, main_pid: int, *, is_main_only: bool, should_remove: bool) -> str | None:
     """Return the oldest message, "" if it is not the member's, or None if there is none.
 
     There is room for the credentials alone, so the kernel closes any descriptors that come with a message. That is the
@@ -51,6 +52,7 @@ def read_message(bound: socket.socket, main_pid: int, *, should_remove: bool) ->
     Args:
         bound: the socket.
         main_pid: the member's main process.
+        is_main_only: whether its other processes may not speak for it.
         should_remove: False leaves the message in the socket.
     """
     flags = socket.MSG_DONTWAIT | (0 if should_remove else socket.MSG_PEEK)
@@ -59,19 +61,25 @@ def read_message(bound: socket.socket, main_pid: int, *, should_remove: bool) ->
     except BlockingIOError:
         return None
     senders = (CREDENTIALS.unpack(content) for _, kind, content in controls if kind == socket.SCM_CREDENTIALS)
-    is_trusted = any(_may_speak_for_member(pid, uid, main_pid) for pid, uid, _ in senders)
-    return data.decode(errors="replace") if is_trusted else ""
+    may_speak = _is_main_or_standby if is_main_only else _may_speak_for_member
+    is_trusted = any(may_speak(pid, uid, main_pid) for pid, uid, _ in senders)
+    # C code that sends `sizeof(text)` bytes ends with a NUL.
+    return data.removesuffix(b"\0").decode(errors="replace") if is_trusted else ""
+
+
+def _is_main_or_standby(pid: int, uid: int, main_pid: int) -> bool:
+    return pid == main_pid or (uid == os.geteuid() and is_shared_service(pid))
 
 
 def _may_speak_for_member(pid: int, uid: int, main_pid: int) -> bool:
-    """Return whether a sender is root, the cluster's user, the member's user, or in the member's session.
+    """Return whether a sender is root, the cluster's user, the member's user, or one of the member's processes.
 
-    A sender with another user must still run when its message is read, because its session is unknown afterwards.
+    A sender with another user must still run when its message is read, because nothing is known of it afterwards.
     """
     if uid in {0, os.geteuid()}:
         return True
     try:
         uids = re.search(rb"^Uid:(.*)", proc_stat.read_whole_file(f"/proc/{main_pid}/status"), re.MULTILINE)
-        return (uids is not None and b"%d" % uid in uids[1].split()) or (pid > 0 and os.getsid(pid) == main_pid)
+        return (uids is not None and b"%d" % uid in uids[1].split()) or is_kin(pid, main_pid)
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return False

@@ -6,8 +6,9 @@ someone must read it, or the program would block. The standby belongs to no acto
 A supervisor connects once for each process, and sends `PID START_TICKS NAME`, with the socket if it has that. If not,
 it gets the standby's copy. While the connection lasts, the supervisor reads the socket. Otherwise the standby does, and
 puts the newest line of each kind back for the next supervisor. The supervisor also says when the process is ready, and
-the standby repeats that with its copy, in case the state file is lost. A standby may be older than the supervisor, so
-this protocol must not change.
+the standby repeats that with its copy, in case the state file is lost. With `main PID`, it names the only process that
+may speak. A standby may be older than the supervisor, and ignores packets that it does not know. The rest of this
+protocol must not change.
 """
 
 from __future__ import annotations
@@ -26,7 +27,10 @@ from quaestor_actors.core.process_id import ProcessId
 
 MAX_REQUEST_BYTES = 256
 READY_PACKET = b"ready"
-_KEPT_NAMES = frozenset({"READY", "RELOADING", "STOPPING", "STATUS", "WATCHDOG"})
+MAIN_PACKET_PREFIX = b"main "
+_KEPT_NAMES = frozenset(
+    {"READY", "RELOADING", "STOPPING", "STATUS", "WATCHDOG", "WATCHDOG_USEC", "EXTEND_TIMEOUT_USEC", "MAINPID"}
+)
 
 
 def is_peer_this_user(connection: socket.socket) -> bool:
@@ -43,12 +47,14 @@ class _HeldSocket:
         self.watched = watched
         self.supervisor: socket.socket | None = None
         self.is_ready = False
+        self.only_speaker: int | None = None
         self.missed_lines: dict[str, str] = {}
         """The newest line of each kind that no supervisor has read, oldest first."""
 
     def read(self) -> bool:
         """Keep the next message for the next supervisor, and return whether there was one."""
-        message = read_message(self.bound, self.watched.process.pid, should_remove=True)
+        pid = self.only_speaker or self.watched.process.pid
+        message = read_message(self.bound, pid, is_main_only=self.only_speaker is not None, should_remove=True)
         for line in (message or "").split("\n"):
             if (name := line.partition("=")[0]) in _KEPT_NAMES:
                 self.missed_lines.pop(name, None)
@@ -133,6 +139,8 @@ class _Standby:
         with contextlib.suppress(ConnectionResetError):
             if packet := connection.recv(MAX_REQUEST_BYTES):
                 held.is_ready |= packet == READY_PACKET
+                if packet.startswith(MAIN_PACKET_PREFIX):
+                    held.only_speaker = int(packet.removeprefix(MAIN_PACKET_PREFIX))
                 return
         self._unwatch_reader(held)
         self._watch(held.bound, held.read)

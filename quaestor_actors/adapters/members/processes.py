@@ -7,42 +7,47 @@ its pidfd readable; nothing is polled.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import resource
 import select
 import signal
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat, watched_process
-from quaestor_actors.adapters.machine.open_sockets import find_open_sockets
 from quaestor_actors.adapters.machine.tcp_sockets import list_listening_sockets
-from quaestor_actors.adapters.members import environment_tags
+from quaestor_actors.adapters.members import environment_tags, membership, unix_sockets
 from quaestor_actors.adapters.members.launching import start_process
+from quaestor_actors.adapters.members.open_sockets import find_open_sockets
 from quaestor_actors.core.agent.launch import LaunchSpec
+from quaestor_actors.core.member.process_tags import is_pid_encoded_in_rlimit_tag
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import StopSignalTarget
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.process_stat import TICKS_PER_S, read_stat
 
 MEMBER_TAG_VARIABLE = environment_tags.MEMBER_TAG_VARIABLE
 find_tagged_processes = environment_tags.find_tagged_processes
-list_orphans = environment_tags.list_orphans
+is_kin = membership.is_kin
+list_member_processes = membership.list_member_processes
+list_orphans = membership.list_orphans
 find_tagged = environment_tags.find_tagged_members
 is_tagged = environment_tags.is_tagged_session_leader
+find_socket_files = unix_sockets.find_socket_files
+list_children = proc_stat.list_children
 start_ticks = proc_stat.read_start_ticks
 WatchedProcess = watched_process.WatchedProcess
-watch = watched_process.open_pidfd
 forget = watched_process.close_pidfd
 
 UNKNOWN_EXIT_REASON = "ended; exit status unknown, as an earlier supervisor had started it"
 """The exit reason of a process whose exit status is unknown, because it had another parent."""
 _KILOBYTE = 1024
 _PAGE_BYTES = os.sysconf("SC_PAGESIZE")
-_TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-_RUNNABLE_OR_BLOCKED_STATES = frozenset({b"R", b"D"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,7 +86,7 @@ def spawn(
         member: the tag in its environment, by which `find_tagged` finds it.
         port: stands for `{Port}`.
         environment: the variables that it inherits.
-        log_path: a file, to which its output is appended; it survives this process.
+        log_path: a file to which its output is appended, or the pipe of a relay. Both survive this process.
 
     Raises:
         SpawnError: the process could not be started; nothing is left behind.
@@ -90,6 +95,16 @@ def spawn(
     if spec.main_pid is None:
         environment_tags.set_rlimit_tag(pid, member)
     return watch_child(pid)
+
+
+def watch(process: ProcessId) -> WatchedProcess | None:
+    """Open a pidfd for a process, or return None if it has ended or its pid has been reused."""
+    watched = watched_process.open_pidfd(process)
+    if watched is None or (stat := read_stat(process.pid)) is None or stat.group == process.pid:
+        return watched
+    # After `MAINPID`, the main process may be in the group of the first one. Any other group may be the cluster's own.
+    is_members_group = is_pid_encoded_in_rlimit_tag(environment_tags.read_rlimit_tag(process.pid), stat.group)
+    return replace(watched, other_group=stat.group) if is_members_group else watched
 
 
 def watch_pid(pid: int) -> WatchedProcess | None:
@@ -102,8 +117,10 @@ def watch_child(pid: int) -> WatchedProcess:
     """Open a pidfd for a child of this process that has not been reaped yet, dead or alive."""
     pidfd = system_calls.pidfd_open(pid)
     # An unreaped child has its entry in /proc also after its end.
-    _, ticks = proc_stat.read_state_and_start_ticks(pid)
-    return WatchedProcess(process=ProcessId(pid=pid, start_ticks=ticks), pidfd=pidfd)
+    if (stat := read_stat(pid)) is None:
+        os.close(pidfd)
+        raise ProcessLookupError(errno.ESRCH, f"/proc does not show pid {pid}")
+    return WatchedProcess(process=ProcessId(pid=pid, start_ticks=stat.start_ticks), pidfd=pidfd)
 
 
 def wait(watched: WatchedProcess, *, timeout_s: float) -> bool:
@@ -118,6 +135,9 @@ def kill(watched: WatchedProcess, number: int = signal.SIGKILL) -> None:
     """Send a signal to one process, but not to its process group.
 
     Nothing happens if the process has already ended.
+
+    Raises:
+        PermissionError: it belongs to another user.
     """
     with contextlib.suppress(ProcessLookupError):
         system_calls.pidfd_send_signal(watched.pidfd, number)
@@ -130,7 +150,7 @@ def signal_group(watched: WatchedProcess, number: signal.Signals) -> None:
     """
     try:
         try:
-            os.killpg(watched.process.pid, number)
+            os.killpg(watched.group, number)
         except (PermissionError, ProcessLookupError):
             # It belongs to another user, or still waits for its directory, and has no group yet.
             system_calls.pidfd_send_signal(watched.pidfd, number)
@@ -147,19 +167,20 @@ def send_stop_signal(watched: WatchedProcess, number: signal.Signals, target: st
         signal_group(watched, signal.SIGCONT)
 
 
-def reap(watched: WatchedProcess) -> ProcessExit:
+def reap(watched: WatchedProcess, *, ends_group: bool = True) -> ProcessExit:
     """Kill the rest of an ended member's process group, close its descriptor, and return how it ended."""
     try:
         # While the leader is an unreaped zombie, its pid and with it the group's id cannot belong to another process.
         system_calls.require_child_process(watched.pidfd)
         cpu_s = _read_counted_cpu_s(watched.process.pid)
-        signal_group(watched, signal.SIGKILL)
+        if ends_group:
+            signal_group(watched, signal.SIGKILL)
         pid, status, usage = os.wait4(watched.process.pid, os.WNOHANG)
     except ChildProcessError:
         # A predecessor started it, so the kernel reported its end to another parent. As long as its group has
         # processes, no new process gets the group's id as its pid. So without a live process of this pid, the group is
         # the old one.
-        if start_ticks(watched.process.pid) is None:
+        if ends_group and start_ticks(watched.process.pid) is None:
             signal_group(watched, signal.SIGKILL)
         return ProcessExit(reason=UNKNOWN_EXIT_REASON, normal=False)
     finally:
@@ -233,11 +254,7 @@ def rss_bytes(pid: int) -> int | None:
 
 def is_stopped(pid: int) -> bool:
     """Return whether a process is suspended (SIGSTOP, Ctrl+Z): it reacts to no signal but SIGKILL and SIGCONT."""
-    try:
-        state, _ = proc_stat.read_state_and_start_ticks(pid)
-    except (FileNotFoundError, ProcessLookupError):
-        return False
-    return state == b"T"
+    return (stat := read_stat(pid)) is not None and stat.state == "T"
 
 
 def listens_on(process: ProcessId, port: int) -> bool:
@@ -252,21 +269,13 @@ def listens_on(process: ProcessId, port: int) -> bool:
 
 
 def read_activity(process: ProcessId) -> ProcessActivity | None:
-    """Return a process's CPU time and whether it is running or blocked, or None if it has ended.
-
-    See proc_pid_stat(5).
-    """
-    try:
-        # The command name in parentheses may itself hold spaces and parentheses: count fields after the last one.
-        fields = proc_stat.read_small_file(f"/proc/{process.pid}/stat").rpartition(b")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
-        return None
-    if int(fields[19]) != process.start_ticks:
+    """Return a process's CPU time and whether it is running or blocked, or None if it has ended."""
+    if (stat := read_stat(process.pid)) is None or stat.start_ticks != process.start_ticks:
         return None
     return ProcessActivity(
-        cpu_s=(int(fields[11]) + int(fields[12])) / _TICKS_PER_S,
-        is_waiting_for_cpu_or_disk=fields[0] in _RUNNABLE_OR_BLOCKED_STATES,
-        is_waiting_for_disk=fields[0] == b"D",
+        cpu_s=stat.cpu_ticks / TICKS_PER_S,
+        is_waiting_for_cpu_or_disk=stat.state in "RD",
+        is_waiting_for_disk=stat.state == "D",
         cpu_wait_s=proc_stat.read_time_waiting_for_cpu_s(f"/proc/{process.pid}"),
     )
 

@@ -11,7 +11,12 @@ from contextlib import suppress
 
 from quaestor_actors.adapters.members.launching import remove_uninheritable_variables
 from quaestor_actors.adapters.members.notify_socket import build_socket_name
-from quaestor_actors.adapters.members.notify_standby import MAX_REQUEST_BYTES, READY_PACKET, is_peer_this_user
+from quaestor_actors.adapters.members.notify_standby import (
+    MAIN_PACKET_PREFIX,
+    MAX_REQUEST_BYTES,
+    READY_PACKET,
+    is_peer_this_user,
+)
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import running_code
 
@@ -72,10 +77,13 @@ def _start_standby(address: str, first_connection: socket.socket) -> int:
     return child.pid
 
 
-def report_readiness(connection: socket.socket) -> None:
-    """Tell the standby that the process is ready. If the standby has ended, the connection reports that next."""
+def update_standby(connection: socket.socket, *, is_ready: bool, only_speaker: int | None) -> None:
+    """Tell the standby what it must know of a process. If the standby has ended, the connection reports that next."""
     with suppress(BrokenPipeError, ConnectionResetError):
-        connection.send(READY_PACKET)
+        if is_ready:
+            connection.send(READY_PACKET)
+        if only_speaker is not None:
+            connection.send(b"%s%d" % (MAIN_PACKET_PREFIX, only_speaker))
 
 
 def receive_socket(connection: socket.socket) -> tuple[socket.socket | None, bool]:

@@ -1,6 +1,6 @@
 """Keeps a live member's output in its log file, even after a user has removed or renamed the file.
 
-The member keeps writing to the file that it has open, so a new file at the old path would stay empty. Therefore a file
+Its output relay keeps writing to the file that it has open, so a new file at the old path would stay empty. So a file
 that was renamed, for instance by logrotate, is renamed back.
 
 A removed file cannot get its name back. Instead, each check moves its new content to a new file at the log's path. The

@@ -1,6 +1,6 @@
-"""Rotates members' log files. A member does not notice: it keeps its file open and keeps appending.
+"""Rotates members' log files. The writer does not notice: it keeps its file open and keeps appending.
 
-A member writes its file itself, so that its output survives the supervisor. The file contains nothing but its output.
+That is the member's output relay, which needs no supervisor. The file contains nothing but the member's output.
 """
 
 from __future__ import annotations

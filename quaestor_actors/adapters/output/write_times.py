@@ -1,6 +1,6 @@
 """Records when a member wrote its output, so that log lines can be shown and selected by time.
 
-A member writes directly into its log, so nothing can add timestamps. Instead, its supervisor checks the log's size
+A member's output is copied into its log unchanged, without timestamps. Instead, its supervisor checks the log's size
 every second, or every four seconds while the member is quiet. If the log has grown, the supervisor appends the new size
 and the time of the last write to the offset index, a hidden file next to the log. `adapters.output.line_times` looks up
 the time of a line in that index.

@@ -104,6 +104,7 @@ if TYPE_CHECKING:
         crashed_at: float
         has_failed_run: bool
         load_unknown: bool
+        watchdog: float
         health: str | None
 
     class _MemberJsonWithAllKeys(_MemberJson, total=False):
@@ -115,6 +116,7 @@ if TYPE_CHECKING:
         crashed_at: float
         has_failed_run: bool
         load_unknown: bool
+        watchdog: float
 
     class _ProcessJson(TypedDict):
         pid: int
@@ -370,6 +372,8 @@ def _serialize_member_keys_added_later(member: SupervisedMember) -> _MemberJsonK
         newer["has_failed_run"] = True
     if member.is_load_unknown:
         newer["load_unknown"] = True
+    if member.watchdog_s is not None:
+        newer["watchdog"] = member.watchdog_s
     if member.health is Health.BUSY:
         newer["health"] = member.health
     return newer
@@ -479,4 +483,5 @@ def _parse_member(document: _MemberJsonWithAllKeys) -> SupervisedMember:
         crashed_at=document.get("crashed_at", _MEMBER_FIELD_DEFAULTS.crashed_at),
         has_failed_without_restart=document.get("has_failed_run", _MEMBER_FIELD_DEFAULTS.has_failed_without_restart),
         is_load_unknown=document.get("load_unknown", _MEMBER_FIELD_DEFAULTS.is_load_unknown),
+        watchdog_s=document.get("watchdog"),
     )

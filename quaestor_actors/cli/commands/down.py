@@ -188,11 +188,12 @@ def _stop_orphans(directory: Path, members: Mapping[int, str], wait: _ShutdownWa
         wait.message_if_wait_is_abandoned = f"{left} may still end, `{end}` kills at once"
         wait.show_progress(f"waiting for {left}", f"killed in {left_s:.0f} s")
 
-    living = end_unsupervised_members(directory, members, force=force, on_waiting=on_waiting)
+    living, killed = end_unsupervised_members(directory, members, force=force, on_waiting=on_waiting)
     wait.progress_reporter.clear()
     for pid, member in members.items():
         if pid not in living:
-            click.echo(f"down {member}: stopped")
+            late = f"; SIGKILL for {killed[pid]}" if pid in killed and not force else ""
+            click.echo(f"down {member}: stopped{late}")
     if living:
         named = ", ".join(f"{member} (pid {pid})" for pid, member in living.items())
         raise OperationError(f"cannot end {named}, even with SIGKILL: probably the kernel waits for a disk or a device")

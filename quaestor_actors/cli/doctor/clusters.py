@@ -11,6 +11,7 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
+from quaestor_actors.adapters.members.output_relay import find_log_writer, find_readers
 from quaestor_actors.adapters.members.processes import is_stopped
 from quaestor_actors.adapters.output.member_output import build_log_path
 from quaestor_actors.adapters.output.output_file import writes_to_removed_file
@@ -98,10 +99,11 @@ def _check_disks_and_logs(directory: Path) -> Iterator[Finding]:
         )
     if str(UnresponsiveError(logs)) in errors:
         return
+    readers = find_readers()
     for file in sorted((directory / "agents").glob("*.json")):
         for member in AgentStateFile(file).load().members.values():
             output = build_log_path(logs, member.member_id)
-            if member.process is not None and writes_to_removed_file(output, member.process):
+            if member.process is not None and writes_to_removed_file(output, find_log_writer(member.process, readers)):
                 yield Finding(
                     check="logs",
                     severity=Severity.WARNING,

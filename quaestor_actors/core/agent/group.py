@@ -94,7 +94,7 @@ from quaestor_actors.core.spec import NEVER
 from quaestor_actors.core.states import AgentPhase, MemberState
 
 AgentStateAndEffects = tuple[AgentState, tuple[Effect, ...]]
-STOPPED_TO_FREE_PORT_OR_DATA_REASON = "another member needs its port or its data"
+STOPPED_TO_FREE_PORT_OR_DATA_REASON = "another member needs its port, socket, value or data"
 
 
 def list_member_names(agent_type: str, count: int) -> list[str]:
@@ -504,8 +504,15 @@ class _AgentStateTransition:
 
     def _handle_member_event(self, event: MemberEventReported) -> None:
         if event.member_id not in self._members:
-            if isinstance(event.fact, PortHeldByMember):
-                self._fall_back_to_stop_then_start(strip_successor_suffix(event.member_id), event.fact)
+            name, fact = strip_successor_suffix(event.member_id), event.fact
+            # During a change, the plan has released any other member that has the port.
+            if isinstance(fact, PortHeldByMember) and (
+                fact.holding_member == name or not self._agent_state.trial.is_in_progress
+            ):
+                reason = f"port {fact.port} is in use, and cannot be shared"
+                self._fall_back_to_stop_then_start(name, fact.incarnation, reason)
+            elif isinstance(fact, SpawnFailed) and fact.must_stop_first:
+                self._fall_back_to_stop_then_start(name, fact.incarnation, fact.reason)
             self._send_event_to_member_state_machines([event.member_id], event.fact)
             return
         if isinstance(event.fact, StartRequested) and not self._prepare_manual_start(event.member_id):
@@ -525,23 +532,17 @@ class _AgentStateTransition:
             )
         self._send_event_to_member_state_machines([event.member_id], event.fact)
 
-    def _fall_back_to_stop_then_start(self, name: str, port_held: PortHeldByMember) -> None:
-        """Cancel a successor that cannot bind its member's port, and stop the member first instead.
-
-        The port does not become free while the member runs.
-        """
+    def _fall_back_to_stop_then_start(self, name: str, incarnation: int, reason: str) -> None:
+        """Cancel a successor that needs its member's port or socket, and stop the member first instead."""
         successor = self._successors.get(name)
-        if successor is None or successor.incarnation != port_held.incarnation:
-            return
-        if port_held.holding_member != name and self._agent_state.trial.is_in_progress:
-            # The plan has released that member.
+        if successor is None or successor.incarnation != incarnation:
             return
         by_hand = name in self._agent_state.rollout.restarting_members
         rollout = rolling.requeue_member(self._agent_state.rollout, name) if by_hand else self._agent_state.rollout
         self._agent_state = replace(self._agent_state, rollout=rollout, must_stop_old_processes_first=True)
-        self._stop_successor(name, f"port {port_held.port} is in use, and cannot be shared")
+        self._stop_successor(name, reason)
         self._send_event_to_member_state_machines(
-            [to_successor_id(name)], SpawnFailed(incarnation=port_held.incarnation, reason="the member ends first")
+            [to_successor_id(name)], SpawnFailed(incarnation=incarnation, reason="the member ends first")
         )
 
     def _prepare_manual_start(self, name: str) -> bool:

@@ -16,7 +16,7 @@ from quaestor_actors.core.etcd.flags import strip_other_members
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.placeholders import fill_placeholders
-from quaestor_actors.core.probe import ProbeKind
+from quaestor_actors.core.probe import NotifyAccess, ProbeKind
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
 from quaestor_actors.util.data_classes import dataclass
 
@@ -65,6 +65,7 @@ class LaunchSpec:
     watchdog_s: float = 0.0
     main_pid: int | None = field(default=None, compare=False)
     """The pid of a running member, for a command that belongs to it. The command counts as that member's child."""
+    only_main_may_notify: bool = False
     # New fields come last, and have a default.
 
     def fill_placeholders(self, text: str, *, port: int | None) -> str:
@@ -124,6 +125,7 @@ def build_launch_spec(agent: AgentSpec, number: int) -> LaunchSpec:
         number=number if agent.has_distinct_members else None,
         has_notify_socket=agent.probe.kind is ProbeKind.NOTIFY,
         watchdog_s=agent.probe.watchdog_s,
+        only_main_may_notify=agent.probe.notify_access == NotifyAccess.MAIN,
         member_value=agent.find_member_value(number),
         **{name: getattr(agent, name) for name in _LAUNCH_FIELDS_COPIED_FROM_AGENT},
     )

@@ -49,6 +49,9 @@ _NEEDS_BY_PROGRAM: Final = {
         stop_signal=("SIGQUIT", "SIGTERM would cut off open requests"),
         ends_own_workers=True,
     ),
+    "php-fpm": ProgramNeeds(
+        name="php-fpm", stop_signal=("SIGQUIT", "SIGTERM would cut off open requests"), ends_own_workers=True
+    ),
     "haproxy": ProgramNeeds(
         name="HAProxy", stop_signal=("SIGUSR1", "SIGTERM would cut off open requests"), ends_own_workers=True
     ),
@@ -66,7 +69,8 @@ _NEEDS_BY_PROGRAM: Final = {
 def detect_program_needs(words: Sequence[str]) -> ProgramNeeds | None:
     """Return the needs of the program that a command runs as its main process, or None if it is not a known one."""
     program, arguments = find_main_program(words)
-    needs = _NEEDS_BY_PROGRAM.get(program)
+    # Debian calls it php-fpm8.2.
+    needs = _NEEDS_BY_PROGRAM.get(program.rstrip("0123456789."))
     if needs is None:
         return None
     # `--pool=solo` and `--pool solo` become the same two words.

@@ -42,7 +42,8 @@ def find_conflicts(
         for holder, taker in find_moved_values(before[name], new).items()
         if holder not in stopped
     )
-    return list({each.member: each for each in (*by_value, *by_data, *by_port)}.values())
+    by_agent = (each for each in _find_values_of_other_agents(before, after) if each.member not in stopped)
+    return list({each.member: each for each in (*by_agent, *by_value, *by_data, *by_port)}.values())
 
 
 def find_moved_values(old: AgentSpec, new: AgentSpec) -> dict[str, str]:
@@ -57,6 +58,27 @@ def find_moved_values(old: AgentSpec, new: AgentSpec) -> dict[str, str]:
         for number, value in enumerate(old.member_values[: old.process_count], 1)
         if numbers.get(value, number) != number
     }
+
+
+def _find_values_of_other_agents(
+    before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpec]
+) -> Iterator[MemberConflict]:
+    """Yield a conflict for each member with an item of `memberValues` that its agent loses, and another one gains."""
+    old, new = (
+        {
+            (name, agent.find_member_value(number)): member
+            for name, agent in each.items()
+            if agent.member_values
+            for member, number in agent.members.items()
+        }
+        for each in (before, after)
+    )
+    takers = {value: (name, member) for (name, value), member in new.items() if (name, value) not in old}
+    for name, agent in before.items():
+        for member, number in agent.members.items() if agent.member_values else ():
+            value = agent.find_member_value(number)
+            if value in takers and (name, value) not in new:
+                yield MemberConflict(member=member, agent=takers[value][0], reason=f"{takers[value][1]} gets its value")
 
 
 def find_renamed_agent_pairs(

@@ -301,7 +301,9 @@ def _plan_existing_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     # The count of a floating agent is part of `floating`.
     count = diff_specs(old, new, only={"process_count"} if new.floating is None else ())
     # A process gets its notify socket at its start.
-    old_socket, new_socket = ((each.probe.kind is ProbeKind.NOTIFY, each.probe.watchdog_s) for each in (old, new))
+    old_socket, new_socket = (
+        (each.probe.kind is ProbeKind.NOTIFY, each.probe.watchdog_s, each.probe.notify_access) for each in (old, new)
+    )
     launch_fields = LAUNCH_SPEC_FIELD_NAMES | ({"probe"} if old_socket != new_socket else set())
     ports, started_with = diff_specs(old, new, only={"ports"}), diff_specs(old, new, only=launch_fields - {"ports"})
     settings = diff_specs(old, new, without=launch_fields | {"process_count"})

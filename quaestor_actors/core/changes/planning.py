@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from dataclasses import field, replace
 from typing import Final
 
 from quaestor_actors.core.agent import one_off
@@ -18,6 +18,7 @@ from quaestor_actors.core.changes.conflicts import MemberConflict, find_conflict
 from quaestor_actors.core.changes.order import AgentDowntimeRisk, build_ordered_change_steps
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ConfigurationChange, describe_steps
+from quaestor_actors.core.member.socket_files import SocketFile, find_named_socket
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind, can_distinguish_processes
 from quaestor_actors.core.shared_agents import AgentResultCache, list_unshared_agents
@@ -50,6 +51,9 @@ class RunningMember:
     """The port of the member's process, which may come from an unfinished change."""
     can_share_port: bool = False
     """Whether the member listens on its fixed port, and a second process can do so, too."""
+    socket_files: tuple[SocketFile, ...] = ()
+    wanted_sockets: Mapping[str, str] = field(default_factory=dict)
+    """For each agent whose new settings name one of those sockets, its path."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -233,10 +237,14 @@ class _ChangePlanner:
         self._added_agents_on_trial = [
             agent for name, agent in after.items() if name not in before and self._is_on_trial(name)
         ]
-        names = (name for agent in before.values() for name in agent.members)
-        conflicts = find_conflicts(
-            before, after, {name for name in names if name in members and members[name].is_stopped}
-        )
+        running = {name: members[name] for agent in before.values() for name in agent.members if name in members}
+        conflicts = find_conflicts(before, after, {name for name, each in running.items() if each.is_stopped})
+        conflicts += [
+            MemberConflict(member=name, agent=taker.agent_type, reason=f"{taker.agent_type} needs socket {path}")
+            for name, each in running.items()
+            for taker in (after.values() if each.socket_files else ())
+            if (path := self._find_socket_that_moves(_parse_agent_name(name), each, taker))
+        ]
         self.conflicts = [each for each in conflicts if self._is_on_trial(each.agent)]
         self._conflicts_by_subject: dict[str, MemberConflict] = {}
         for each in self.conflicts:
@@ -263,6 +271,17 @@ class _ChangePlanner:
         }
         self._one_offs_to_run = {name for step in self.steps if step.kind is ChangeStepKind.RUN for name in step.agents}
         self._commit_step_number = len(self.steps) + 1 if self.steps else 0
+
+    def _find_socket_that_moves(self, agent: str, member: RunningMember, taker: AgentSpec) -> str:
+        """Return the path of a member's socket that another agent will bind, or "". A proxy only names it."""
+        old, earlier = self._old_agents[agent], self._old_agents.get(taker.agent_type)
+        if agent in member.wanted_sockets or (earlier and find_named_socket(member.socket_files, earlier.arguments)):
+            return ""
+        if agent in self._new_agents and not find_named_socket(member.socket_files, old.arguments):
+            return ""
+        is_renamed = earlier is None and has_same_program(old, taker) and old.arguments == taker.arguments
+        kept = (each.path for each in member.socket_files if is_renamed and each.needs_care)
+        return member.wanted_sockets.get(taker.agent_type) or next(kept, "")
 
     # The agents that have something to prove
 
@@ -331,8 +350,11 @@ class _ChangePlanner:
         running = self._members.get(member, RunningMember())
         keeps_port = port is not None and port in {*old.ports[number - 1 : number], running.port}
         is_shared = running.can_share_port and can_distinguish_processes(new.probe, new.environment)
-        return explain_why_no_successors(new) or (
-            f"port {port} cannot be shared" if keeps_port and not is_shared else ""
+        socket = running.wanted_sockets.get(name.agent)
+        return (
+            explain_why_no_successors(new)
+            or (f"port {port} cannot be shared" if keeps_port and not is_shared else "")
+            or (f"socket {socket} cannot be shared" if socket else "")
         )
 
     # The actions

@@ -6,7 +6,7 @@ the agents' reports. Only the launcher commits a change, after it has written th
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import field, replace
 from types import MappingProxyType
 
@@ -191,6 +191,26 @@ def advance_progress(
         return progress
     verdict = ChangeVerdict(number=change.number, is_canary=change.canary is not None)
     return progress if verdict == progress.verdict else replace(progress, verdict=verdict)
+
+
+def find_agents_awaiting_stops(
+    progress: ChangeProgress | None, agents: Mapping[str, AgentSpec], runs_old_process: Callable[[str], bool]
+) -> dict[str, str]:
+    """Return the agents that wait for the end of another agent's member, whose value or socket they get, and why.
+
+    A start that needs only a port finds out by itself when that is free.
+    """
+    if progress is None or progress.failure_reason or not progress.started_step_count:
+        return {}
+    step = progress.change.steps[progress.started_step_count - 1]
+    return {
+        name: f"{member} has not stopped"
+        for member in filter(runs_old_process, step.released)
+        for name in step.agents
+        if name != MemberName.parse(member).agent
+        and name in agents
+        and (agents[name].member_values or not agents[name].ports)
+    }
 
 
 def _has_stopped_change(agent: TrackedAgent) -> bool:

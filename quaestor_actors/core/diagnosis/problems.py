@@ -27,7 +27,7 @@ _ETCD_BUGS = (
 )
 BASE_FILE_DESCRIPTORS = 256
 """How many descriptors an actor's process needs in addition to its connections."""
-FILE_DESCRIPTORS_PER_MEMBER = 4
+FILE_DESCRIPTORS_PER_MEMBER = 5
 CERTIFICATE_RENEWAL_PERIOD = timedelta(days=30)
 """The time before its expiry at which a certificate valid for a year or more should be renewed."""
 MAX_NAMED_PROCESSES = 20

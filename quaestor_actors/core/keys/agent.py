@@ -46,7 +46,7 @@ from quaestor_actors.core.keys.value_types import (
     ZeroToOneFraction,
 )
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.core.probe import ProbeKind, ProbeSpec
+from quaestor_actors.core.probe import NotifyAccess, ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import (
     BYTES_PER_MEGABYTE,
@@ -344,6 +344,13 @@ class AgentKeys(SectionKeys):
         effect=ChangeEffect.REPLACE,
         only_for=AgentKind.SERVICE,
     )
+    notify_access: ConfigKey[NotifyAccess] = ConfigKey(
+        NotifyAccess.ALL,
+        "for `notify`: whose messages count: those of `all` its processes, or of the `main` process alone",
+        fills={ProbeSpec: "notify_access"},
+        effect=ChangeEffect.REPLACE,
+        only_for=AgentKind.SERVICE,
+    )
     probe_interval_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
         None,
         "the time between two checks",
@@ -386,8 +393,8 @@ class AgentKeys(SectionKeys):
         "",
         "a [command](supervision.md#a-stop-command) in place of the stop signal",
         details="It runs without a shell, with the member's user, directory, variables and secrets, and writes into "
-        "its log. `{Pid}` and the variable MAINPID are the member's pid. If the command outlives the member, "
-        "it is killed after 3 s, and the member's next process waits for that",
+        "its log. `{Pid}` and the variable MAINPID are the member's pid. The stop lasts until the command "
+        "has ended, too",
         fills={StopSpec: "command"},
         display=ValueDisplayStyle.COMMAND_LINE,
     )
@@ -601,6 +608,7 @@ PROBE_KIND_BY_CONFIG_KEY: Final = {
     "probePath": ProbeKind.HTTP,
     "probeCommand": ProbeKind.EXEC,
     "watchdogSeconds": ProbeKind.NOTIFY,
+    "notifyAccess": ProbeKind.NOTIFY,
 }
 """The kind of health check that each probe-specific configuration key requires, by key."""
 

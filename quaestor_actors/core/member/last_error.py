@@ -87,7 +87,7 @@ They are the place, the source, and the carets below it.
 """
 _STACK_TRACE_LINE_PATTERN = re.compile(
     r"\s|$|goroutine \d|created by |exit status \d|Node\.js v|note: |\[signal |#\d+ |Stack trace:|stack backtrace:"
-    r"|Emitted '\w+' event on |Require stack:|- /|\W+$"
+    r"|Emitted '\w+' event on |Require stack:|- /|\W+$|\(Background on this error at: "
     r"|During handling of the above exception|The above exception was the direct cause"
 )
 """The pattern of stack frames, closing brackets and hints, which belong to an error above them."""

@@ -56,6 +56,7 @@ from quaestor_actors.core.member.state import (
     ReplaceRequested,
     RetryRequested,
     RulesChanged,
+    SettingsAnnounced,
     SpawnFailed,
     SpawnProcess,
     StartAdmitted,
@@ -147,6 +148,8 @@ def decide_member(  # noqa: C901, PLR0911, PLR0912 - a table
             return _on_process_exited(member, fact, now, rules, random_draw)
         case HealthReported():
             return _on_health_reported(member, fact, now, rules, random_draw)
+        case SettingsAnnounced():
+            return _on_settings_announced(member, fact, now), ()
         case ProcessBecameIdle():
             return _on_became_idle(member, fact, now, rules)
         case CpuWaitMeasured():
@@ -246,6 +249,7 @@ def _on_start_admitted(
         due=None,
         idle_watched=False,
         is_load_unknown=False,
+        watchdog_s=None,
     )
     return started, (SpawnProcess(member_id=member.member_id, incarnation=incarnation),)
 
@@ -564,6 +568,22 @@ def _on_health_reported(
         return _on_health_check_failed(member, now, rules, random_draw)
     # While the process lives, the connection may come back. The deadline decides whether it did.
     return _enter_degraded(member, now, rules.response_timeout_s)
+
+
+def _on_settings_announced(member: SupervisedMember, fact: SettingsAnnounced, now: float) -> SupervisedMember:
+    if fact.incarnation != member.incarnation or member.process is None:
+        return member
+    # A member that has sent STOPPING=1 is unreachable.
+    has_timeout = member.state in {MemberState.STARTING, MemberState.STOPPING} or (
+        member.state is MemberState.DEGRADED and member.health is Health.UNREACHABLE
+    )
+    deadline = member.state_deadline
+    return replace(
+        member,
+        process=fact.main_process or member.process,
+        state_deadline=max(deadline, now + fact.needed_s) if has_timeout and deadline is not None else deadline,
+        watchdog_s=member.watchdog_s if fact.watchdog_s is None else fact.watchdog_s,
+    )
 
 
 def _on_health_serving(

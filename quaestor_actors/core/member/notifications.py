@@ -5,6 +5,7 @@ A message has lines such as `READY=1`. Unknown lines are ignored, as systemd ign
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import Final
 
@@ -15,6 +16,10 @@ from quaestor_actors.util.data_classes import dataclass
 _READY_DETAIL: Final = "it has sent READY=1"
 _NOT_READY_DETAIL: Final = "it has not sent READY=1"
 _RELOADING_DETAIL: Final = "reloading"
+_NUMBER_PATTERN: Final = re.compile(r"^(MAINPID|EXTEND_TIMEOUT_USEC|WATCHDOG_USEC)=([0-9]{1,20})$", re.MULTILINE)
+MICROSECONDS_PER_S: Final = 1_000_000
+_LONGEST_TIME_S: Final = 365 * 86400.0
+"""What a longer time counts as. systemd's infinity would overflow a timer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +32,7 @@ class NotifiedState:
     is_reloading: bool = False
     is_stopping: bool = False
     has_triggered_watchdog: bool = False
+    has_ignored_helper: bool = False
     status: str = ""
     watchdog_reset_at: float = 0.0
 
@@ -35,6 +41,26 @@ class NotifiedState:
         """The time at which the process counts as hung without another message, or None if there is no such time."""
         is_watched = self.watchdog_s and self.is_ready and not self.is_stopping
         return self.watchdog_reset_at + self.watchdog_s if is_watched else None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Announcement:
+    """The numbers in a message, each None if it is missing."""
+
+    main_pid: int | None = None
+    needed_s: float | None = None
+    watchdog_s: float | None = None
+
+
+def parse_announcement(message: str) -> Announcement:
+    """Return how a message wants its process to be supervised."""
+    numbers = {name: int(digits) for name, digits in _NUMBER_PATTERN.findall(message)}
+    times = {name: min(number / MICROSECONDS_PER_S, _LONGEST_TIME_S) for name, number in numbers.items()}
+    return Announcement(
+        main_pid=numbers.get("MAINPID"),
+        needed_s=times.get("EXTEND_TIMEOUT_USEC"),
+        watchdog_s=times.get("WATCHDOG_USEC"),
+    )
 
 
 def restore_notified_state(member: SupervisedMember, *, watchdog_s: float, now: float) -> NotifiedState:
@@ -46,7 +72,7 @@ def restore_notified_state(member: SupervisedMember, *, watchdog_s: float, now: 
     status = member.check if is_healthy and member.check != _READY_DETAIL else ""
     is_reloading = status.partition(": ")[0] == _RELOADING_DETAIL
     return NotifiedState(
-        watchdog_s=watchdog_s,
+        watchdog_s=watchdog_s if member.watchdog_s is None else member.watchdog_s,
         is_ready=member.state is not MemberState.STARTING,
         is_reloading=is_reloading,
         is_stopping=member.health is Health.UNREACHABLE,
@@ -74,6 +100,13 @@ def apply_notification(state: NotifiedState, message: str, now: float) -> Notifi
                 state = replace(state, has_triggered_watchdog=True)
             case _:
                 pass
+    numbers = parse_announcement(message)
+    if numbers.watchdog_s is not None:
+        state = replace(state, watchdog_s=numbers.watchdog_s, watchdog_reset_at=now)
+    if numbers.needed_s is not None:
+        # As in systemd, the watchdog waits that long, too.
+        reset_at = max(state.watchdog_reset_at, now + numbers.needed_s - state.watchdog_s)
+        state = replace(state, watchdog_reset_at=reset_at)
     return state
 
 
@@ -88,7 +121,8 @@ def judge_health(state: NotifiedState, now: float) -> tuple[Health, str]:
     if state.is_stopping:
         return Health.UNREACHABLE, f"{before_detail}it has sent STOPPING=1"
     if not state.is_ready:
-        return Health.NOT_SERVING, f"{before_detail}{_NOT_READY_DETAIL}"
+        ignored = "; notifyAccess is main, so a message of another process was ignored" * state.has_ignored_helper
+        return Health.NOT_SERVING, f"{before_detail}{_NOT_READY_DETAIL}{ignored}"
     if state.watchdog_deadline is not None and now >= state.watchdog_deadline:
         return Health.TIMEOUT, f"it has sent no WATCHDOG=1 for {state.watchdog_s:g} s"
     if state.is_reloading:

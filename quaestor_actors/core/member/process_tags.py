@@ -32,7 +32,12 @@ def compute_rlimit_tag(pid: int, environment_tag: str) -> int:
     This number is the member's rlimit tag.
     """
     member_tag, incarnation = _split_environment_tag(environment_tag)
-    return _hash_member(member_tag) << _MEMBER_SHIFT | incarnation % (1 << _INCARNATION_BITS) << _PID_BITS | pid
+    return hash_member(member_tag) << _MEMBER_SHIFT | shorten_incarnation(incarnation) << _PID_BITS | pid
+
+
+def shorten_incarnation(incarnation: int) -> int:
+    """Return the bits of an incarnation for which an rlimit tag has room."""
+    return incarnation % (1 << _INCARNATION_BITS)
 
 
 def _split_environment_tag(environment_tag: str) -> tuple[str, int]:
@@ -45,8 +50,22 @@ def _compute_checksum(text: str) -> int:
     return zlib.crc32(text.encode(errors="replace"))
 
 
-def _hash_member(member_tag: str) -> int:
+def hash_member(member_tag: str) -> int:
+    """Return the part of an rlimit tag that names the member, from an environment tag without incarnation and port."""
     return _LAYOUT_BIT | _compute_checksum(member_tag)
+
+
+def is_rlimit_tag(limit: int) -> bool:
+    """Return whether the value of the resource limit is a tag that names a member. Those of 0.2.0 do not."""
+    return limit >> _MEMBER_SHIFT >= _LAYOUT_BIT
+
+
+def strip_pid(rlimit_tag: int) -> int:
+    """Return what the tags of all processes of one incarnation have in common.
+
+    A child that starts in the first moments may inherit a wrong guess of the pid.
+    """
+    return rlimit_tag >> _PID_BITS
 
 
 def is_pid_encoded_in_rlimit_tag(rlimit_tag: int, pid: int) -> bool:
@@ -66,35 +85,41 @@ def matches_environment_tag(rlimit_tag: int, environment_tag: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Orphan:
-    """A live process that a member has started, and that has outlived it or has left its session."""
+class MemberProcess:
+    """A live process of a member: its main process, or one that this has started."""
 
     process: ProcessId
-    environment_tag: str = ""
-    """The tag in its environment; empty if it has cleared or overwritten that."""
-    rlimit_tag: int = 0
+    rlimit_tag: int
+    name: str
+    parent: int
+    group: int
+    session: int
+    input_pipe: int = 0
+    """The inode of the pipe that is its standard input, or 0."""
+    output_pipe: int = 0
 
     def belongs_to(self, member_tag: str, incarnation: int | None = None) -> bool:
-        """Return whether a member has started this process.
+        """Return whether this is a process of a member.
 
         Args:
             member_tag: the member's environment tag without the incarnation and the port.
-            incarnation: that of the member's process, or None for any.
+            incarnation: that of the member's main process, or None for any.
         """
-        own = self.find_incarnation(member_tag)
-        return own is not None and (incarnation is None or (own - incarnation) % (1 << _INCARNATION_BITS) == 0)
+        is_same = incarnation is None or self.incarnation == shorten_incarnation(incarnation)
+        return is_same and self.rlimit_tag >> _MEMBER_SHIFT == hash_member(member_tag)
 
-    def find_incarnation(self, member_tag: str) -> int | None:
-        """Return the incarnation of a member that has started this process, or None if that member has not.
+    @property
+    def incarnation(self) -> int:
+        """The incarnation, as `shorten_incarnation` returns it."""
+        return shorten_incarnation(strip_pid(self.rlimit_tag))
 
-        An rlimit tag has only the lowest bits of the number.
-        """
-        if self.rlimit_tag >> _MEMBER_SHIFT == _hash_member(member_tag):
-            return (self.rlimit_tag >> _PID_BITS) % (1 << _INCARNATION_BITS)
-        if not self.environment_tag.startswith(member_tag):
-            return None
-        own_tag, incarnation = _split_environment_tag(self.environment_tag)
-        return incarnation if own_tag == member_tag else None
+
+def group_by_member(processes: Iterable[MemberProcess]) -> dict[int, list[MemberProcess]]:
+    """Return the processes by the `hash_member` of their members."""
+    found: dict[int, list[MemberProcess]] = {}
+    for each in processes:
+        found.setdefault(each.rlimit_tag >> _MEMBER_SHIFT, []).append(each)
+    return found
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

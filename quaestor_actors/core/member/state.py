@@ -187,6 +187,8 @@ class SupervisedMember:
     """Whether a one-off step has failed with settings that have succeeded before, so that nothing waits for it."""
     is_load_unknown: bool = False
     """Whether the member has left discovery without a load report, so that only time ends its drain."""
+    watchdog_s: float | None = None
+    """The watchdog time that the current process has chosen for itself, or None for the configured one."""
 
     @property
     def restarts(self) -> int:
@@ -395,6 +397,8 @@ class SpawnFailed:
 
     incarnation: int
     reason: str
+    must_stop_first: bool = False
+    """Whether it is a successor that needs something of the old process."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -425,6 +429,17 @@ class HealthReported:
     incarnation: int
     health: Health
     detail: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SettingsAnnounced:
+    """A process has said how it wants to be supervised, by `MAINPID`, `EXTEND_TIMEOUT_USEC` or `WATCHDOG_USEC`."""
+
+    incarnation: int
+    main_process: ProcessId | None = None
+    needed_s: float = 0.0
+    """The time from now that its start or its stop may still take."""
+    watchdog_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -482,6 +497,7 @@ MemberEvent = (
     | SpawnFailed
     | ProcessExited
     | HealthReported
+    | SettingsAnnounced
     | ProcessBecameIdle
     | MemoryMeasured
     | CpuWaitMeasured

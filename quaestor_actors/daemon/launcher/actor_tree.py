@@ -180,12 +180,8 @@ def kill_and_wait(watched: WatchedProcess) -> None:
 
 def _watch_new_root_process(admin_process: WatchedProcess) -> WatchedProcess:
     """Find and watch the process of the root actor, which the administrator has just created."""
-    pid = admin_process.process.pid
-    try:
-        children = Path(f"/proc/{pid}/task/{pid}/children").read_text(encoding="ascii").split()
-    except (FileNotFoundError, ProcessLookupError):
-        children = []
-    found = processes.watch_pid(int(children[0])) if children else None
+    children = processes.list_children(admin_process.process.pid)
+    found = processes.watch_pid(children[0]) if children else None
     if found is None:
         raise OperationError("the root actor ended while it was being created")
     return found

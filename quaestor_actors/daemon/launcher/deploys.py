@@ -27,6 +27,7 @@ from quaestor_actors.actors.messages.launcher import (
 )
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.machine.user_name import find_owner_name, find_user_name
+from quaestor_actors.adapters.members import processes
 from quaestor_actors.core.changes import host_list, interim, plan, scaling
 from quaestor_actors.core.changes.confirmation import explain_digest_mismatch
 from quaestor_actors.core.changes.history import APPLIED_BY_FILE_WATCHER_TEXT, HistoryEntry
@@ -46,7 +47,7 @@ from quaestor_actors.util import ports as machine_ports
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from quaestor_actors.actors.environment import PortOperations
+    from quaestor_actors.actors.environment import PortOperations, ProcessOperations
 
 OUTDATED_PLAN_REASON = (
     "the plan is no longer the one that was confirmed, because the files or the cluster have changed since"
@@ -112,6 +113,7 @@ class DeployManager(EventSource):
         self._config_request_reader = ConfigurationRequestReader(source, callbacks.print_line)
         self._launcher_callbacks = callbacks
         self._port_operations = ports
+        self._process_operations: ProcessOperations = processes
         self._change_request = ChangeRequest(
             requested_by=find_user_name(), origin_description=APPLIED_BY_FILE_WATCHER_TEXT
         )
@@ -366,7 +368,9 @@ class DeployManager(EventSource):
 
     def _describe_members(self, spec: ClusterSpec) -> Mapping[str, RunningMember]:
         is_completed = self._completed_agent_names.__contains__
-        return describe_members(self._member_views_by_name, is_completed, spec, self._port_operations)
+        return describe_members(
+            self._member_views_by_name, is_completed, spec, self._port_operations, self._process_operations
+        )
 
     def _plan_change(self, spec: ClusterSpec, change_request: ChangeRequest) -> PlannedChange:
         members = self._describe_members(spec)

@@ -46,7 +46,7 @@ class ConfigurationChangeRunner:
         self._agents_being_removed = RemovedAgents()
         self.still_running_one_off_steps: late_runs.UnfinishedOneOffSteps = {}
         self._apply_desired_spec(desired_spec, change, removed)
-        self.start_delay_reasons_by_agent = self._compute_start_delay_reasons(ClusterAgents())
+        self.start_delay_reasons_by_agent = self._compute_start_delay_reasons(ClusterAgents(), {})
         """The agents whose members must neither start nor be replaced yet, each with the reason."""
 
     @property
@@ -166,7 +166,9 @@ class ConfigurationChangeRunner:
         )
         return bool(finished) or len(before) != len(self.still_running_one_off_steps)
 
-    def update_start_delay_reasons(self, cluster: ClusterAgents, supervised: Iterable[str]) -> set[str]:
+    def update_start_delay_reasons(
+        self, cluster: ClusterAgents, supervised: Iterable[str], members: Mapping[str, MemberView]
+    ) -> set[str]:
         """Recompute why each agent's members must not start yet, and return the agents whose reason changed.
 
         `supervised` names the agents that currently have a supervisor.
@@ -176,13 +178,21 @@ class ConfigurationChangeRunner:
             self._agents_being_removed = leaving.forget_completed_agent_renames(
                 self._agents_being_removed, set(supervised)
             )
-        self.start_delay_reasons_by_agent = self._compute_start_delay_reasons(cluster)
+        self.start_delay_reasons_by_agent = self._compute_start_delay_reasons(cluster, members)
         return {name for name, _ in before.items() ^ self.start_delay_reasons_by_agent.items()}
 
-    def _compute_start_delay_reasons(self, cluster: ClusterAgents) -> dict[str, str]:
+    def _compute_start_delay_reasons(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> dict[str, str]:
+        def runs_old_process(name: str) -> bool:
+            if name in members:
+                return members[name].pid is not None and not members[name].is_changed
+            # Its supervisor may not have reported yet.
+            agent = cluster.agents.get(MemberName.parse(name).agent)
+            return agent is None or agent.report.has_processes is None
+
+        by_stop = progress.find_agents_awaiting_stops(self.change_progress, self.agents_in_change, runs_old_process)
         awaited = leaving.find_blockers_of_renamed_agents(self._agents_being_removed, cluster).items()
         by_data = {name: f"{other} has not stopped, and may use the same data" for name, other in awaited}
-        return by_data | late_runs.find_agents_blocked_by_running_steps(self.still_running_one_off_steps)
+        return by_stop | by_data | late_runs.find_agents_blocked_by_running_steps(self.still_running_one_off_steps)
 
 
 def _is_removed_job_finished(job: str, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.environment import PortOperations
+from quaestor_actors.actors.environment import ActorEnvironment
 from quaestor_actors.actors.messages.launcher import (
     AgentScaled,
     ApplyClusterSpec,
@@ -61,7 +61,7 @@ class Reconfigurer:
         self._reload_message_count = 0
         """The number of `ApplyClusterSpec` messages, each with a configuration, that the launcher has sent the root."""
 
-    def plan(self, request: PlanRequest, ports: PortOperations) -> PlanReply:
+    def plan(self, request: PlanRequest, env: ActorEnvironment) -> PlanReply:
         """Return the plan of what the configuration in the request would start, stop, replace or change."""
         fill_missing_fields(request.spec)
         agents = self._agent_start_order.cluster_agents_state.agents
@@ -69,7 +69,9 @@ class Reconfigurer:
         def is_completed(name: str) -> bool:
             return name in agents and agents[name].report.phase is AgentPhase.DONE
 
-        members = describe_members(self._tree_view_builder.members, is_completed, request.spec, ports)
+        members = describe_members(
+            self._tree_view_builder.members, is_completed, request.spec, env.ports, env.processes
+        )
         planned = plan_change(
             self._config_change_tracker.desired_spec, self._config_change_tracker.change, request.spec, members
         )

@@ -105,7 +105,7 @@ class RootSupervisor(ProcessActor):
             case StatusRequest():
                 self._tree_change_publisher.queue_status_request(message, sender)
             case PlanRequest():
-                self.send(sender, self._reconfigurer.plan(message, self.env.ports))
+                self.send(sender, self._reconfigurer.plan(message, self.env))
             case ScaleRequest():
                 self.send(sender, self._reconfigurer.scale(message))
             case EndRequest():

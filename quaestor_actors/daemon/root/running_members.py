@@ -11,20 +11,26 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.members.launching import look_up_account
+from quaestor_actors.adapters.members.unix_sockets import read_settings_text
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.changes.interim import index_agents_by_type_name
 from quaestor_actors.core.changes.planning import RunningMember
+from quaestor_actors.core.member.socket_files import SocketFile, find_named_socket
 from quaestor_actors.core.member.state import HEALTHY_STATES
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.errors import SpawnError
 
 if TYPE_CHECKING:
-    from quaestor_actors.actors.environment import PortOperations
+    from quaestor_actors.actors.environment import PortOperations, ProcessOperations
 
 
 def describe_members(
-    members: Mapping[str, MemberView], is_completed: Callable[[str], bool], new_spec: ClusterSpec, ports: PortOperations
+    members: Mapping[str, MemberView],
+    is_completed: Callable[[str], bool],
+    new_spec: ClusterSpec,
+    ports: PortOperations,
+    processes: ProcessOperations,
 ) -> Mapping[str, RunningMember]:
     """Return, by member name, what planning a change needs to know of each member, such as its state and port.
 
@@ -35,8 +41,17 @@ def describe_members(
         is_completed: returns whether an agent has done its work.
         new_spec: the configuration to plan for.
         ports: answers whether a port can be shared.
+        processes: answers on which Unix sockets the members listen.
     """
     agents = index_agents_by_type_name(agent for agent in new_spec.agents if agent.ports)
+
+    @cache
+    def read_settings() -> Mapping[str, str]:
+        return {agent.agent_type: read_settings_text(agent) for agent in new_spec.agents}
+
+    @cache
+    def find_socket_files() -> Mapping[int, list[SocketFile]]:
+        return processes.find_socket_files({each.pid: each.port for each in members.values() if each.pid is not None})
 
     @cache
     def describe(name: str) -> RunningMember:
@@ -47,12 +62,16 @@ def describe_members(
             and member.job is None
             and (is_completed(member.agent) or not has_ended_itself)
         )
+        files = () if member.pid is None else tuple(find_socket_files().get(member.pid, ()))
+        texts = read_settings() if files else {}
         return RunningMember(
             is_stopped=is_stopped,
             has_completed=member.counts_as_completed,
             is_changed=member.is_changed,
             port=None if member.pid is None else member.port,
             can_share_port=member.agent in agents and _can_share_port(member, agents[member.agent], ports),
+            socket_files=files,
+            wanted_sockets={agent: path for agent, text in texts.items() if (path := find_named_socket(files, text))},
         )
 
     return _DescribedMembers(members, describe)

@@ -102,7 +102,9 @@ class ClusterSpecApplier:
         """Recompute why a change keeps agents waiting, and return the agents that began or ceased to wait."""
         supervisors = chain(self._child_actors.state.children, self._child_actor_planner.agents)
         return self._config_change_tracker.update_start_delay_reasons(
-            self._agent_start_order.cluster_agents_state, map(parse_supervisor_name, supervisors)
+            self._agent_start_order.cluster_agents_state,
+            map(parse_supervisor_name, supervisors),
+            self._tree_view_builder.members,
         )
 
     def _restart_etcd_that_waits_for_other_hosts(self, before: ClusterSpec, spec: ClusterSpec) -> None:

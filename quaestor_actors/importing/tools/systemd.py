@@ -37,6 +37,8 @@ _DEPENDENCY_SETTINGS: Final = ("After", "Before", "Requires", "Wants")
 _DEFAULT_TIMEOUT_S: Final = 90
 _NOTIFY_TYPES: Final = frozenset({"notify", "notify-reload"})
 _SIGNAL_TARGETS: Final = {"control-group": "group", "mixed": "main", "process": "main", "none": "main"}
+_NOTIFY_ACCESS: Final = {"none": "main", "main": "main", "exec": "main", "all": "all"}
+"""With Type=notify, systemd takes `none` for `main`."""
 _NAMED_EXIT_CODES: Final = {
     **{name: code for code, name in enumerate(("SUCCESS", "FAILURE", "INVALIDARGUMENT", "NOTIMPLEMENTED"))},
     **{name: code for code, name in enumerate(("NOPERMISSION", "NOTINSTALLED", "NOTCONFIGURED", "NOTRUNNING"), 4)},
@@ -313,7 +315,9 @@ def _translate_notifications(agent: ImportedAgent, service: SourceSettings) -> N
     service.translate_setting_to_agent_key("TimeoutStartSec", "startupWaitSeconds", _parse_timeout)
     if (seconds := service.consume_resolved_value("WatchdogSec", _parse_timeout, LONGEST_SECONDS)) != LONGEST_SECONDS:
         agent.set_key("watchdogSeconds", seconds, service.find_origin("WatchdogSec"))
-    service.mark_settings_as_used("NotifyAccess")
+    service.translate_setting_to_agent_key(
+        "NotifyAccess", "notifyAccess", partial(quantities.parse_choice, _NOTIFY_ACCESS), "main"
+    )
     if "notify-reload" in service.consume_resolved_value("Type", str, ""):
         service.add_warning("Type", "nothing reloads a member; send its signal with `quaestor signal`")
 

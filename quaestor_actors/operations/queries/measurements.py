@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from quaestor_actors.adapters.machine.proc_stat import read_small_file
-from quaestor_actors.adapters.members.session_usage import SessionUsageMeter
+from quaestor_actors.adapters.members.usage import UsageMeter
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.operations.views.top import MachineLoadAndMemory, TopMeasurements
 
@@ -15,7 +15,7 @@ class UsageSampler:
 
     def __init__(self) -> None:
         """Create a sampler that has no baseline measurement yet."""
-        self._cpu_and_memory_meter = SessionUsageMeter()
+        self._cpu_and_memory_meter = UsageMeter()
 
     def record_baseline(self, status: ClusterStatus) -> None:
         """Record the CPU time of the members, for the next measurement."""

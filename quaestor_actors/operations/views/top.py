@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import MemberView, map_loads_to_members
-from quaestor_actors.adapters.members.session_usage import SessionUsage
+from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.states import DisplayState, JobDisplayState, MemberState
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel
@@ -71,7 +71,7 @@ class MachineLoadAndMemory:
 class TopMeasurements:
     """The CPU and memory measurements that `quaestor top` adds to the status."""
 
-    usage_by_pid: Mapping[int, SessionUsage]
+    usage_by_pid: Mapping[int, Usage]
     """The CPU and memory use of the members on this host, by pid."""
     machine_usage: MachineLoadAndMemory
     errors: tuple[str, ...] = ()

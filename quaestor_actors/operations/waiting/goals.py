@@ -328,7 +328,10 @@ def _compare_member_with_wanted_state(goal: MemberGoal, member: MemberView, agen
         case WantedState.SERVING:
             is_reached = member.state == MemberState.SERVING or (member.completed and has_changed)
         case WantedState.RESTARTED:
-            is_reached = (member.state in SERVING_OR_DRAINED_STATES or member.completed) and has_new_process
+            # The end of its previous process may cost it its Unix socket.
+            is_pending = bool(member.beside) and agent is not None and member.member in agent.to_replace
+            is_up = member.state in SERVING_OR_DRAINED_STATES or member.completed
+            is_reached = is_up and has_new_process and not is_pending
         case WantedState.REPLACED:
             is_pending = agent is None or member.member in agent.to_replace
             # A member that was stopped by hand stays stopped.

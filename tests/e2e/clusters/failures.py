@@ -136,7 +136,7 @@ FAILURES = {
         program=ALLOCATE, arguments="server.py {group}", surroundings=_little_memory
     ),
     "A disk is full": Failure(
-        program=f'{LISTENS}while True:\n    print("sold one" * 1000, flush=True)\n    time.sleep(0.01)\n',
+        program=f'{LISTENS}sales = open("log/sales", "a")\nwhile sales.write("sold" * 2000):\n    time.sleep(0.01)\n',
         surroundings=_small_disk,
     ),
     "etcd does not answer": Failure(

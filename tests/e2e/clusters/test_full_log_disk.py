@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,7 +16,7 @@ from testbed.cluster import Cluster, make_cluster
 from testbed.waiting import wait_until
 
 FILLER = """#!/bin/sh
-while head -c 2000 /dev/zero; do sleep 0.02; done
+while head -c 2000 /dev/zero >> "${0%/*}/log/data"; do sleep 0.02; done
 exit 1
 """
 TALKER = """#!/bin/sh
@@ -64,10 +66,24 @@ def test__full_disk_of_the_logs__is_the_reason_everywhere(tmp_path: Path) -> Non
         assert [each["check"] for each in found if disk in each["what"]] == ["disk", "members"]
         cluster.wait_for_output(f"{disk}; members are kept")
         assert cluster.run("stop", "Talker").returncode == 0
-        subprocess.run([*cluster.prefix, "truncate", "-s", "0", tmp_path / "log/test/Talker-1.log"], check=True)
+        subprocess.run([*cluster.prefix, "truncate", "-s", "0", tmp_path / "log/data"], check=True)
         cluster.wait_for_output("the cluster's files can be written again")
         wait_until(lambda: states(cluster, "Talker/1")[-1] == "stopped", what="the events that waited for space")
         assert cluster.stop() == 0
+
+
+@pytest.mark.long
+def test__full_disk_of_the_logs__blocks_no_member__and_the_gap_is_marked(tmp_path: Path) -> None:
+    os.mkfifo(orders := tmp_path / "orders")
+    program = f"#!/bin/sh\ncd {tmp_path}\nwhile read count < orders; do seq $count; touch wrote$count; done\n"
+    with talking(tmp_path, program, "size=128k") as cluster:
+        orders.write_text("300000\n")
+        wait_until((tmp_path / "wrote300000").exists, what="more output than the disk and the pipe hold")
+        subprocess.run([*cluster.prefix, "mount", "-o", "remount,size=4m", tmp_path / "log"], check=True)
+        orders.write_text("2\n")
+        read = partial(subprocess.check_output, [*cluster.prefix, "cat", tmp_path / "log/test/Talker-1.log"], text=True)
+        wait_until(lambda: read().endswith("\n1\n2\n"), what="the first lines that have room")
+        assert read().count("\nquaestor: output may be missing here\n") == 1
 
 
 @pytest.mark.long

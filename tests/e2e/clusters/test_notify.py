@@ -91,6 +91,26 @@ def test__messages__set_state_and_reason__and_a_stop_leaves_nothing(app: App) ->
 
 
 @pytest.mark.long
+def test__only_main_may_speak__also_while_no_cluster_runs__and_may_name_another(app: App) -> None:
+    pid = app.launch("notifyAccess: main, watchdogSeconds: 2")
+    app.send("child READY=1", "STATUS=alone")
+    app.wait_for("starting", "alone; it has not sent READY=1; notifyAccess is main")
+    app.send("WATCHDOG_USEC=600000000;READY=1\0", "MAINPID=1", "hand over")
+    child = wait_until(lambda: (found := app.wait_for("serving", "alone")) != pid and found, what="the new process")
+    wait_until(lambda: not psutil.pid_exists(pid), what="the first process to be reaped")
+    app.wait_for_standby()
+    tree = [each for each in app.cluster.processes() if each.pid != child and each not in app.find_standbys()]
+    for each in tree:
+        each.kill()
+    wait_until(lambda: not any(map(is_alive, tree)), what="the end of the tree")
+    app.send("child STOPPING=1", "STATUS=still here")
+    app.cluster.launch()
+    assert app.wait_for("serving", "still here") == child
+    state = (app.cluster.directory / "run" / app.cluster.name / "agents" / "App.json").read_text()
+    assert ('"watchdog":600.0' in state, app.cluster.member("App/1")["restarts"]) == (True, 0)
+
+
+@pytest.mark.long
 def test__ready__while_no_cluster_runs__is_not_lost__and_blocks_nothing(app: App) -> None:
     pid = app.launch()
     app.wait_for_standby()

@@ -57,6 +57,7 @@ def test__status_that_the_launcher_runs__loads_next_to_nothing_itself(shared: Cl
         "quaestor_actors.cli.handover",
         "quaestor_actors.cli.main",
         "quaestor_actors.util",
+        "quaestor_actors.util.process_stat",
         "quaestor_actors.util.system_calls",
     }
     assert {"click", "json", "socket"} & loaded == set()
@@ -113,5 +114,6 @@ def test__help__loads_no_verb(cluster: Cluster) -> None:
         "quaestor_actors.operations.advice",
         "quaestor_actors.operations.exit_codes",
         "quaestor_actors.util",
+        "quaestor_actors.util.process_stat",
         "quaestor_actors.util.system_calls",
     }

@@ -142,6 +142,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "significant": {"restart": "transient"},
     "storePasswordFile": {"storeUser": "u"},
     "storeUser": {"storePasswordFile": "password"},
+    "notifyAccess": {"probe": "notify"},
     "watchdogSeconds": {"probe": "notify"},
     "webhook": {"program": None},
 }

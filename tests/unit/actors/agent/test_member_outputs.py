@@ -24,13 +24,14 @@ NAME = "Worker/1"
 
 @pytest.fixture
 def outputs(tmp_path: Path) -> MemberLogFiles:
-    env = SimpleNamespace(clock=time.monotonic, wall_clock=time.time)
+    env = SimpleNamespace(clock=time.monotonic, wall_clock=time.time, create_adapter=lambda *_: None)
     owner: Any = SimpleNamespace(
         log=logging.getLogger("test"),
         identity=SimpleNamespace(name="W"),
         env=env,
         get_shared_part=lambda _: SimpleNamespace(follow_directory=lambda *_: None),
         wake_at=lambda *_: None,
+        cache_result_during_message=lambda *_: None,
     )
     return MemberLogFiles(owner, tmp_path, ring=EventRecorder(owner, tmp_path / "Worker.events"))
 

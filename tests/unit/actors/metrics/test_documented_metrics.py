@@ -17,7 +17,7 @@ from testbed.cluster import ROOT
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, JobView, LoadView
 from quaestor_actors.actors.metrics.families import BuildInfo, HostMeasurements, build_metric_families
 from quaestor_actors.adapters.machine.host_usage import HostUsage
-from quaestor_actors.adapters.members.session_usage import SessionUsageTotal
+from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.job.record import JobRun, JobRunOutcome
 from quaestor_actors.core.metrics.exposition import MetricFamily
 from quaestor_actors.core.metrics.groups import build_group_metric_families
@@ -51,7 +51,7 @@ def list_cluster_families() -> list[MetricFamily]:
     measurements = HostMeasurements(
         loads=[load],
         hosts=[HostView(name="a2", address="", state="joined", since=0, reason="")],
-        member_usage_by_pid={each.pid: SessionUsageTotal(cpu_s=1, memory_bytes=1) for each in tree.members if each.pid},
+        member_usage_by_pid={each.pid: Usage(cpu_s=1, memory_bytes=1) for each in tree.members if each.pid},
         host_resource_usage=HostUsage(cpu_s=1, cpu_count=1, memory_bytes=1, available_bytes=1),
         certificates={"server.pem": (1.0, 2.0)},
     )

@@ -11,7 +11,7 @@ from support.listings import TROUBLED, actor
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, LoadView, TreeView
 from quaestor_actors.actors.metrics.families import BuildInfo, HostMeasurements, build_metric_families
 from quaestor_actors.adapters.machine.host_usage import HostUsage
-from quaestor_actors.adapters.members.session_usage import SessionUsageTotal
+from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.agent.restart_kind import RESTART_KINDS, RestartKind
 from quaestor_actors.core.metrics.counter_files import (
     COUNTERS_PER_RPC_METHOD,
@@ -149,7 +149,7 @@ def test__actors__their_restarts_and_the_start() -> None:
 
 
 def test__usage__of_members_and_their_host() -> None:
-    usage = {4121: SessionUsageTotal(cpu_s=12.5, memory_bytes=1000), 1: SessionUsageTotal(cpu_s=1, memory_bytes=1)}
+    usage = {4121: Usage(cpu_s=12.5, memory_bytes=1000), 1: Usage(cpu_s=1, memory_bytes=1)}
     machine = HostUsage(cpu_s=99.5, cpu_count=2, memory_bytes=4000, available_bytes=3000)
     families = scraped(TROUBLED.tree, HostMeasurements(member_usage_by_pid=usage, host_resource_usage=machine))
     assert value(families["quaestor_member_cpu_seconds"], agent="Worker", member="Worker/1") == 12.5

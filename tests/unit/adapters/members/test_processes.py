@@ -285,7 +285,7 @@ def test__signal_group__takes_any_signal(nursery: Nursery) -> None:
 def test__spawn__inherits_no_descriptor_of_ours(nursery: Nursery) -> None:
     reader, writer = os.pipe()
     os.set_inheritable(writer, True)  # noqa: FBT003 - positional only
-    launching._prepare_process_for_spawning.cache_clear()
+    launching.prepare_process_for_spawning.cache_clear()
     nursery.spawn("exec sleep 1000")
     os.close(writer)
     assert select.select([reader], [], [], 10)[0], "nobody else has the other end"

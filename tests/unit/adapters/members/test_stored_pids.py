@@ -29,6 +29,7 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.peers.etcd_process import find_running_etcd
 from quaestor_actors.peers.own_etcd import DaemonManagedEtcd
+from quaestor_actors.util.process_stat import read_stat
 
 RECORD_OF_0_2_0 = {
     "admin_port": 1,
@@ -43,7 +44,7 @@ RECORD_OF_0_2_0 = {
 
 
 def identify(pid: int) -> ProcessId:
-    return ProcessId(pid=pid, start_ticks=proc_stat.read_state_and_start_ticks(pid)[1])
+    return ProcessId(pid=pid, start_ticks=read_stat(pid).start_ticks)
 
 
 @pytest.fixture

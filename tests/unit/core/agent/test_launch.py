@@ -80,7 +80,7 @@ def test__started_with__names_fields_of_an_agent() -> None:
 
 def test__launch_spec__has_exactly_the_fields_of_keys_that_replace_members() -> None:
     own = {each.name for each in fields(LaunchSpec)} - {"port", "token", "control_group", "number", "member_value"}
-    own -= {"has_notify_socket", "watchdog_s", "main_pid"}
+    own -= {"has_notify_socket", "watchdog_s", "only_main_may_notify", "main_pid"}
     assert own == LAUNCH_SPEC_FIELD_NAMES - {"ports", "member_values"}, (
         "a key with ChangeEffect.REPLACE and a field of LaunchSpec need each other"
     )

@@ -35,12 +35,12 @@ def test__clock__is_a_problem_beyond_the_measurement_error(
 
 
 def test__descriptors__as_many_as_members_may_need() -> None:
-    assert check_descriptor_limit(296, members=10, where="x") is None
-    found = check_descriptor_limit(295, members=10, where="x")
+    assert check_descriptor_limit(306, members=10, where="x") is None
+    found = check_descriptor_limit(305, members=10, where="x")
     assert found is not None
     assert (found.severity, found.what) == (
         Severity.ERROR,
-        "at most 295 open files are allowed, and 10 members may need 296",
+        "at most 305 open files are allowed, and 10 members may need 306",
     )
 
 

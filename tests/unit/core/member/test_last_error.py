@@ -22,6 +22,17 @@ ModuleNotFoundError: No module named 'shop'
 """,
         "ModuleNotFoundError: No module named 'shop'",
     ),
+    "a message that ends with a link": (
+        """
+Traceback (most recent call last):
+  File "/srv/shop/env.py", line 4, in <module>
+    with create_engine(url).connect() as connection:
+sqlalchemy.exc.OperationalError: (psycopg.OperationalError) connection failed: Connection refused
+\tIs the server running on that host and accepting TCP/IP connections?
+(Background on this error at: https://sqlalche.me/e/21/e3q8)
+""",
+        "sqlalchemy.exc.OperationalError: (psycopg.OperationalError) connection failed: Connection refused",
+    ),
     "an exception group": (
         """
   + Exception Group Traceback (most recent call last):

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.member.lifecycle import resume_member
+from quaestor_actors.core.member.lifecycle import decide_member, resume_member
 from quaestor_actors.core.member.notifications import (
     NotifiedState,
     apply_notification,
     judge_health,
     restore_notified_state,
 )
-from quaestor_actors.core.member.state import Health, MemberRules, SupervisedMember
+from quaestor_actors.core.member.state import Health, MemberRules, SettingsAnnounced, SupervisedMember
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.states import MemberState
 
@@ -58,6 +58,40 @@ def test__watchdog__runs_from_readiness_to_the_stop(messages: list[str], deadlin
     assert state.watchdog_deadline == deadline
     assert judge_health(state, 11.9)[0] is not Health.TIMEOUT
     assert (judge_health(state, 13)[0] is Health.TIMEOUT) is (deadline is not None)
+
+
+@pytest.mark.parametrize(
+    ("message", "deadline"),
+    [
+        ("WATCHDOG_USEC=60000000", 62),
+        ("WATCHDOG_USEC=0", None),
+        ("WATCHDOG_USEC=-1\nWATCHDOG_USEC=soon", 11),
+        ("EXTEND_TIMEOUT_USEC=30000000", 32),
+        ("EXTEND_TIMEOUT_USEC=1", 11),
+    ],
+)
+def test__process__may_change_its_watchdog(message: str, deadline: float | None) -> None:
+    assert hear("READY=1", message, watchdog_s=10).watchdog_deadline == deadline
+
+
+@pytest.mark.parametrize(
+    ("state", "health", "needed_s", "deadline"),
+    [
+        (MemberState.STARTING, None, 30, 35),
+        (MemberState.STARTING, None, 1, 8),
+        (MemberState.STOPPING, None, 30, 35),
+        (MemberState.DEGRADED, Health.UNREACHABLE, 30, 35),
+        (MemberState.DEGRADED, Health.NOT_SERVING, 30, 8),
+        (MemberState.SERVING, Health.SERVING, 30, 8),
+    ],
+)
+def test__extension__delays_only_a_start_or_a_stop(
+    state: MemberState, health: Health | None, needed_s: float, deadline: float
+) -> None:
+    process = ProcessId(pid=1, start_ticks=1)
+    member = SupervisedMember(member_id="A/1", state=state, health=health, process=process, state_deadline=8)
+    after, _ = decide_member(member, SettingsAnnounced(incarnation=0, needed_s=needed_s), 5, MemberRules(), 0)
+    assert after.state_deadline == deadline
 
 
 @pytest.mark.parametrize("last", ["READY=1", "STATUS=a: b", "RELOADING=1", "RELOADING=1\nSTATUS=a: b"])

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.listings import LOADS, MEASURED, NOW, ON_HOSTS, TROUBLED, load_view, member
 
-from quaestor_actors.adapters.members.session_usage import SessionUsage
+from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.operations.views.listing import OutputFormat, render_listing
 from quaestor_actors.operations.views.status import ClusterStatus
@@ -24,10 +24,10 @@ def in_order(order: TopSortOrder) -> list[str]:
     """Return four serving members; the last one uses most processor time, and so on."""
     four = shown(*(member(number) for number in (1, 2, 3, 4)))
     usages = {
-        4121: SessionUsage(cpu_percent=1.0, memory_bytes=4 * MEGABYTE),
-        4122: SessionUsage(cpu_percent=2.0, memory_bytes=9 * MEGABYTE),
-        4123: SessionUsage(cpu_percent=None, memory_bytes=MEGABYTE),
-        4124: SessionUsage(cpu_percent=30.0, memory_bytes=2 * MEGABYTE),
+        4121: Usage(cpu_percent=1.0, memory_bytes=4 * MEGABYTE),
+        4122: Usage(cpu_percent=2.0, memory_bytes=9 * MEGABYTE),
+        4123: Usage(cpu_percent=None, memory_bytes=MEGABYTE),
+        4124: Usage(cpu_percent=30.0, memory_bytes=2 * MEGABYTE),
     }
     four = replace(four, loads={"": (load_view(5163, 0.5), load_view(5162, 0.25))})
     measured = replace(MEASURED, usage_by_pid=usages)
@@ -46,7 +46,7 @@ def test__orders() -> None:
 def test__members_with_a_problem__come_before_busy_ones() -> None:
     states = ("serving", "stopped", "drained", "starting", "backing_off", "failed")
     found = shown(*(member(number, state) for number, state in enumerate(states, start=1)))
-    usages = {4121: SessionUsage(cpu_percent=100.0, memory_bytes=0)}
+    usages = {4121: Usage(cpu_percent=100.0, memory_bytes=0)}
     rows = build_top_listing(found, replace(MEASURED, usage_by_pid=usages)).rows
     assert [row.state for row in rows] == list(reversed(states))
 
@@ -61,7 +61,7 @@ def test__every_state__has_its_place(state: MemberState) -> None:
 def test__usage__only_for_members_of_this_host() -> None:
     # Every host has a member with this pid and this address.
     measured = TopMeasurements(
-        usage_by_pid={4130: SessionUsage(cpu_percent=5.0, memory_bytes=MEGABYTE)},
+        usage_by_pid={4130: Usage(cpu_percent=5.0, memory_bytes=MEGABYTE)},
         machine_usage=MachineLoadAndMemory(load_average=0.0, cpu_count=1, memory_percent=None),
     )
     here = replace(ON_HOSTS.hosts[0], name="a2", state="here")
@@ -86,6 +86,6 @@ def test__server_with_several_services__has_the_load_of_the_busiest() -> None:
     ("count", "text"), [(0, "0"), (1023, "1023"), (1024, "1.0K"), (40_960_000, "39M"), (3_000_000_000, "2.8G")]
 )
 def test__memory__is_short(count: int, text: str) -> None:
-    measured = replace(MEASURED, usage_by_pid={4121: SessionUsage(cpu_percent=0.0, memory_bytes=count)})
+    measured = replace(MEASURED, usage_by_pid={4121: Usage(cpu_percent=0.0, memory_bytes=count)})
     last = render_listing(build_top_listing(shown(member(1, since=NOW)), measured), OutputFormat.WIDE).splitlines()[-1]
     assert last.split()[5] == text
