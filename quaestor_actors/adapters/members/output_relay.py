@@ -31,8 +31,10 @@ from quaestor_actors.util.process_stat import read_stat
 
 _SCRIPT = (
     'trap "" HUP INT QUIT TERM; exec 2>/dev/null; cd /; until "$0"; do while IFS= read -r line && '
-    '! printf "\\nquaestor: output may be missing here\\n%s\\n" "$line"; do :; done; done'
+    '! printf "\\n%s\\n%s\\n" "$MARK" "$line"; do :; done; done'
 )
+_VARIABLES = {"MARK": "quaestor: output may be missing here"}
+"""Not in the script, where `pkill -f quaestor` would find the word."""
 _PIPE_MODE = 0o666
 """Lets any user of the member open the pipe again, and tells it from other pipes. Only its holders can reach it."""
 _POLL_INTERVAL_S = 0.0002
@@ -70,7 +72,8 @@ class OutputRelay:
             stack.enter_context(pass_on_rlimit_tag(NO_MEMBER_TAG))
             command = [_find_program("sh"), "-c", _SCRIPT, _find_program("cat")]
             signals = prepare_process_for_spawning()
-            pid = spawning.spawn_holding_gil(command, {}, source=str(self.path), output=log, default_signals=signals)
+            source = str(self.path)
+            pid = spawning.spawn_holding_gil(command, _VARIABLES, source=source, output=log, default_signals=signals)
         self.reader = processes.watch_child(pid)
         return self.reader
 
