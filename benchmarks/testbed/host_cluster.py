@@ -60,12 +60,10 @@ class HostCluster(Cluster):
         return {f"{each['member']}@{each.get('cluster_host', self.host)}": each for each in document["members"]}
 
     def everything(self) -> list[psutil.Process]:
-        """Return every process of this host."""
-        assert self.launcher is not None
+        """Return every process of this host, but not the output relays, which end by themselves."""
         found = set(self.relatives())
         with contextlib.suppress(psutil.NoSuchProcess):
-            launcher = psutil.Process(self.launcher.pid)
-            found |= {launcher, *launcher.children(recursive=True)}
+            found.update(self.processes())
         return sorted(found, key=lambda process: process.pid)
 
     def signal_everything(self, number: signal.Signals) -> None:
