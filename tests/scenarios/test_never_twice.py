@@ -49,8 +49,10 @@ def test__child_in_its_own_session__ends_before_the_next_process_starts(simulate
     CAUSES[cause](cluster, KINDS[kind])
     cluster.advance(1)
     assert (child.is_alive, len(cluster.started())) == (True, 1)
-    member = cluster.member("Db/1")
-    assert member["state"] == "stopping" or f"waits for the end of pid {child.pid}" in member["reason"]
+    if cause in {"crash", "end without a supervisor"}:
+        assert f"waits for the end of pid {child.pid}" in cluster.member("Db/1")["reason"]
+    else:
+        assert cluster.states == {"Db/1": "stopping"}
     cluster.advance(4)
     assert list_kills(cluster) == [f"SIGKILL for pid {child.pid} (Db), which had not ended"]
     assert (child.is_alive, len(cluster.started()), cluster.states) == (False, 2, {"Db/1": "serving"})
