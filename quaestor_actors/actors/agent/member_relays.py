@@ -58,14 +58,7 @@ class MemberRelays:
 
     def repair(self) -> dict[str, ProcessId]:
         """Start the readers that have been killed, and return them by member name."""
-        names, self._without_reader, started = self._without_reader, set(), {}
-        for name in names:
-            try:
-                started[name] = self._relays[name].start_reader().process
-            except OSError as error:
-                self._supervisor.log.warning("cannot start the output relay of %s: %s", name, error)
-            self._watch_reader(name)
-        return started
+        return {name: reader for name in list(self._without_reader) if (reader := self._start_reader(name))}
 
     def wait_until_written(self, name: str) -> None:
         """Wait until a member's output so far is in its log."""
@@ -75,6 +68,9 @@ class MemberRelays:
 
     def close(self, name: str) -> None:
         """Let a member's relay end with the last process that writes to it."""
+        if name in self._without_reader:
+            # What waits in the pipe would be lost.
+            self._start_reader(name)
         self._without_reader.discard(name)
         if (relay := self._relays.pop(name, None)) is not None:
             relay.close()
@@ -86,6 +82,15 @@ class MemberRelays:
         if relay is not None:
             self._relays[name] = relay
             self._watch_reader(name)
+
+    def _start_reader(self, name: str) -> ProcessId | None:
+        self._without_reader.discard(name)
+        try:
+            self._relays[name].start_reader()
+        except OSError as error:
+            self._supervisor.log.warning("cannot start the output relay of %s: %s", name, error)
+        self._watch_reader(name)
+        return self.get_reader(name)
 
     def _watch_reader(self, name: str) -> None:
         if (reader := self._relays[name].reader) is not None:

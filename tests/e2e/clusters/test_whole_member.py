@@ -116,3 +116,15 @@ def test__output__flows_without_quaestor__and_a_killed_relay_is_replaced(cluster
     relay = find_relay(member.pid)
     cluster.run("stop", "App").check_returncode()
     wait_until(lambda: not any(each.is_running() for each in relay), what="the relay to end, and to be reaped")
+
+
+def test__member_ends_before_its_killed_relay_is_replaced__its_last_line_is_kept(cluster: Cluster) -> None:
+    orders = cluster.directory / "orders"
+    os.mkfifo(orders)
+    log = launch_script(cluster, f"read word < {orders}; echo $word; exit 1")
+    pid = cluster.member("App/1")["pid"]
+    relay = wait_until(lambda: len(found := find_relay(pid)) == 2 and found, what="the relay")
+    os.killpg(shell := os.getpgid(relay[0].pid), signal.SIGKILL)
+    wait_until(lambda: not psutil.pid_exists(shell), what="the relay to be reaped")
+    orders.write_text("farewell\n")
+    wait_until(lambda: log.read_text() == "farewell\n", what="the last line")
