@@ -11,10 +11,15 @@ BURST = 8
 """Requests that come at the same moment, where they come in bursts."""
 
 CAPACITY = 2
-"""Requests that a worker works on at the same time; further ones wait in line."""
+"""Requests that a worker usually works on at the same time; further ones wait in line."""
 
 UNEQUAL = (0.4, 0.8, 1.2, 1.6)
 """Speeds of unequal workers, 1:2:3:4; together as fast as equal ones."""
+
+_HEAVY_SIGMA = 1.2
+"""Of the lognormal work: one request in a hundred takes eight times the mean."""
+_HEAVIEST = 16
+"""The longest work, in means."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,6 +33,9 @@ class Scenario:
     """Requests come by eights instead of one by one; either way at moments of a Poisson process."""
     is_unequal: bool = False
     """The workers' speeds are as 1:2:3:4."""
+    is_heavy: bool = False
+    """The work is lognormal, with a heavy tail; otherwise it is exponential."""
+    capacity: int = CAPACITY
 
     @property
     def speeds(self) -> list[float]:
@@ -36,7 +44,7 @@ class Scenario:
 
     def rate(self, mean_s: float) -> float:
         """Return how many requests come per second, for this mean work of each."""
-        return self.utilization * CAPACITY * sum(self.speeds) / mean_s
+        return self.utilization * self.capacity * sum(self.speeds) / mean_s
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,18 +62,24 @@ def drawn(scenario: Scenario, *, mean_s: float, count: int, seed: int) -> list[R
 
     Args:
         scenario: How often they come, and whether in bursts.
-        mean_s: Mean work of a request; it is exponentially distributed.
+        mean_s: Mean work of a request.
         count: How many.
         seed: Of the generator.
     """
     generator = random.Random(seed)  # noqa: S311 - simulates, keeps no secret
     size = BURST if scenario.is_bursty else 1
     per_second = scenario.rate(mean_s) / size
+
+    def draw_work_s() -> float:
+        if scenario.is_heavy:
+            return mean_s * min(generator.lognormvariate(-(_HEAVY_SIGMA**2) / 2, _HEAVY_SIGMA), _HEAVIEST)
+        return generator.expovariate(1 / mean_s)
+
     requests: list[Request] = []
     now = 0.0
     while len(requests) < count:
         now += generator.expovariate(per_second)
-        requests += [Request(at_s=now, work_s=generator.expovariate(1 / mean_s)) for _ in range(size)]
+        requests += [Request(at_s=now, work_s=draw_work_s()) for _ in range(size)]
     return requests[:count]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from balancing.arrivals import Request, Scenario, drawn
@@ -14,6 +15,8 @@ _WARM_UP_SHARE = 0.1
 """Of the requests: these find the servers emptier than they are later, and do not count."""
 _CALM_SHARE = 0.3
 """Of a run, before a server begins to fail, or joins."""
+OVERLOAD = 1.5
+"""The utilisation of the cases with overload."""
 
 
 class Trouble(enum.StrEnum):
@@ -32,11 +35,38 @@ class Case:
     has_sdk: bool = False
     """The servers report their load; otherwise they have only gRPC's health."""
     trouble: Trouble | None = None
+    is_apart: bool = False
+    """The clients share no memory, as on different hosts."""
+    mean_ms: int | None = None
+    """Mean work of a request, if the case has its own."""
+    timeout_s: float = 30.0
+    """Of each call."""
+    padding: int = 0
+    """Bytes in each request, and in each response."""
+
+    @property
+    def is_pool(self) -> bool:
+        """Whether the servers take one call at a time, which is what a queue is for."""
+        return self.scenario.capacity == 1
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether more work comes than the servers can do."""
+        return self.scenario.utilization > 1
 
     @property
     def title(self) -> str:
         """Return it for people."""
-        matter = self.trouble or ("speeds 1:2:3:4" if self.scenario.is_unequal else "equal speeds")
+        if self.is_overloaded:
+            matter = "overload"
+        elif self.is_pool:
+            matter = f"one call at a time, {self.mean_ms} ms {'lognormal' if self.scenario.is_heavy else 'exponential'}"
+        elif self.padding:
+            matter = "messages of 2 MB"
+        elif self.is_apart:
+            matter = "no shared memory"
+        else:
+            matter = self.trouble or ("speeds 1:2:3:4" if self.scenario.is_unequal else "equal speeds")
         return f"{'SDK' if self.has_sdk else 'stock'} servers, {matter}"
 
     @property
@@ -47,13 +77,20 @@ class Case:
 
 def cases(scenario: Scenario) -> dict[str, Case]:
     """Return all cases by their names, given the scenario of those with equal speeds."""
-    unequal = replace(scenario, is_unequal=True)
+    pool = replace(scenario, capacity=1)
+    stock = {
+        "equal": Case(scenario=scenario),
+        "unequal": Case(scenario=replace(scenario, is_unequal=True)),
+        "apart": Case(scenario=scenario, is_apart=True),
+        "heavy": Case(scenario=replace(pool, is_heavy=True), is_apart=True, mean_ms=500),
+        "single": Case(scenario=pool, is_apart=True, mean_ms=100),
+        "overload": Case(scenario=replace(pool, utilization=OVERLOAD), mean_ms=100, timeout_s=1.0),
+    }
     return {
-        "sdk-equal": Case(scenario=scenario, has_sdk=True),
-        "sdk-unequal": Case(scenario=unequal, has_sdk=True),
-        "stock-equal": Case(scenario=scenario),
-        "stock-unequal": Case(scenario=unequal),
+        **{f"sdk-{name}": replace(case, has_sdk=True) for name, case in stock.items()},
+        **{f"stock-{name}": case for name, case in stock.items()},
         **{trouble.name.lower(): Case(scenario=scenario, trouble=trouble) for trouble in Trouble},
+        "large": Case(scenario=scenario, mean_ms=500, padding=2_000_000),
     }
 
 
@@ -82,9 +119,15 @@ class Trial:
         """Draw the requests, each time the same."""
         return drawn(self.case.sound, mean_s=self.mean_s, count=self.count, seed=self.seed)
 
+    def useful_share(self, responses: Sequence[float | None]) -> float:
+        """Return the share of the servers' capacity that went to calls that succeeded, given each counted response."""
+        counted, scenario = self.requests()[self.uncounted :], self.case.sound
+        work_s = sum(each.work_s for each, response in zip(counted, responses, strict=True) if response is not None)
+        return work_s / (scenario.capacity * sum(scenario.speeds) * (counted[-1].at_s - counted[0].at_s))
+
     def servers(self) -> list[Server]:
         """Return the servers. The one with trouble has another place for each seed, in case that places matter."""
-        servers = [Server(speed=speed) for speed in self.case.sound.speeds]
+        servers = [Server(speed=speed, capacity=self.case.scenario.capacity) for speed in self.case.sound.speeds]
         if self.case.trouble:
             troubled = {
                 Trouble.FAILING: Server(fails_at_s=self.calm_s),

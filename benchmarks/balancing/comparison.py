@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 import statistics
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from balancing.cases import Case
-from balancing.contenders import ASKING, ORIGINAL, OURS, PROXIES, ROUND_ROBIN, XDS, XDS_WITHOUT_ORCA
+from balancing.contenders import ASKING, MAXCONN, ORIGINAL, OURS, PROXIES, QUEUE, ROUND_ROBIN, XDS, XDS_WITHOUT_ORCA
 from balancing.goals import Goal
 from balancing.statistic import Estimate, estimate, quantile
 
@@ -35,9 +35,11 @@ class Figures:
     p99_ms: float
     failed: int
     cpu: Cpu
+    useful: float = math.nan
+    """The share of the servers' capacity that went to calls that succeeded."""
 
 
-def figures_of(responses: Sequence[float | None], cpu: Cpu) -> Figures:
+def figures_of(responses: Sequence[float | None], cpu: Cpu, *, useful: float = math.nan) -> Figures:
     """Sum up response times in seconds. None is a failed call: it is counted, and has no part in the times."""
     times = [each * _MS_PER_S for each in responses if each is not None]
     return Figures(
@@ -45,6 +47,7 @@ def figures_of(responses: Sequence[float | None], cpu: Cpu) -> Figures:
         p99_ms=quantile(times, 0.99) if times else math.nan,
         failed=len(responses) - len(times),
         cpu=cpu,
+        useful=useful,
     )
 
 
@@ -92,17 +95,44 @@ class Comparison:
 
     def goals(self) -> list[Goal]:
         """Return what is promised of this case."""
-        if self.case.trouble:
+        case = self.case
+        if case.is_overloaded:
+            return [self._uses_capacity(each) for each in (QUEUE, OURS) if each in self.seeds]
+        if case.is_pool:
+            limit = 1.02 if case.scenario.is_heavy else 1.05
+            return [
+                self._goal(f"queue, {figure} by {MAXCONN}'s", self.against(QUEUE, MAXCONN, figure), limit=limit)
+                for figure in (MEAN, P99)
+            ]
+        if case.is_apart:
+            promised = []
+        elif case.padding:
+            promised = [self._beats_proxies(CPU, ratio=0.8)]
+        elif case.trouble:
             promised = [self._beats_proxies(figure) for figure in (FAILED, P99)]
-        elif self.case.has_sdk:
-            promised = [self._goal("mean by the ideal's", self.against(OURS, IDEAL, MEAN), limit=1.1)]
+        elif case.has_sdk:
+            by_ideal = self._goal("mean by the ideal's", self.against(OURS, IDEAL, MEAN), limit=1.1)
+            promised = [by_ideal, self._beats_proxies(MEAN)]
         else:
             promised = [self._beats_proxies(figure) for figure in (MEAN, P99, CPU)]
         return promised + self._goals_of_others()
 
-    def _beats_proxies(self, figure: str) -> Goal:
+    def goals_beside(self, stock: Comparison) -> list[Goal]:
+        """Return the promise that the SDK on the servers makes calls no slower, if `stock` is this case without it."""
+        is_twin = self.case.has_sdk and (stock.case, stock.clients) == (replace(self.case, has_sdk=False), self.clients)
+        if not is_twin or self.case.is_pool or OURS not in self.seeds:
+            return []
+        pairs = zip(self._samples(OURS, MEAN), stock._samples(OURS, MEAN), strict=True)
+        return [self._goal("mean by that with stock servers", estimate([sdk / its for sdk, its in pairs]), limit=1.0)]
+
+    def _uses_capacity(self, contender: str) -> Goal:
+        found = estimate([each.useful for each in self.seeds[contender]])
+        title = f"{self.title}: {contender}, capacity that went to successful calls"
+        return Goal(title=title, measured=found.mean, margin=found.margin, limit=0.85, is_minimum=True)
+
+    def _beats_proxies(self, figure: str, *, ratio: float = 1.0) -> Goal:
         """Return the promise that ours is as good as the proxy that is better in this very figure."""
-        how, limit, unit = ("minus", 0.0, "calls") if figure == FAILED else ("by", 1.0, "x")
+        how, limit, unit = ("minus", 0.0, "calls") if figure == FAILED else ("by", ratio, "x")
         found = [(name, each) for name in PROXIES if (each := self.against(OURS, name, figure))]
         if not found:
             return self._goal(f"{figure} {how} the better proxy's", None, limit=limit, unit=unit)

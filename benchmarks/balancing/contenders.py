@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,12 +17,24 @@ from balancing.deployed_balancer import SERVICE_NAME, XDS_TARGET, bootstrap, dep
 from balancing.simulation import WARMING_S
 
 OURS, ASKING, ENVOY, HAPROXY = "ours", "ours, asking", "Envoy", "HAProxy"
+QUEUE, MAXCONN = "ours, queue", "HAProxy maxconn"
+"""Both keep one queue, and give a call to a server only when that has a free place."""
 ORIGINAL, ROUND_ROBIN = "original", "round robin"
 XDS, XDS_WITHOUT_ORCA = "xds", "xds without orca"
 """gRPC's own client chooses, by what the servers tell it; without ORCA, by what the balancer's control plane does."""
 
-USUAL = {"ours": OURS, "asking": ASKING, "envoy": ENVOY, "haproxy": HAPROXY}
-ALL = {**USUAL, "original": ORIGINAL, "xds": XDS, "xds-without-orca": XDS_WITHOUT_ORCA, "round-robin": ROUND_ROBIN}
+ALL = {
+    "ours": OURS,
+    "queue": QUEUE,
+    "asking": ASKING,
+    "envoy": ENVOY,
+    "haproxy": HAPROXY,
+    "maxconn": MAXCONN,
+    "original": ORIGINAL,
+    "xds": XDS,
+    "xds-without-orca": XDS_WITHOUT_ORCA,
+    "round-robin": ROUND_ROBIN,
+}
 """By their names on the command line."""
 NEED_SDK = frozenset({ASKING, ORIGINAL, XDS_WITHOUT_ORCA})
 """These go by the load reports of SDK servers."""
@@ -42,6 +55,13 @@ class Arrangement:
     """Of the clients."""
 
 
+def usual(case: Case) -> tuple[str, ...]:
+    """Return the contenders that the targets of a case name."""
+    if case.is_overloaded:
+        return (QUEUE, OURS, MAXCONN) if case.has_sdk else (QUEUE, MAXCONN)
+    return (QUEUE, MAXCONN) if case.is_pool else (OURS, ENVOY, HAPROXY)
+
+
 def arranged(
     contender: str, case: Case, *, locations: Sequence[int], port: int, xds_port: int, directory: Path
 ) -> Arrangement:
@@ -59,8 +79,8 @@ def arranged(
     if contender == ROUND_ROBIN:
         options = {"grpc.service_config": json.dumps(_IN_TURN)}
         return Arrangement(channel={"target": f"ipv4:{','.join(map(target, locations))}", "options": options})
-    if contender in PROXIES:
-        launch = PROXIES[contender](directory, port=port, locations=locations, slow_start_s=slow_start_s)
+    if configure := {**PROXIES, MAXCONN: partial(proxies.haproxy, slots=case.scenario.capacity)}.get(contender):
+        launch = configure(directory, port=port, locations=locations, slow_start_s=slow_start_s)
         proxy = Deployment(launch, directory=directory, is_member=lambda _: False)
         return Arrangement(front=proxy, channel={"target": target(port), "options": {}})
     keys: dict[str, Any] = {"services": {SERVICE_NAME: {"slowStartSeconds": slow_start_s}}} if slow_start_s else {}
@@ -70,9 +90,12 @@ def arranged(
             channel={"target": XDS_TARGET, "options": {}},
             environment=bootstrap(xds_port),
         )
+    if contender == QUEUE:
+        service = keys.setdefault("services", {}).setdefault(SERVICE_NAME, {})
+        service.update({"queue": True} if case.has_sdk else {"queue": True, "requestCapacity": case.scenario.capacity})
     if contender == ORIGINAL:
         keys["ranking"] = "original"
     return Arrangement(
         front=deployed_balancer(directory, port=port, locations=locations, **keys),
-        channel={"balancer": target(port), "keywords": {} if contender == OURS else {"xds": False}},
+        channel={"balancer": target(port), "keywords": {} if contender in {OURS, QUEUE} else {"xds": False}},
     )

@@ -147,8 +147,10 @@ def _address(port: int) -> dict[str, Any]:
     return {"socket_address": {"address": HOST_NAME, "port_value": port}}
 
 
-def haproxy(directory: Path, *, port: int, locations: Sequence[int], slow_start_s: int) -> Launch:
+def haproxy(directory: Path, *, port: int, locations: Sequence[int], slow_start_s: int, slots: int = 0) -> Launch:
     """Configure HAProxy; the arguments are those of `envoy`.
+
+    With `slots`, a server gets so many calls at a time, and the others wait in one queue.
 
     It has no check for gRPC, and gRPC does not answer its `http-check`: so it is given the bytes of a call. It
     waits for any status, and then fails at once unless that is SERVING.
@@ -170,6 +172,7 @@ listen {SERVICE_NAME}
     timeout connect 1s
     timeout client 1m
     timeout server 1m
+    timeout queue 1m
     balance leastconn
     http-reuse always
     retries {_RETRIES}
@@ -179,7 +182,7 @@ listen {SERVICE_NAME}
     tcp-check expect binary {_SERVING[:-1].hex()}
     tcp-check expect min-recv 1 binary {_SERVING.hex()}
     default-server proto h2 weight 100 check inter {_CHECK_MS} downinter {_RECHECK_MS} rise 1 fall 2{slow_start}
-    default-server observe layer7 error-limit 5 on-error mark-down
+    default-server observe layer7 error-limit 5 on-error mark-down maxconn {slots}
 {servers}
 """
     file.write_text(text, encoding="utf-8")

@@ -18,7 +18,7 @@ from balancing.arrivals import Request, dealt
 from balancing.cases import Trial, Trouble
 from balancing.children import Child
 from balancing.comparison import Cpu, Figures, figures_of
-from balancing.contenders import OURS, PROXIES, XDS_WITHOUT_ORCA, Arrangement, arranged
+from balancing.contenders import MAXCONN, OURS, PROXIES, XDS_WITHOUT_ORCA, Arrangement, arranged
 from balancing.deployed_balancer import HOST_NAME, free_port, target
 from balancing.simulation import WARMING_S
 
@@ -61,13 +61,14 @@ class _Lane:
         self._port = 0
         self._arrangement = Arrangement(channel={})
         self._clients: list[Child] = []
+        self._directory = Path()
         self._hands: list[list[int]] = []
 
     def await_servers(self) -> None:
         self._locations = self._servers.hear(deadline_s=_START_DEADLINE_S)
 
     def start(self, directory: Path) -> None:
-        self._port = _new_port()
+        self._port, self._directory = _new_port(), directory
         self._arrangement = arranged(
             self._entry.contender,
             self._trial.case,
@@ -85,11 +86,13 @@ class _Lane:
 
     def connect(self, asker: Child) -> None:
         if (front := self._arrangement.front) and not (
-            _comes_to_listen(self._port, pid=front.top) and (self._entry.contender in PROXIES or self._offers(asker))
+            _comes_to_listen(self._port, pid=front.top)
+            and (self._entry.contender in {*PROXIES, MAXCONN} or self._offers(asker))
         ):
             raise DeadlineError(f"{self._entry.contender} does not offer its servers; it says: {front.output()}")
         for client in self._clients:
-            client.ask(deadline_s=_START_DEADLINE_S, **self._arrangement.channel)
+            own = {"memory": tempfile.mkdtemp(dir=self._directory)} if self._trial.case.is_apart else {}
+            client.ask(deadline_s=_START_DEADLINE_S, **self._arrangement.channel, **own)
 
     def _offers(self, asker: Child) -> bool:
         healthy = sum(server.joins_at_s < 0 for server in self._trial.servers())
@@ -105,7 +108,12 @@ class _Lane:
         self._servers.ask(begin=begin, deadline_s=_START_DEADLINE_S)
         self._hands = dealt(requests, hands=len(self._clients), seed=self._trial.seed)
         for client, hand in zip(self._clients, self._hands, strict=True):
-            client.tell(begin=begin, requests=[(requests[each].at_s, requests[each].work_s) for each in hand])
+            client.tell(
+                begin=begin,
+                requests=[(requests[each].at_s, requests[each].work_s) for each in hand],
+                timeout_s=self._trial.case.timeout_s,
+                padding=self._trial.case.padding,
+            )
 
     def responses(self) -> list[float | None]:
         found: dict[int, float | None] = {}
@@ -150,7 +158,7 @@ def race(trial: Trial, entries: Sequence[Entry], *, directory: Path) -> Result:
         for entry, lane, before, after in zip(entries, lanes, *used_ns, strict=True):
             counted = lane.responses()[trial.uncounted :]
             cpu = Cpu(*((end - start) / len(counted) / _NS_PER_US for start, end in zip(before, after, strict=True)))
-            figures[entry] = figures_of(counted, cpu)
+            figures[entry] = figures_of(counted, cpu, useful=trial.useful_share(counted))
         for lane in lanes:
             lane.dismiss()
     busy, passed = (end - start for start, end in zip(*ticks, strict=True))

@@ -20,6 +20,7 @@ class Server:
     """What becomes of one server during a run. Times are seconds since the run's beginning."""
 
     speed: float = 1.0
+    capacity: int = CAPACITY
     fails_at_s: float = math.inf
     """From then on it fails every call at once, and still says that it is healthy."""
     joins_at_s: float = -math.inf
@@ -34,10 +35,10 @@ class Server:
 class Line:
     """The requests at one server: so many are worked on at the same time, and the others wait in their order."""
 
-    def __init__(self, server: Server, *, capacity: int = CAPACITY) -> None:
+    def __init__(self, server: Server) -> None:
         """Begin without requests."""
         self._server = server
-        self._free_at = [0.0] * capacity
+        self._free_at = [0.0] * server.capacity
         """When each place is free again, as a heap."""
         self._departures: list[float] = []
 

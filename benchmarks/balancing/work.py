@@ -21,7 +21,7 @@ from balancing.simulation import Line, Server
 _SERVICE, _METHOD = "quaestor.benchmark.Work", "Do"
 WORK_PATH = f"/{_SERVICE}/{_METHOD}"
 WORK = struct.Struct("!d")
-"""The request: seconds of work for a server of speed 1. The response is empty."""
+"""The beginning of a request: seconds of work for a server of speed 1. The response is the rest of the request."""
 
 
 @dataclass(slots=True)
@@ -47,8 +47,8 @@ def handler(
         if now >= server.fails_at_s:
             await context.abort(grpc.StatusCode.INTERNAL, "this server fails every call")
         with count():
-            await asyncio.sleep(line.take(*WORK.unpack(request), now=now) - now)
-        return b""
+            await asyncio.sleep(line.take(*WORK.unpack_from(request), now=now) - now)
+        return request[WORK.size :]
 
     # No serializers: the messages are bytes as they are.
     method: grpc.RpcMethodHandler[bytes, bytes] = grpc.unary_unary_rpc_method_handler(work)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import nullcontext
 
-from balancing.arrivals import CAPACITY
 from balancing.children import answer, questions
 from balancing.deployed_balancer import HOST_NAME, SERVICE_NAME
 from balancing.simulation import Server
@@ -20,7 +19,7 @@ from quaestor_actors.worker.aio import CountRequests, WorkerServer
 
 
 async def _started(server: Server, clock: Clock, *, has_orca: bool) -> WorkerServer:
-    load = ServiceLoad(request_capacity=CAPACITY)
+    load = ServiceLoad(request_capacity=server.capacity)
     interceptors = [CountRequests(load)] if has_orca else []
     worker = WorkerServer(
         port=0, host_name=HOST_NAME, loads={SERVICE_NAME: load}, interceptors=interceptors, grace_s=0.0

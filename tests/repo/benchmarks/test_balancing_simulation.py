@@ -20,12 +20,12 @@ def requests_of(*pairs: tuple[float, float]) -> list[Request]:
 
 
 def test__line__more_than_its_places__wait_in_their_order() -> None:
-    line = Line(Server(), capacity=2)
+    line = Line(Server(capacity=2))
     assert [line.take(work, now=0.0) for work in (3.0, 1.0, 1.0, 5.0)] == [3.0, 1.0, 2.0, 7.0]
 
 
 def test__line__length__counts_those_that_wait_and_forgets_those_that_left() -> None:
-    line = Line(Server(), capacity=1)
+    line = Line(Server(capacity=1))
     line.take(1.0, now=0.0)
     line.take(1.0, now=0.0)
     assert [line.length(now=now) for now in (0.0, 0.9, 1.0, 2.0)] == [2, 2, 1, 0]
