@@ -17,6 +17,7 @@ loadBalancerConfig:
   # dns: {port: 5353}                      # for everything that speaks no gRPC, on 127.0.0.1; default: none
   # services:                              # how single services are balanced: docs/reference/balancing.md
   #   Worker:
+  #     queue: false                       # true: calls wait in one queue until a member has a free slot
   #     affinityKey:                       # a metadata key: calls with the same value go to the same member
   #     sameHostFirst: false               # true: members on the client's host first, until they are full
   #     slowStartSeconds: 0                # a new member's share of the calls grows for this long

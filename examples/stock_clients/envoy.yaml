@@ -17,7 +17,7 @@ static_resources:
                         - match: { prefix: /Greeter/ }
                           route:
                             cluster: Greeter # the name of the service
-                            retry_policy: { retry_on: "connect-failure,refused-stream,reset,unavailable", num_retries: 4 }
+                            retry_policy: { retry_on: "connect-failure,refused-stream,reset,unavailable", num_retries: 1 }
                 http_filters:
                   - name: json
                     typed_config:

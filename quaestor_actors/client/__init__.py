@@ -12,6 +12,7 @@ from quaestor_actors.client.errors import (
     DiscoveryTimeoutError,
     NoLocationError,
     NotReadyError,
+    QueueError,
 )
 from quaestor_actors.client.service_discovery import ServiceDiscovery
 from quaestor_actors.client.service_location import ServiceLocation
@@ -24,6 +25,7 @@ __all__ = [
     "DiscoveryTimeoutError",
     "NoLocationError",
     "NotReadyError",
+    "QueueError",
     "ServiceDiscovery",
     "ServiceLocation",
     "balanced_channel",

@@ -23,11 +23,15 @@ from quaestor_actors.client.balancers import Balancers
 from quaestor_actors.client.calls import BalancedCall, CallAttemptRunner
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.errors import CallCancelledError, ClientError
-from quaestor_actors.client.routing import AskBalancerStep, CallAttempt, CallRouter, DurationEstimate, RetryBudget
+from quaestor_actors.client.retries import CallTries
+from quaestor_actors.client.routing import AskBalancerStep, CallAttempt, CallRouter, DurationEstimate
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.util.tracing import add_trace_metadata, bypass_interceptors
 
 log = logging.getLogger(__name__)
+
+MAX_BLOCKING_S = 0.5
+"""The seconds after which a waiting call looks whether it is cancelled, or its channel closed."""
 
 GrpcChannelOptions = Iterable[tuple[str, Any]]
 """gRPC's channel options."""
@@ -52,13 +56,14 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
 ) -> grpc.Channel:
     """Return a channel for generated stubs that sends each call to the best location of the service.
 
-    A call that fails with UNAVAILABLE before the first response message is retried at another location, within its
-    own deadline. Use this only for calls that may run twice: a server that dies may have done part of the work. For
-    other calls, set `max_tries` to 1. Futures and calls with a stream of requests reach a server only once.
+    A call that fails with UNAVAILABLE or RESOURCE_EXHAUSTED before the first response message is retried at another
+    location, within its own deadline. Use this only for calls that may run twice: a server that dies may have done part
+    of the work. For other calls, set `max_tries` to 1. A call that no server has begun is retried even then. Futures
+    and calls with a stream of requests are begun only once.
 
     While no balancer answers, calls go to the last known locations. If there is none, the call fails with a
     `ClientError`, which is a `grpc.RpcError` like any other. A future or a stream then fails at once, when it is made.
-    With `wait_for_ready`, a call waits for a location instead.
+    With `wait_for_ready` or a queue, a call waits for a location instead.
 
     The channel is thread-safe. Do not use it in a process that was forked from one that has used it.
     For interceptors, wrap it in `grpc.intercept_channel`. They see each call once, however often it is tried.
@@ -69,10 +74,10 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
         credentials: For locations with TLS; None: plain text. A balancer does not say which one a location needs.
         options: gRPC's channel options for the connections to locations.
         compression: The default of the calls.
-        max_tries: Maximum number of tries of one call.
+        max_tries: The most tries of one call that a server may begin.
         stick_s: For how long calls go to the same location before the channel chooses again; 0: for one call.
         idle_s: The next call closes connections that no call has used for this long.
-        xds: Whether frequent calls to servers with load reports may go without a request to a balancer.
+        xds: False: ask a balancer before each call, if all members report their load.
 
     Raises:
         ValueError: `max_tries` is below 1.
@@ -186,7 +191,12 @@ class BlockingCallRouter:
         self.router = router
         self._balancers = balancers
 
-    def route(self, attempts: RetryBudget, is_cancelled: Callable[[], bool] = bool) -> CallAttempt[grpc.Channel]:
+    def route(
+        self,
+        attempts: CallTries,
+        is_cancelled: Callable[[], bool] = bool,
+        may_queue: bool = True,  # noqa: FBT001, FBT002 - an `AttemptRouter`
+    ) -> CallAttempt[grpc.Channel]:
         """Choose the location for a call's next attempt, blocking if needed, and return the attempt.
 
         Raises:
@@ -194,7 +204,7 @@ class BlockingCallRouter:
         """
         for channel in self.router.connections.remove_unused_channels(time.monotonic()):
             channel.close()
-        steps = self.router.route(attempts)
+        steps = self.router.route(attempts, may_queue=may_queue)
         try:
             step = next(steps)
             while True:
@@ -209,16 +219,18 @@ class BlockingCallRouter:
                 if step.until is None:
                     time.sleep(step.seconds)
                 else:
-                    wait((step.until,), step.seconds)
+                    wait((step.until,), min(step.seconds, MAX_BLOCKING_S))
                 if is_cancelled():
                     raise CallCancelledError("Locally cancelled by application!")
                 step = next(steps)
         except StopIteration as stop:
             attempt: CallAttempt[grpc.Channel] = stop.value
             return attempt
+        finally:
+            steps.close()
 
     def start_non_blocking_call(
-        self, attempts: RetryBudget, start: Callable[[grpc.Channel, float | None], Any]
+        self, attempts: CallTries, start: Callable[[grpc.Channel, float | None], Any]
     ) -> BalancedCall:
         """Start a non-blocking call, and return its future or response stream."""
         return BalancedCall(CallAttemptRunner(self.router, attempts, route=partial(self.route, attempts), start=start))
@@ -255,15 +267,16 @@ class _BalancedMethod:
         compression: grpc.Compression | None = None,
         *,
         request_iterator: Any = None,
-    ) -> tuple[RetryBudget, Any, dict[str, Any]]:
-        """Split the arguments of a gRPC call into a retry budget, the request and per-attempt options.
+    ) -> tuple[CallTries, Any, dict[str, Any]]:
+        """Split the arguments of a gRPC call into its tries, the request and per-attempt options.
 
-        `wait_for_ready` goes into the budget instead of the options. Otherwise gRPC would wait for one location while
+        `wait_for_ready` goes into the tries instead of the options. Otherwise gRPC would wait for one location while
         others are ready.
         """
         # An iterator would be used up by the first one that reads it.
         metadata = None if metadata is None else tuple(metadata)
-        attempts = RetryBudget(
+        attempts = CallTries(
+            self._call_router.router.retry_budget,
             max_tries=max_tries or 1,
             timeout_s=timeout,
             metadata=metadata,
@@ -289,19 +302,19 @@ class UnaryResponseMethod(_BalancedMethod):
         """Make the call with retries, and return the response and the gRPC call that succeeded."""
         attempts, request, options = self._prepare_call(self._max_tries, *arguments, **named)
         while True:
-            attempt, code = self._call_router.route(attempts), None
+            attempt, code, details = self._call_router.route(attempts), None, None
             try:
                 method = self._grpc_method_factory(attempt.connection.channel)
-                result = method.with_call(request, timeout=attempts.compute_remaining_s(attempt.began_at), **options)
+                result = method.with_call(request, timeout=attempts.compute_remaining_s(time.monotonic()), **options)
             except grpc.RpcError as error:
-                code = error.code()
-                if not attempts.should_retry_after_failure(code, error.details(), attempt.connection.location):
+                code, details = error.code(), error.details()
+                if not attempts.should_retry_after_failure(code, details, attempt.connection.location):
                     raise
             else:
                 code = grpc.StatusCode.OK
                 return result
             finally:
-                self._call_router.router.end_attempt(attempt, code, self._call_duration_estimate)
+                self._call_router.router.end_attempt(attempt, code, details, self._call_duration_estimate)
 
     def future(self, *arguments: Any, **named: Any) -> BalancedCall:
         """Start a call that is not retried once it has reached a server, and return its future."""

@@ -17,14 +17,15 @@ from typing import Any
 import grpc
 
 from quaestor_actors.client.errors import CallCancelledError, ClientError
-from quaestor_actors.client.routing import CallAttempt, CallRouter, RetryBudget
+from quaestor_actors.client.retries import CallTries
+from quaestor_actors.client.routing import CallAttempt, CallRouter, MustQueueError
 
 log = logging.getLogger(__name__)
 
-AttemptRouter = Callable[[Callable[[], bool]], CallAttempt[grpc.Channel]]
+AttemptRouter = Callable[[Callable[[], bool], bool], CallAttempt[grpc.Channel]]
 """A function that blocks until a call's next attempt has a location.
 
-It raises `CallCancelledError` if the call is cancelled.
+It is told how to find out that the call is cancelled, and then raises `CallCancelledError`; and whether it may queue.
 """
 
 GrpcCallStarter = Callable[[grpc.Channel, float | None], Any]
@@ -35,9 +36,9 @@ class CallAttemptRunner:
     """Runs the attempts of one non-blocking call, retrying until one is final. Thread-safe."""
 
     def __init__(
-        self, router: CallRouter[grpc.Channel], attempts: RetryBudget, *, route: AttemptRouter, start: GrpcCallStarter
+        self, router: CallRouter[grpc.Channel], attempts: CallTries, *, route: AttemptRouter, start: GrpcCallStarter
     ) -> None:
-        """Start the call's first attempt. With `wait_for_ready`, use a new thread, so as not to block.
+        """Start the call's first attempt. With `wait_for_ready` or a queue, use a new thread, so as not to block.
 
         Raises:
             ClientError: There is no location, and the call does not wait for one.
@@ -59,8 +60,11 @@ class CallAttemptRunner:
         self._callbacks: list[Callable[[], None]] = []
         if attempts.waits_for_ready:
             self._start_attempt_on_thread()
-        else:
-            self._start_attempt()
+            return
+        try:
+            self._start_attempt(may_queue=False)
+        except MustQueueError:
+            self._start_attempt_on_thread()
 
     def __repr__(self) -> str:
         """Return the repr of the current attempt's gRPC call."""
@@ -130,8 +134,8 @@ class CallAttemptRunner:
             self._change_condition.wait_for(lambda: self._has_ended or self._current_grpc_call is not call)
             return self._current_grpc_call is call
 
-    def _start_attempt(self) -> None:
-        attempt = self._route_attempt(lambda: self._is_final_attempt)
+    def _start_attempt(self, *, may_queue: bool = True) -> None:
+        attempt = self._route_attempt(lambda: self._is_final_attempt, may_queue)
         try:
             call = self._start_grpc_call(
                 attempt.connection.channel, self.attempts.compute_remaining_s(time.monotonic())
@@ -174,7 +178,7 @@ class CallAttemptRunner:
 
     def _on_attempt_ended(self, attempt: CallAttempt[grpc.Channel], call: Any) -> None:
         code = call.code()
-        self._router.end_attempt(attempt, code, self.attempts.method_duration_estimate)
+        self._router.end_attempt(attempt, code, call.details(), self.attempts.method_duration_estimate)
         with self._change_condition:
             if self._current_grpc_call is not call:
                 return

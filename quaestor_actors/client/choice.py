@@ -13,15 +13,9 @@ from hashlib import blake2b
 from operator import attrgetter
 
 from quaestor_actors.client.host_calls import HostCallTable
+from quaestor_actors.client.other_clients import OtherClients
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.core.balancing.ejection import (
-    COUNTS_OF_ONE_FAILED_CALL,
-    COUNTS_OF_ONE_SUCCESSFUL_CALL,
-    EJECTION_ERROR_RATE_MARGIN,
-    SESSION_AFFINITY_EJECTION_MARGIN,
-    EjectionTracker,
-    pick_member_by_share,
-)
+from quaestor_actors.core.balancing.ejection import pick_member_by_share
 from quaestor_actors.rpc.service_discovery_pb2 import CallCountsMsg, MemberMsg, PollServiceResponse
 
 MAX_COMPARED_MEMBERS = 32
@@ -36,14 +30,14 @@ AFFINITY_OVERLOAD_FACTOR = 1.25
 Calls whose affinity key maps to an overloaded member go to another member.
 """
 
-AFFINITY_CALLS_KEPT_WHEN_FAILING = 0.5
-"""The fraction of the calls with affinity to a member that it still gets after its last calls failed.
+SHARE_WHEN_FAILING = 0.25
+"""A member's share of this process's calls while its last two have failed, unless a balancer has set one.
 
-The other calls go to its siblings, which shows whether those do better.
+A member that fails at once looks idle. A balancer ejects it, but only if its siblings get calls, and do better.
 """
 
 LOAD_ROUNDING_STEP = 0.25
-"""The step to which the client rounds down the loads that members report.
+"""The step to which the client rounds down the load rates that members report.
 
 A report is up to a second old. Without rounding, all clients would rush to a member that was slightly less loaded.
 """
@@ -75,15 +69,11 @@ MAX_LOG_LATENCY_RATIO = 3.0
 A call counts as at most 20 times as slow or as fast as usual.
 """
 
-CALL_COUNT_HALF_LIFE_S = 2.0
-FREQUENT_CALLS_THRESHOLD = 30
-"""The number of recent calls from this host at which a service counts as frequently called.
+MAX_ASKING_CALLS_PER_S = 100
+"""The calls of this host from which channels choose by themselves, although the service has other clients.
 
-Older calls count less and less, so this value corresponds to about ten calls a second.
+A request to a balancer costs about as much as an empty call, and one balancer answers all clients.
 """
-
-MIN_CALL_FRACTION_OF_ONLY_CLIENT = 0.95
-"""The fraction of a service's recent calls that this host must start to count as its only client."""
 
 MAX_CALL_REPORT_BYTES = 60_000
 """The size limit of one report of call counts to a balancer.
@@ -106,16 +96,16 @@ class MemberStats:
         "capacity",
         "ended_calls",
         "failed_calls",
+        "failures_in_a_row",
         "host_table_row",
         "is_local",
-        "last_reported_total_calls",
         "latency_sample_count",
         "likely_speed_log",
-        "load_from_other_hosts",
         "location",
         "mean_log_relative_latency",
         "other_hosts_calls",
         "relative_capacity",
+        "reported_load",
         "running_calls",
         "share",
         "slowness",
@@ -135,14 +125,11 @@ class MemberStats:
         self.host_table_row: int | None = None
         self.running_calls = 0
         """The number of running calls from this process."""
-        self.load_from_other_hosts = 0.0
-        """The member's estimated load from sources other than this host, as a number of running calls."""
-        self.other_hosts_calls: int | None = None
-        self.last_reported_total_calls: int | None = None
-        """The total number of calls that the member had started at its last load report, or None if unknown.
-
-        `other_hosts_calls` has its running calls from other hosts.
-        """
+        self.reported_load = 0.0
+        """The member's own measure of its load, as a number of running calls."""
+        self.other_hosts_calls = 0
+        """Its running calls from other hosts. They tell whether it is full, but are too old to compare members by."""
+        self.failures_in_a_row = 0
         self.ended_calls = 0
         self.failed_calls = 0
         """The number of failed calls since the last report to a balancer.
@@ -159,6 +146,11 @@ class MemberStats:
 
         With few samples, the value is scaled towards 0, because the difference may be chance.
         """
+
+    @property
+    def fixed_share(self) -> float | None:
+        """The share of the calls that it gets by lot, or None if it is chosen by its load."""
+        return SHARE_WHEN_FAILING if self.share is None and self.failures_in_a_row > 1 else self.share
 
     def record_speed(self, log_ratio: float) -> None:
         """Record how long one call to the member took, given as log(duration / usual duration of the method)."""
@@ -195,6 +187,8 @@ class ClientSideMemberPicker:
         self.listed_members: list[MemberStats] = []
         """The members in the balancer's last answer, in random order."""
         self.affinity_key = ""
+        self.has_queue = False
+        self.queue_balancers: tuple[str, ...] = ()
         self.running_calls = 0
         self._service = service
         self._host_call_table = host_calls
@@ -204,56 +198,50 @@ class ClientSideMemberPicker:
         self._prefers_same_host = False
         self._balancer_has_custom_ranking = False
         self._is_load_reported_by_all_members = False
-        self._ejections = EjectionTracker[MemberStats]()
         self._fixed_shares: dict[MemberStats, float] = {}
         """The members that get a fixed share of the calls instead of being chosen by load, with their shares."""
         self._load_balanced_members: list[MemberStats] = []
         """The listed members without a fixed share, which are chosen by load."""
-        self._ejection_state_at_last_split: tuple[object, object] = None, None
         self._started_call_count = 0
-        self._last_refresh_time_and_call_count: tuple[float, int] | None = None
-        """The time of the last call of `renew`, and the number of calls that this process had started by then."""
-        self._recent_call_count_of_this_host = 0.0
-        self._recent_call_count_of_all_hosts = 0.0
-        """The exponentially decaying count of the service's recent calls from all hosts.
+        self._renewed_at = -math.inf
+        self._started_at_renewal = 0
+        self._other_clients = OtherClients()
 
-        `_recent_call_count_of_this_host` counts those from this host.
-        """
-        self._is_only_host_calling_service = False
+    def needs_balancer(self, *, may_skip: bool, now: float) -> bool:
+        """Return whether a balancer knows better where the next call should go.
 
-    def needs_balancer(self, *, is_short: bool, may_skip: bool) -> bool:
-        """Return whether the next call should ask a balancer instead of being routed locally.
-
-        Args:
-            is_short: Asking a balancer would take a noticeable part of the call's time.
-            may_skip: The user lets calls skip the balancer where it gains little.
+        Without `may_skip`, that is whenever all members report their load.
         """
         if self.affinity_key or self._prefers_same_host:
             return False
-        if self._balancer_has_custom_ranking:
-            return True
-        if not self._is_load_reported_by_all_members:
-            return False
-        return not (
-            may_skip
-            and self._recent_call_count_of_this_host >= FREQUENT_CALLS_THRESHOLD
-            and (is_short or self._is_only_host_calling_service)
+        others = self._other_clients
+        has_others = now < others.exist_until and others.host_calls_per_s < MAX_ASKING_CALLS_PER_S
+        return self._balancer_has_custom_ranking or (
+            self._is_load_reported_by_all_members and (has_others or not may_skip)
         )
 
-    def list_ejected(self, now: float) -> list[ServiceLocation]:
-        """Return the locations that this client has ejected for failing, although the balancer still offers them."""
-        self._split_members_by_fixed_share(now)
-        return [each.location for each, share in self._fixed_shares.items() if not share and each.share is None]
+    def distrusts(self, location: ServiceLocation) -> bool:
+        """Return whether this process has found a member failing or clearly slow, which a balancer may not know."""
+        member = self._members.get(location)
+        if member is None or self._balancer_has_custom_ranking:
+            return False
+        return member.slowness > 1 or member.fixed_share != member.share
 
-    def choose(self, *, affinity: bytes | None, avoided: Collection[ServiceLocation], now: float) -> MemberStats:
+    def find_free_member(self, *, avoided: Collection[ServiceLocation]) -> MemberStats | None:
+        """Return the best member that this host's calls leave a slot, for a queue whose balancer is away."""
+        others = [each for each in self.listed_members if each.location not in avoided and each.share != 0]
+        usable = others or self.listed_members
+        free = {each for each in usable if self._count_running_calls_from_this_host(each) < each.capacity}
+        taken = [each.location for each in self.listed_members if each not in free]
+        return self.choose(affinity=None, avoided=dict.fromkeys(taken)) if free else None
+
+    def choose(self, *, affinity: bytes | None, avoided: Collection[ServiceLocation]) -> MemberStats:
         """Return the best listed member for a call. At least one member must be listed.
 
         Args:
             affinity: The call's value of the affinity key; None: it has none.
             avoided: Locations that are chosen only if there are no others, the first of them rather than the last.
-            now: The time.
         """
-        self._split_members_by_fixed_share(now)
         by_load, shares = self._load_balanced_members, self._fixed_shares
         if avoided:
             by_load = [each for each in by_load if each.location not in avoided]
@@ -268,8 +256,8 @@ class ClientSideMemberPicker:
         if affinity is not None:
             return self._choose_by_affinity(affinity, by_load, shares)
         if self._prefers_same_host:
-            near = [each for each in by_load if each.is_local and not self._is_member_at_capacity(each)]
-            if near:
+            by_load = (with_room := [each for each in by_load if not self._is_member_at_capacity(each)]) or by_load
+            if near := [each for each in with_room if each.is_local]:
                 by_load, shares = near, {each: share for each, share in shares.items() if each.is_local}
         drawn = pick_member_by_share(shares, others=len(by_load), chance=self._random.random()) if shares else None
         best = self._find_least_loaded_member(by_load)
@@ -289,7 +277,7 @@ class ClientSideMemberPicker:
             )
         return member
 
-    def end_call(self, member: MemberStats, *, has_failed: bool | None, now: float) -> None:
+    def end_call(self, member: MemberStats, *, has_failed: bool | None) -> None:
         """Count the end of a call at a member.
 
         `has_failed` is None if the outcome says nothing about the member.
@@ -303,9 +291,9 @@ class ClientSideMemberPicker:
         if has_failed is not None:
             member.ended_calls += 1
             member.failed_calls += has_failed
-            self._ejections.record_calls(
-                ((member, COUNTS_OF_ONE_FAILED_CALL if has_failed else COUNTS_OF_ONE_SUCCESSFUL_CALL),), now=now
-            )
+            before, member.failures_in_a_row = member.fixed_share, member.failures_in_a_row + 1 if has_failed else 0
+            if member.fixed_share != before:
+                self._split_members_by_fixed_share()
 
     def collect_report(self) -> Iterator[CallCountsMsg]:
         """Yield each member's call counts for a report to a balancer.
@@ -331,10 +319,8 @@ class ClientSideMemberPicker:
     def apply_balancer_answer(self, answer: PollServiceResponse, local_hosts: Container[str], now: float) -> None:
         """Apply a balancer's list of members. `local_hosts` has the names of this host."""
         self.affinity_key, self._prefers_same_host = answer.affinity_key, answer.same_host_first
-        self._ejections.error_rate_margin = (
-            SESSION_AFFINITY_EJECTION_MARGIN if self.affinity_key else EJECTION_ERROR_RATE_MARGIN
-        )
         self._balancer_has_custom_ranking = answer.has_own_ranking
+        self.has_queue, self.queue_balancers = answer.has_queue, tuple(answer.queue_balancers)
         self._is_load_reported_by_all_members = all(each.reports_load for each in answer.members)
         listed_members: dict[MemberStats, MemberMsg] = {}
         for message in answer.members:
@@ -344,82 +330,37 @@ class ClientSideMemberPicker:
             member.capacity, member.is_local = max(1, message.capacity), message.host_name in local_hosts
             member.share = message.share if message.HasField("share") else None
             listed_members[member] = message
-        for member in [each for each in self._members.values() if each not in listed_members]:
-            self._ejections.forget_member(member)
-            if not member.running_calls:
-                del self._members[member.location]
+        self._members = {at: each for at, each in self._members.items() if each in listed_members or each.running_calls}
         mean_capacity = sum(each.capacity for each in listed_members) / max(1, len(listed_members))
         for member in listed_members:
             member.relative_capacity = member.capacity / mean_capacity
         self.listed_members = self._random.sample(list(listed_members), len(listed_members))
-        self._ejection_state_at_last_split = None, None
+        self._split_members_by_fixed_share()
         self.renew(now)
-        self._estimate_loads_from_other_hosts(listed_members)
+        host_running = {each: self._count_running_calls_from_this_host(each) for each in listed_members}
+        self._other_clients.compare(answer.members, host_running=sum(host_running.values()), now=now)
+        for member, message in listed_members.items():
+            has_others = now < self._other_clients.exist_until
+            member.other_hosts_calls = max(0, message.running - host_running[member]) if has_others else 0
+            member.reported_load = message.load_rate // LOAD_ROUNDING_STEP * LOAD_ROUNDING_STEP * member.capacity
 
     def renew(self, now: float) -> None:
         """Reduce the weight of old statistics, and renew this process's entries in the `HostCallTable`.
 
         Call this every few seconds.
         """
-        at, started = self._last_refresh_time_and_call_count or (now, self._started_call_count)
-        self._last_refresh_time_and_call_count = now, self._started_call_count
-        self._ejections.advance(now)
+        passed_s, own_started = now - self._renewed_at, self._started_call_count - self._started_at_renewal
+        self._renewed_at, self._started_at_renewal = now, self._started_call_count
         by_address = {each.location.address: each for each in self.listed_members}
         running_by_address = ((address, by_address[address].running_calls) for address in sorted(by_address))
         rows, others_started = self._host_call_table.renew(running_by_address, started_calls=self._started_call_count)
-        recent, speed = 0.5 ** ((now - at) / CALL_COUNT_HALF_LIFE_S), 0.5 ** ((now - at) / LATENCY_SAMPLE_HALF_LIFE_S)
-        self._recent_call_count_of_this_host = (
-            self._recent_call_count_of_this_host * recent + self._started_call_count - started + others_started
-        )
-        self._recent_call_count_of_all_hosts *= recent
+        self._other_clients.host_calls += own_started + others_started
         for member in self._members.values():
             member.host_table_row = rows.get(member.location.address)
-            member.decay_latency_samples(speed)
+            member.decay_latency_samples(0.5 ** (passed_s / LATENCY_SAMPLE_HALF_LIFE_S))
 
-    def _estimate_loads_from_other_hosts(self, listed_members: Mapping[MemberStats, MemberMsg]) -> None:
-        """Estimate each member's load from other hosts, and decide whether only this host calls the service."""
-        is_explained = True
-        for member, message in listed_members.items():
-            foreign = max(0, message.running - self._count_running_calls_from_this_host(member))
-            # A call that has just ended is still in the report. It is not in two reports.
-            lasting = foreign if member.other_hosts_calls is None else min(foreign, member.other_hosts_calls)
-            has_rate = message.HasField("load_rate")
-            load = message.load_rate if has_rate else lasting / member.capacity
-            member.load_from_other_hosts = load // LOAD_ROUNDING_STEP * LOAD_ROUNDING_STEP * member.capacity
-            started = message.started if message.HasField("started") else None
-            if started is not None and member.last_reported_total_calls is not None:
-                self._recent_call_count_of_all_hosts += max(0, started - member.last_reported_total_calls)
-            member.other_hosts_calls, member.last_reported_total_calls = foreign, started
-            is_explained = is_explained and started is not None and not has_rate
-        # One call too many is chance: of many members, some have one that has just ended twice in a row.
-        is_explained = (
-            is_explained and sum(each.load_from_other_hosts > 0 for each in listed_members) <= len(listed_members) // 4
-        )
-        self._is_only_host_calling_service = (
-            is_explained
-            and self._recent_call_count_of_this_host
-            >= MIN_CALL_FRACTION_OF_ONLY_CLIENT * self._recent_call_count_of_all_hosts
-        )
-        if self._is_only_host_calling_service:
-            for member in listed_members:
-                member.load_from_other_hosts = 0.0
-
-    def _split_members_by_fixed_share(self, now: float) -> None:
-        """Recompute which members get a fixed share and which are chosen by load, if anything has changed."""
-        ejections = self._ejections
-        if ejections.reduced_shares and now >= ejections.next_probation_at:
-            ejections.advance(now)
-        if (
-            self._ejection_state_at_last_split[0] is ejections.reduced_shares
-            and self._ejection_state_at_last_split[1] is ejections.failing_members
-        ):
-            return
-        self._ejection_state_at_last_split = ejections.reduced_shares, ejections.failing_members
-        self._fixed_shares = {
-            each: min(1.0 if each.share is None else each.share, ejections.reduced_shares.get(each, 1.0))
-            for each in self.listed_members
-            if each.share is not None or each in ejections.reduced_shares or each in ejections.failing_members
-        }
+    def _split_members_by_fixed_share(self) -> None:
+        self._fixed_shares = {each: share for each in self.listed_members if (share := each.fixed_share) is not None}
         self._load_balanced_members = [each for each in self.listed_members if each not in self._fixed_shares]
 
     def _choose_by_affinity(
@@ -429,9 +370,7 @@ class ClientSideMemberPicker:
         key = _hash_to_uint64(value)
         members, overload_threshold = [*by_load, *shares], None
         for member in sorted(members, key=lambda each: _mix_hash_bits(key ^ each.address_hash)):
-            if (share := shares.get(member)) is not None and self._random.random() >= min(
-                share, self._get_affinity_share(member)
-            ):
+            if (share := shares.get(member)) is not None and self._random.random() >= share:
                 continue
             if not self._is_member_at_capacity(member):
                 return member
@@ -444,9 +383,6 @@ class ClientSideMemberPicker:
             if self._estimate_member_load(member) / member.relative_capacity <= overload_threshold:
                 return member
         return self._find_least_loaded_member(by_load)
-
-    def _get_affinity_share(self, member: MemberStats) -> float:
-        return AFFINITY_CALLS_KEPT_WHEN_FAILING if member in self._ejections.failing_members else 1.0
 
     def _find_least_loaded_member(self, members: Sequence[MemberStats]) -> MemberStats:
         """Return the member that is expected to complete a new call soonest.
@@ -469,14 +405,14 @@ class ClientSideMemberPicker:
     def _is_member_at_capacity(self, member: MemberStats) -> bool:
         return (
             max(
-                self._count_running_calls_from_this_host(member) + (member.other_hosts_calls or 0),
-                member.load_from_other_hosts,
+                self._count_running_calls_from_this_host(member) + member.other_hosts_calls,
+                member.reported_load,
             )
             >= member.capacity
         )
 
     def _estimate_member_load(self, member: MemberStats) -> float:
-        return self._count_running_calls_from_this_host(member) + member.load_from_other_hosts
+        return self._count_running_calls_from_this_host(member) + member.reported_load
 
     def _count_running_calls_from_this_host(self, member: MemberStats) -> int:
         return member.running_calls + (

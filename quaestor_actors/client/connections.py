@@ -9,7 +9,7 @@ import math
 import threading
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 import grpc
 
@@ -28,16 +28,20 @@ CHANNEL_OPTIONS = (
     ("grpc.max_reconnect_backoff_ms", 1000),
 )
 
+_STATES = {state.value[0]: state for state in grpc.ChannelConnectivity}
+
 
 @dataclass(slots=True, eq=False)
 class PooledChannel(Generic[LocationT, ChannelT]):
-    """A channel with its location and the number of calls that use it. Only `ChannelPool` changes it."""
+    """A channel with its location and the number of calls that use it."""
 
     location: LocationT
     channel: ChannelT
     running_calls: int = 0
     idle_since: float = 0.0
     is_retired: bool = False
+    connecting_since: float | None = None
+    """When a call first found it without a connection; None: the last one found it ready."""
 
 
 class ChannelPool(Generic[LocationT, ChannelT]):
@@ -123,6 +127,20 @@ class ChannelPool(Generic[LocationT, ChannelT]):
             self._active_channels.clear()
             self._retired_channels.clear()
             return channels
+
+
+def read_state(channel: Any) -> grpc.ChannelConnectivity:
+    """Return the connectivity of either kind of channel, and have it connect.
+
+    The public way for a synchronous channel takes a thread, which delays its closing. A channel of a version of gRPC
+    that lacks the private way counts as ready.
+    """
+    if isinstance(channel, grpc.aio.Channel):
+        return channel.get_state(try_to_connect=True)
+    # Each interceptor adds a wrapper.
+    while channel is not None and not hasattr(channel, "check_connectivity_state"):
+        channel = getattr(channel, "_channel", None)
+    return grpc.ChannelConnectivity.READY if channel is None else _STATES[channel.check_connectivity_state(True)]  # noqa: FBT003 - gRPC's
 
 
 def make_balancer_pool(

@@ -115,6 +115,17 @@ class NoLocationError(ClientError):
         self.scope = scope
 
 
+class QueueError(ClientError):
+    """A call has left a service's queue without a slot.
+
+    The status code is RESOURCE_EXHAUSTED if the queue was full, and DEADLINE_EXCEEDED if the call's time was up.
+    """
+
+    def __init__(self, code: grpc.StatusCode, service_name: str, reason: str) -> None:
+        """Create the error for a service."""
+        super().__init__(code, f"no slot in the queue of {service_name!r}: {reason}", code, service_name, reason)
+
+
 @dataclass(frozen=True, slots=True)
 class BalancerFailure:
     """The address of a balancer that did not answer, and the reason."""

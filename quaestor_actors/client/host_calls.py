@@ -83,7 +83,7 @@ class HostCallTable:
         self._shared_memory: mmap.mmap | None = None
         self._uint64_view = memoryview(b"").cast(_UINT64_FORMAT)
         self._own_column: int | None = None
-        self._last_call_totals_by_process: dict[int, int] = {}
+        self._last_call_totals_by_process: dict[int, int] | None = None
         """The total number of calls that each other process had started when `renew` last ran."""
 
     def count_other_processes_calls(self, row: int) -> int:
@@ -133,9 +133,8 @@ class HostCallTable:
         self._last_call_totals_by_process = {
             owner: words[_STARTED_CALL_COUNTS_OFFSET + column] for owner, column in owners if owner
         }
-        return rows, sum(
-            max(0, count - before.get(owner, count)) for owner, count in self._last_call_totals_by_process.items()
-        )
+        totals = self._last_call_totals_by_process.items()
+        return rows, 0 if before is None else sum(max(0, count - before.get(owner, 0)) for owner, count in totals)
 
     def close(self) -> None:
         """Free this process's column, and delete the table's file if no other process uses it.

@@ -1,4 +1,4 @@
-"""Chooses the location for each attempt of a call, and decides about retries.
+"""Chooses the location for each attempt of a call.
 
 The synchronous and the asyncio channel both use it.
 
@@ -8,34 +8,30 @@ The synchronous and the asyncio channel both use it.
 from __future__ import annotations
 
 import math
+import threading
 import time
-from collections.abc import Generator, Iterable
+from collections.abc import Collection, Generator, Iterable
 from concurrent.futures import Future
 from typing import Any, Generic, NamedTuple, TypeVar
 
 import grpc
 
 from quaestor_actors.client.choice import MemberStats
-from quaestor_actors.client.connections import ChannelPool, PooledChannel
+from quaestor_actors.client.connections import ChannelPool, PooledChannel, read_state
 from quaestor_actors.client.errors import (
     BalancersUnavailableError,
     ClientError,
     DiscoveryTimeoutError,
     NoLocationError,
-    NotReadyError,
+    QueueError,
 )
+from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries, RetryBudget, is_unsent
 from quaestor_actors.client.rotation import BALANCER_TIMEOUT_REASON
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.service_watch import ServiceWatchRegistry, ServiceWatchState
+from quaestor_actors.client.slots import Ticket
+from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
 from quaestor_actors.util.server_errors import SERVER_ERROR_CODES
-
-REDISCOVERY_DELAY_S = 0.15
-"""The seconds before discovery is repeated for a call that found no usable location.
-
-Either there was no location, or the call had failed at all of them.
-
-The successor of a member may serve a moment before balancers know it.
-"""
 
 AVOID_FAILED_LOCATION_S = 1.0
 """The seconds for which calls avoid a location where no server answered.
@@ -59,19 +55,17 @@ It applies if the channel can fall back to the last known locations.
 BALANCER_OUTAGE_BACKOFF_S = 2.0
 """The seconds for which calls skip the balancers after none of them has answered."""
 
-LONG_CALL_TO_DISCOVERY_RATIO = 10
-"""How many times longer than a request to a balancer a call must usually take to count as long."""
+CONNECT_PATIENCE_S = 0.5
+"""The seconds for which calls wait for a new connection, before they turn to other members."""
 
-BALANCER_PROBE_INTERVAL_S = 1.0
-"""The seconds between two requests to a balancer for calls that are short enough to skip it.
-
-These requests keep measuring how long a balancer takes to answer.
-"""
+CONNECT_POLL_S = 0.02
+"""The longest pause between two looks at a connection that is being made."""
 
 DURATION_WINDOW_CALLS = 200
 """The number of calls over which the usual duration of a method is averaged."""
 
 ChannelT = TypeVar("ChannelT")
+ResultT = TypeVar("ResultT")
 
 
 class AskBalancerStep(NamedTuple):
@@ -91,6 +85,9 @@ class WaitStep(NamedTuple):
     until: Future[None] | None = None
 
 
+Steps = Generator[AskBalancerStep | WaitStep, ServiceLocation | None, ResultT]
+
+
 class DurationEstimate:
     """A running estimate of how long an operation usually takes.
 
@@ -99,27 +96,15 @@ class DurationEstimate:
 
     def __init__(self) -> None:
         """Create an estimate that has no measurements yet."""
-        self._typical_duration_s = 0.0
         self._mean_log_duration = 0.0
         self._sample_count = 0
 
     def record_duration(self, duration_s: float) -> float:
-        """Record a duration, and return log(duration / geometric mean of the recent durations).
-
-        This also updates the typical duration, which is about the 30th percentile. A low percentile is used because
-        slower calls may have waited for a CPU.
-        """
-        self._typical_duration_s = (
-            self._typical_duration_s * (1.2 if duration_s > self._typical_duration_s else 0.65) or duration_s
-        )
+        """Record a duration, and return log(duration / geometric mean of the recent durations)."""
         log = math.log(max(duration_s, 1e-9))
         self._sample_count = min(self._sample_count + 1, DURATION_WINDOW_CALLS)
         self._mean_log_duration += (log - self._mean_log_duration) / self._sample_count
         return log - self._mean_log_duration
-
-    def is_long_compared_to(self, question: DurationEstimate) -> bool:
-        """Return whether this estimate is at least ten times `question`, that of a request to a balancer."""
-        return self._typical_duration_s >= LONG_CALL_TO_DISCOVERY_RATIO * question._typical_duration_s
 
 
 class LocationPreference:
@@ -167,100 +152,17 @@ class LocationPreference:
         return {location: None for location, at in self._failure_times.items() if now < at + AVOID_FAILED_LOCATION_S}
 
 
-class RetryBudget:
-    """The remaining tries, the deadline and the failed locations of one call across its attempts."""
-
-    def __init__(
-        self,
-        *,
-        max_tries: int,
-        timeout_s: float | None,
-        metadata: Iterable[tuple[str, Any]] | None = None,
-        wait_for_ready: bool | None = False,
-        usual_duration: DurationEstimate | None = None,
-        can_repeat: bool = True,
-    ) -> None:
-        """Create the budget for a call whose timeout starts now.
-
-        Args:
-            max_tries: The most tries that reach a server.
-            timeout_s: For all of them; None: there is none.
-            metadata: The metadata of the call.
-            wait_for_ready: The call waits for a location that it can reach.
-            usual_duration: The usual duration of a method whose duration depends on the server alone; None for streams.
-            can_repeat: False for a stream of requests, which a try uses up even if it reaches no server.
-        """
-        self._remaining_tries = max_tries
-        self._deadline = math.inf if timeout_s is None else time.monotonic() + timeout_s
-        self._can_resend_request = can_repeat
-        self.metadata = metadata
-        self.waits_for_ready = bool(wait_for_ready)
-        self.method_duration_estimate = usual_duration
-        self.failed_locations: dict[ServiceLocation, None] = {}
-        """The locations at which the call has failed, in the order of the failures."""
-        self.last_wait_reason: ClientError | str = ""
-        """The error or the reason for which the call last had to wait or retry."""
-
-    def compute_remaining_s(self, now: float) -> float | None:
-        """Return the seconds until the call's deadline, at least 0, or None without a timeout."""
-        return None if math.isinf(self._deadline) else max(0.0, self._deadline - now)
-
-    def clamp_to_deadline(self, seconds: float, now: float) -> float:
-        """Return the given seconds, limited to the time left until the call's deadline."""
-        return min(seconds, max(0.0, self._deadline - now))
-
-    def check_deadline(self, now: float) -> None:
-        """Raise an error if the call's deadline has passed before it reached any location."""
-        if now < self._deadline:
-            return
-        if isinstance(self.last_wait_reason, BalancersUnavailableError | DiscoveryTimeoutError):
-            raise DiscoveryTimeoutError(self.last_wait_reason.failures)
-        raise NotReadyError(str(self.last_wait_reason)) if self.last_wait_reason else DiscoveryTimeoutError(())
-
-    def may_retry_discovery(self, error: ClientError, now: float) -> bool:
-        """Record that no location was found for the call, and return whether to search again after a delay."""
-        self.last_wait_reason = error
-        if self.waits_for_ready:
-            return True
-        self._remaining_tries -= 1
-        return (
-            isinstance(error, NoLocationError) and self._remaining_tries > 0 and self.has_time_to_repeat_discovery(now)
-        )
-
-    def has_time_to_repeat_discovery(self, now: float) -> bool:
-        """Return whether the call's deadline leaves time to wait and repeat discovery."""
-        return now + REDISCOVERY_DELAY_S < self._deadline
-
-    def should_retry_after_failure(self, code: grpc.StatusCode, details: str | None, location: ServiceLocation) -> bool:
-        """Record an attempt that failed before any response, and return whether to retry the call.
-
-        Only UNAVAILABLE says that no server was there. With any other status, a server has answered.
-        """
-        if code is not grpc.StatusCode.UNAVAILABLE or not self._can_resend_request:
-            return False
-        self.failed_locations.pop(location, None)
-        self.failed_locations[location] = None
-        self.last_wait_reason = details or code.name
-        if self.waits_for_ready and _is_connect_failure(details or "", location):
-            return True
-        self._remaining_tries -= 1
-        return self._remaining_tries > 0 and time.monotonic() < self._deadline
-
-
-def _is_connect_failure(details: str, location: ServiceLocation) -> bool:
-    """Return whether an error's details say that gRPC could not connect to this location.
-
-    The port must match, because a server may pass on the same error text from one of its own calls.
-    """
-    return details.startswith("failed to connect to all addresses") and f":{location.port}:" in details
-
-
 class CallAttempt(NamedTuple, Generic[ChannelT]):
     """One attempt of a call at one location. The channel must pass it to `CallRouter.end_attempt`."""
 
     connection: PooledChannel[ServiceLocation, ChannelT]
     member: MemberStats
     began_at: float
+    ticket: Ticket | None = None
+
+
+class MustQueueError(Exception):
+    """A call would have to wait in a queue, and its caller must not block."""
 
 
 class CallRouter(Generic[ChannelT]):
@@ -282,49 +184,59 @@ class CallRouter(Generic[ChannelT]):
         self._service_watches = watches
         self._location_preference = LocationPreference(stick_s)
         self._may_choose_without_balancer = may_skip_balancer
-        self._discovery_duration = DurationEstimate()
-        self._next_balancer_probe_at = 0.0
+        self.retry_budget = RetryBudget()
         self._skip_balancers_until = 0.0
 
-    def route(
-        self, attempts: RetryBudget
-    ) -> Generator[AskBalancerStep | WaitStep, ServiceLocation | None, CallAttempt[ChannelT]]:
+    def route(self, attempts: CallTries, *, may_queue: bool = True) -> Steps[CallAttempt[ChannelT]]:
         """Choose the location of a call's next attempt, yielding steps for the channel to perform.
+
+        The channel must close the generator, which gives back whatever the call has taken so far.
 
         Raises:
             ClientError: There is no location.
+            MustQueueError: The service has a queue, and `may_queue` is False.
             ValueError: The channel or its balancers are closed.
         """
         has_waited = False
         while True:
             now = time.monotonic()
-            if self.connections.is_closed or self._service_watches.closed_event.is_set():
-                raise ValueError("Cannot invoke RPC on closed channel!")
+            self.check_open()
             attempts.check_deadline(now)
             self.service_watch.keep_active(now)
-            location = (
-                None if self.service_watch.picker.affinity_key else self._location_preference.get_sticky_location(now)
-            )
-            if location is None or location in attempts.failed_locations:
-                try:
-                    location = yield from self._find_location(attempts)
-                except ClientError as error:
-                    if not attempts.may_retry_discovery(error, time.monotonic()):
-                        raise
-                    yield WaitStep(attempts.clamp_to_deadline(REDISCOVERY_DELAY_S, time.monotonic()))
-                    continue
-                if location in attempts.failed_locations and not has_waited:
-                    has_waited = True
-                    if attempts.waits_for_ready or attempts.has_time_to_repeat_discovery(now):
-                        yield WaitStep(attempts.clamp_to_deadline(REDISCOVERY_DELAY_S, time.monotonic()))
-                        continue
-                self._location_preference.set_sticky_location(location, now)
-            return self._begin_attempt(location)
+            avoided = self._location_preference.list_avoided_locations(now) | attempts.failed_locations
+            try:
+                attempt = yield from self._begin_attempt(attempts, avoided, may_queue=may_queue)
+            except QueueError:
+                raise
+            except ClientError as error:
+                if not attempts.may_retry_discovery(error, time.monotonic()):
+                    raise
+                yield WaitStep(attempts.clamp_to_deadline(REDISCOVERY_DELAY_S, time.monotonic()))
+                continue
+            pause_s: float | None = 0.0
+            try:
+                has_failed_there = attempt.connection.location in attempts.failed_locations and not has_waited
+                if has_failed_there and (attempts.waits_for_ready or attempts.has_time_to_repeat_discovery(now)):
+                    has_waited, pause_s = True, REDISCOVERY_DELAY_S
+                else:
+                    pause_s = yield from self._await_connection(attempt, attempts, avoided)
+            finally:
+                if pause_s is not None:
+                    self.end_attempt(attempt, None)
+            if pause_s is None:
+                return attempt
+            yield WaitStep(attempts.clamp_to_deadline(pause_s, time.monotonic()))
+
+    def check_open(self) -> None:
+        """Raise the error of a closed gRPC channel if this one or its balancers are closed."""
+        if self.connections.is_closed or self._service_watches.closed_event.is_set():
+            raise ValueError("Cannot invoke RPC on closed channel!")
 
     def end_attempt(
         self,
         attempt: CallAttempt[ChannelT],
         code: grpc.StatusCode | None,
+        details: str | None = None,
         usual_duration: DurationEstimate | None = None,
     ) -> None:
         """Record how an attempt ended, and release its channel. This closes none, so gRPC threads may call it.
@@ -332,10 +244,18 @@ class CallRouter(Generic[ChannelT]):
         Args:
             attempt: The try.
             code: Its status; None: it has none, because the caller has cancelled it or made an error.
-            usual_duration: As in `RetryBudget`.
+            details: Those of the status.
+            usual_duration: As in `CallTries`.
         """
         now, connection = time.monotonic(), attempt.connection
-        has_failed = None if code is None or code is grpc.StatusCode.CANCELLED else code in SERVER_ERROR_CODES
+        # A call that was not begun says nothing against the member. The cause may be this client's network.
+        has_ended = code not in {None, grpc.StatusCode.CANCELLED}
+        is_judged = has_ended and not is_unsent(code, details or "", connection.location)
+        has_failed = code in SERVER_ERROR_CODES if is_judged else None
+        if attempt.ticket is not None:
+            is_answered = has_ended and code is not grpc.StatusCode.DEADLINE_EXCEEDED
+            end = SlotRequest.FAILED if code in SERVER_ERROR_CODES else SlotRequest.ANSWERED
+            self.service_watch.slots.leave(attempt.ticket, end if is_answered else SlotRequest.ABANDONED)
         speed_log = (
             usual_duration.record_duration(now - attempt.began_at)
             if usual_duration is not None and code is grpc.StatusCode.OK
@@ -345,72 +265,129 @@ class CallRouter(Generic[ChannelT]):
         if code is grpc.StatusCode.UNAVAILABLE:
             self._location_preference.avoid_location(connection.location, now)
             self.connections.retire(connection)
-        elif has_failed:
+        elif code in SERVER_ERROR_CODES:
             self._location_preference.clear_sticky_location(connection.location)
             if code is grpc.StatusCode.DEADLINE_EXCEEDED and now - attempt.began_at >= SUSPECT_CONNECTION_AFTER_S:
                 self.connections.retire(connection)
         self.connections.release(connection, now)
 
-    def _begin_attempt(self, location: ServiceLocation) -> CallAttempt[ChannelT]:
-        with self.service_watch.lock:
-            member = self.service_watch.picker.start(location)
+    def _begin_attempt(
+        self, attempts: CallTries, avoided: dict[ServiceLocation, None], *, may_queue: bool
+    ) -> Steps[CallAttempt[ChannelT]]:
+        """Choose a member, count the call there, and take its connection."""
+        watch, ticket = self.service_watch, None
+        sticky = self._location_preference.get_sticky_location(time.monotonic())
+        if sticky is None and watch.state is ServiceWatchState.STARTING:
+            yield from self._wait_for_first_member_list(attempts)
+        attempts.is_queued = watch.picker.has_queue
+        if attempts.is_queued:
+            if not may_queue:
+                raise MustQueueError
+            ticket, member = yield from self._take_slot(attempts, avoided)
+        elif sticky is None or sticky in avoided or watch.picker.affinity_key:
+            member = yield from self._choose_member(attempts, avoided)
+            self._location_preference.set_sticky_location(member.location, time.monotonic())
+        else:
+            with watch.lock:
+                member = watch.picker.start(sticky)
         try:
-            return CallAttempt(self.connections.acquire(location), member, time.monotonic())
+            return CallAttempt(self.connections.acquire(member.location), member, time.monotonic(), ticket)
         except BaseException:
-            self.service_watch.end_call(member, has_failed=None, speed_log=None, now=time.monotonic())
+            self._give_back(member, ticket)
             raise
 
-    def _find_location(
-        self, attempts: RetryBudget
-    ) -> Generator[AskBalancerStep | WaitStep, ServiceLocation | None, ServiceLocation]:
-        """Return the best location for a call, from a balancer or from the last known members.
+    def _give_back(self, member: MemberStats | None, ticket: Ticket | None) -> None:
+        if ticket is not None:
+            self.service_watch.slots.leave(ticket, SlotRequest.ABANDONED)
+            member = ticket.member
+        if member is not None:
+            self.service_watch.end_call(member, has_failed=None, speed_log=None, now=time.monotonic())
 
-        A balancer is asked if no member is known, or if `_needs_balancer` says so. If none answers, the client chooses
-        among the last known members.
+    def _await_connection(
+        self, attempt: CallAttempt[ChannelT], attempts: CallTries, avoided: Collection[ServiceLocation]
+    ) -> Steps[float | None]:
+        """Wait a moment for a connection. Return None to send the call, or the seconds before it chooses again.
+
+        gRPC would keep the call until the connection is made, and lost packets delay that beyond most deadlines.
         """
-        watch, choice = self.service_watch, self.service_watch.picker
-        if watch.state is ServiceWatchState.STARTING:
-            yield from self._wait_for_first_member_list(attempts)
-        now = time.monotonic()
-        avoided = self._location_preference.list_avoided_locations(now) | attempts.failed_locations
-        is_current = watch.state is ServiceWatchState.CURRENT
-        if not choice.listed_members or (
-            is_current and now >= self._skip_balancers_until and self._needs_balancer(attempts, now)
+        connection, began_at = attempt.connection, attempt.began_at
+        patience_s = min(CONNECT_PATIENCE_S, (attempts.deadline - began_at) * DISCOVERY_TIMEOUT_FRACTION)
+        while (state := read_state(connection.channel)) is not grpc.ChannelConnectivity.READY:
+            now = time.monotonic()
+            since = connection.connecting_since = connection.connecting_since or now
+            has_failed = state is grpc.ChannelConnectivity.TRANSIENT_FAILURE
+            if has_failed or now >= since + patience_s:
+                has_others = any(each.location not in avoided for each in self.service_watch.picker.listed_members)
+                if has_failed and not has_others:
+                    # The call fails at once, with gRPC's reason.
+                    return None
+                self._location_preference.avoid_location(connection.location, now)
+                attempts.last_wait_reason = f"no connection to {connection.location.address} yet"
+                return 0.0 if has_others else CONNECT_POLL_S
+            yield WaitStep(min(CONNECT_POLL_S, 0.001 + (now - since) / 4))
+            self.check_open()
+        connection.connecting_since = None
+        return None
+
+    def _take_slot(
+        self, attempts: CallTries, avoided: Collection[ServiceLocation]
+    ) -> Steps[tuple[Ticket, MemberStats]]:
+        ticket = self.service_watch.slots.enter(began_at=attempts.began_at, deadline=attempts.deadline, avoided=avoided)
+        member = None
+        try:
+            while not ticket.answered.done() and time.monotonic() < attempts.deadline:
+                yield WaitStep(attempts.clamp_to_deadline(threading.TIMEOUT_MAX, time.monotonic()), ticket.answered)
+                self.check_open()
+            member = ticket.member
+        finally:
+            if member is None:
+                self._give_back(None, ticket)
+        if member is not None:
+            return ticket, member
+        if (now := time.monotonic()) >= attempts.deadline:
+            reason = f"no member was free for it within {now - attempts.began_at:.3g} s"
+            raise QueueError(grpc.StatusCode.DEADLINE_EXCEEDED, self.service, reason)
+        raise QueueError(grpc.StatusCode.RESOURCE_EXHAUSTED, self.service, ticket.refusal)
+
+    def _choose_member(self, attempts: CallTries, avoided: dict[ServiceLocation, None]) -> Steps[MemberStats]:
+        """Return the best member for a call, from a balancer or from the last known members, and count the call there.
+
+        A balancer is asked if no member is known, or if it knows better. If none answers, the channel chooses.
+        """
+        watch, picker, now = self.service_watch, self.service_watch.picker, time.monotonic()
+        location = None
+        if not picker.listed_members or (
+            watch.state is ServiceWatchState.CURRENT
+            and now >= self._skip_balancers_until
+            and picker.needs_balancer(may_skip=self._may_choose_without_balancer, now=now)
         ):
-            with watch.lock:
-                ejected = dict.fromkeys(choice.list_ejected(now))
-            remaining_s = attempts.compute_remaining_s(now)
-            timeout_s = (
-                remaining_s * DISCOVERY_TIMEOUT_FRACTION
-                if choice.listed_members and remaining_s is not None
-                else remaining_s
-            )
+            timeout_s = attempts.compute_remaining_s(now)
+            if picker.listed_members and timeout_s is not None:
+                timeout_s *= DISCOVERY_TIMEOUT_FRACTION
             try:
-                location = yield AskBalancerStep(ejected | avoided, timeout_s)
+                location = yield AskBalancerStep(avoided, timeout_s)
             except (BalancersUnavailableError, DiscoveryTimeoutError):
-                if not choice.listed_members:
+                if not picker.listed_members:
                     raise
                 self._skip_balancers_until = time.monotonic() + BALANCER_OUTAGE_BACKOFF_S
-            else:
-                assert location is not None  # noqa: S101 - the answer to an `AskBalancerStep`
-                self._discovery_duration.record_duration(time.monotonic() - now)
-                return location
         with watch.lock:
-            if not choice.listed_members:
+            if picker.listed_members and (location is None or picker.distrusts(location)):
+                affinity = _find_metadata_value(attempts.metadata, picker.affinity_key) if picker.affinity_key else None
+                location = picker.choose(affinity=affinity, avoided=avoided).location
+            if location is None:
                 raise NoLocationError(self.service, self._service_watches.scope)
-            affinity = _find_metadata_value(attempts.metadata, choice.affinity_key) if choice.affinity_key else None
-            return choice.choose(affinity=affinity, avoided=avoided, now=now).location
+            return picker.start(location)
 
-    def _wait_for_first_member_list(self, attempts: RetryBudget) -> Generator[WaitStep, ServiceLocation | None, None]:
+    def _wait_for_first_member_list(self, attempts: CallTries) -> Steps[None]:
         """Wait for the first member list of a service watch that has just started."""
         watch, watches, now = self.service_watch, self._service_watches, time.monotonic()
         update = watch.next_update_future
         limit_s = attempts.clamp_to_deadline(watches.timeout_s * (len(watches.addresses) + 1), now)
         if watch.picker.listed_members and (remaining_s := attempts.compute_remaining_s(now)) is not None:
             limit_s = min(limit_s, remaining_s * DISCOVERY_TIMEOUT_FRACTION)
-        if watch.state is ServiceWatchState.STARTING:
-            yield WaitStep(limit_s, update)
-        if watch.picker.listed_members:
+        while watch.state is ServiceWatchState.STARTING and (left_s := now + limit_s - time.monotonic()) > 0:
+            yield WaitStep(left_s, update)
+        if watch.picker.listed_members or watch.picker.has_queue:
             return
         if watch.state is ServiceWatchState.FAILING and {each.reason for each in watch.balancer_failures} == {
             BALANCER_TIMEOUT_REASON
@@ -419,19 +396,6 @@ class CallRouter(Generic[ChannelT]):
             raise BalancersUnavailableError(watch.balancer_failures)
         if attempts.compute_remaining_s(time.monotonic()) == 0:
             raise DiscoveryTimeoutError(watches.list_timeout_failures())
-
-    def _needs_balancer(self, attempts: RetryBudget, now: float) -> bool:
-        choice, may_skip = self.service_watch.picker, self._may_choose_without_balancer
-        if not choice.needs_balancer(is_short=False, may_skip=may_skip):
-            return False
-        is_short = (
-            attempts.method_duration_estimate is not None
-            and not attempts.method_duration_estimate.is_long_compared_to(self._discovery_duration)
-        )
-        if is_short and now < self._next_balancer_probe_at:
-            return choice.needs_balancer(is_short=True, may_skip=may_skip)
-        self._next_balancer_probe_at = now + BALANCER_PROBE_INTERVAL_S
-        return True
 
 
 def _find_metadata_value(metadata: Iterable[tuple[str, Any]] | None, key: str) -> bytes | None:

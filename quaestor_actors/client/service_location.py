@@ -22,7 +22,8 @@ class ServiceLocation:
     @property
     def address(self) -> str:
         """`host:port` as a gRPC target, with brackets around an IPv6 address."""
-        return f"[{self.host_name}]:{self.port}" if ":" in self.host_name else f"{self.host_name}:{self.port}"
+        host = self.host_name.strip("[]")
+        return f"[{host}]:{self.port}" if ":" in host else f"{host}:{self.port}"
 
 
 def parse_locations(response: DiscoverServicesResponse) -> tuple[ServiceLocation, ...]:

@@ -7,6 +7,7 @@ service has had no call for a while, the thread ends, and the last member list i
 
 from __future__ import annotations
 
+import asyncio
 import math
 import os
 import secrets
@@ -18,6 +19,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from enum import Enum, auto
 from functools import lru_cache, partial
+from pathlib import Path
 from weakref import WeakValueDictionary
 
 import grpc
@@ -27,6 +29,7 @@ from quaestor_actors.client.connections import make_balancer_pool
 from quaestor_actors.client.errors import BalancerFailure
 from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.client.rotation import BALANCER_TIMEOUT_REASON, BalancerFailover, BalancerRotation
+from quaestor_actors.client.slots import SlotClient
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, PollServiceResponse
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 from quaestor_actors.util.backoff import grow_delay
@@ -98,6 +101,8 @@ class ServiceWatchRegistry:
         rotation: BalancerRotation,
     ) -> None:
         """Store the settings of the `Balancers`. No watch starts before the first call."""
+        self.loop: asyncio.AbstractEventLoop | None = None
+        """The loop on which asyncio channels make their calls."""
         self.addresses = addresses
         self.timeout_s = timeout_s
         self.scope = scope
@@ -155,7 +160,8 @@ class ServiceWatch:
         self._watch_registry = watches
         self._host_call_table = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
         self.picker = ClientSideMemberPicker(service, self._host_call_table)
-        self._client_id = secrets.token_hex(8)
+        self.slots = SlotClient(service, self.picker, self.lock, watches)
+        self._client_id = f"{_identify_network()}/{secrets.token_hex(8)}"
         self._listeners: tuple[Callable[[], None], ...] = ()
         self._thread: threading.Thread | None = None
         self._wake_event = threading.Event()
@@ -209,7 +215,7 @@ class ServiceWatch:
         """
         with self.lock:
             self._last_used_at = now
-            self.picker.end_call(member, has_failed=has_failed, now=now)
+            self.picker.end_call(member, has_failed=has_failed)
             if speed_log is not None:
                 member.record_speed(speed_log)
             if has_failed:
@@ -410,6 +416,13 @@ def _make_uncancellable_future() -> Future[None]:
     update = Future[None]()
     update.set_running_or_notify_cancel()
     return update
+
+
+def _identify_network() -> str:
+    """Return a text that the processes of this host and network namespace have in common."""
+    with suppress(OSError):
+        return f"{socket.gethostname()} {Path('/proc/self/ns/net').stat().st_ino}"
+    return socket.gethostname()
 
 
 @lru_cache(maxsize=1024)

@@ -44,6 +44,12 @@ def read_services_section(
         if keys.affinity_key is not None and keys.same_host_first:
             message = "contradicts affinityKey, which chooses the same member from every host; remove one of them"
             report.add_error(section.locate_key("sameHostFirst"), message)
+        if keys.queue and (keys.affinity_key is not None or keys.same_host_first):
+            other = "sameHostFirst" if keys.same_host_first else "affinityKey"
+            message = f"contradicts {other}: a queue gives each call to the first free member; remove one of them"
+            report.add_error(section.locate_key("queue"), message)
+        elif keys.queue and balancer.keys.frontends != 1:
+            report.add_error(section.locate_key("queue"), "a queue is kept by one process; remove frontends")
         if "xdsRetries" in section.entries and "xds" not in {*balancer.entries, *balancer.invalid_keys}:
             report.warn(section.entries["xdsRetries"].key_place, "has no effect without xds in loadBalancerConfig")
         service = build_spec(ServiceSpec, keys, name=name)

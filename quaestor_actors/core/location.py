@@ -7,6 +7,9 @@ from dataclasses import field
 
 from quaestor_actors.util.data_classes import dataclass
 
+QueueLength = tuple[str, int, float]
+"""A service, the calls that wait in its queue, and the seconds for which the oldest has waited."""
+
 UNIX_SOCKET_PREFIX = "unix:"
 """The prefix of a host name that is the path of a Unix socket."""
 

@@ -25,6 +25,8 @@ class IsSuccessorOfferedQuery(WireMessage):
     """The `host:port` of the new process."""
     replaced: tuple[str, ...] = ()
     """The addresses of the old processes, which may stop once the new one is offered."""
+    is_rollback: bool = False
+    """Whether the new process has an earlier configuration, which was good even if it sent no load reports."""
 
 
 ServiceAddress = tuple[str, str]

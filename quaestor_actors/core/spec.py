@@ -535,6 +535,8 @@ class ServiceSpec:
     """
     xds_retries: int = 4
     """The maximum number of times that an xDS client repeats a call. gRPC allows no more than 4."""
+    has_queue: bool = False
+    """Whether calls wait at the balancer until a member has a free slot."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ import builtins
 import collections.abc
 import google.protobuf.descriptor
 import google.protobuf.internal.containers
+import google.protobuf.internal.enum_type_wrapper
 import google.protobuf.message
 import sys
 import typing
@@ -136,7 +137,9 @@ class PollServiceRequest(google.protobuf.message.Message):
     version: builtins.str
     """That of the last response. Empty: answer at once."""
     client_id: builtins.str
-    """The same in all requests of one client, and different for each client."""
+    """The same in all requests of one client, and different for each client. Clients in one network, such as a host, begin
+    it alike, up to a slash.
+    """
     @property
     def calls(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___CallCountsMsg]:
         """Only locations with calls."""
@@ -193,6 +196,8 @@ class PollServiceResponse(google.protobuf.message.Message):
     AFFINITY_KEY_FIELD_NUMBER: builtins.int
     SAME_HOST_FIRST_FIELD_NUMBER: builtins.int
     HAS_OWN_RANKING_FIELD_NUMBER: builtins.int
+    HAS_QUEUE_FIELD_NUMBER: builtins.int
+    QUEUE_BALANCERS_FIELD_NUMBER: builtins.int
     version: builtins.str
     """Changes with the locations, their shares and capacities, and the settings, but not with the loads."""
     affinity_key: builtins.str
@@ -201,8 +206,14 @@ class PollServiceResponse(google.protobuf.message.Message):
     """Calls should go to locations on the client's host until those are full."""
     has_own_ranking: builtins.bool
     """DiscoverTopServices has another ranking than the least load, so only the balancer knows the best location."""
+    has_queue: builtins.bool
+    """Each call should take a slot with TakeSlots."""
     @property
     def members(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___MemberMsg]: ...
+    @property
+    def queue_balancers(self) -> google.protobuf.internal.containers.RepeatedScalarFieldContainer[builtins.str]:
+        """The addresses of the cluster's balancers, in the order in which to try them for that. Empty: there is only this one."""
+
     def __init__(
         self,
         *,
@@ -211,8 +222,10 @@ class PollServiceResponse(google.protobuf.message.Message):
         affinity_key: builtins.str = ...,
         same_host_first: builtins.bool = ...,
         has_own_ranking: builtins.bool = ...,
+        has_queue: builtins.bool = ...,
+        queue_balancers: collections.abc.Iterable[builtins.str] | None = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "members", b"members", "same_host_first", b"same_host_first", "version", b"version"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "has_queue", b"has_queue", "members", b"members", "queue_balancers", b"queue_balancers", "same_host_first", b"same_host_first", "version", b"version"]) -> None: ...
 
 Global___PollServiceResponse: typing_extensions.TypeAlias = PollServiceResponse
 
@@ -264,3 +277,99 @@ class MemberMsg(google.protobuf.message.Message):
     def WhichOneof(self, oneof_group: typing.Literal["_started", b"_started"]) -> typing.Literal["started"] | None: ...
 
 Global___MemberMsg: typing_extensions.TypeAlias = MemberMsg
+
+@typing.final
+class SlotRequest(google.protobuf.message.Message):
+    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+
+    class _End:
+        ValueType = typing.NewType("ValueType", builtins.int)
+        V: typing_extensions.TypeAlias = ValueType
+
+    class _EndEnumTypeWrapper(google.protobuf.internal.enum_type_wrapper._EnumTypeWrapper[SlotRequest._End.ValueType], builtins.type):
+        DESCRIPTOR: google.protobuf.descriptor.EnumDescriptor
+        NONE: SlotRequest._End.ValueType  # 0
+        """The call wants a slot."""
+        ANSWERED: SlotRequest._End.ValueType  # 1
+        """The member has answered, perhaps with an error of the caller."""
+        FAILED: SlotRequest._End.ValueType  # 2
+        """The member has answered with an error of its own."""
+        ABANDONED: SlotRequest._End.ValueType  # 3
+        """The call no longer waits, or got no answer. The member may still work on it."""
+
+    class End(_End, metaclass=_EndEnumTypeWrapper): ...
+    NONE: SlotRequest.End.ValueType  # 0
+    """The call wants a slot."""
+    ANSWERED: SlotRequest.End.ValueType  # 1
+    """The member has answered, perhaps with an error of the caller."""
+    FAILED: SlotRequest.End.ValueType  # 2
+    """The member has answered with an error of its own."""
+    ABANDONED: SlotRequest.End.ValueType  # 3
+    """The call no longer waits, or got no answer. The member may still work on it."""
+
+    SCOPE_FIELD_NUMBER: builtins.int
+    SERVICE_NAME_FIELD_NUMBER: builtins.int
+    CALL_FIELD_NUMBER: builtins.int
+    END_FIELD_NUMBER: builtins.int
+    TIMEOUT_MS_FIELD_NUMBER: builtins.int
+    WAITED_MS_FIELD_NUMBER: builtins.int
+    AVOID_FIELD_NUMBER: builtins.int
+    RUNS_AT_FIELD_NUMBER: builtins.int
+    IS_RESUMED_FIELD_NUMBER: builtins.int
+    scope: builtins.str
+    """Only those of a stream's first request count."""
+    service_name: builtins.str
+    call: builtins.int
+    """The client's number for a call, from 1. 0: this is a ping, which gets an empty response at once."""
+    end: Global___SlotRequest.End.ValueType
+    timeout_ms: builtins.int
+    """The call's whole timeout, after which it loses its place or its slot; 0: none."""
+    waited_ms: builtins.int
+    """How much of that has passed. By this a call keeps its place at another balancer, or after a failed try."""
+    runs_at: builtins.str
+    """The address at which the call runs already. It then holds a slot there, and gets no response."""
+    is_resumed: builtins.bool
+    """In a first request: the client comes from another stream. So may others, with calls that run already."""
+    @property
+    def avoid(self) -> google.protobuf.internal.containers.RepeatedScalarFieldContainer[builtins.str]:
+        """The addresses of members that the call should not get for a second, unless there are no others."""
+
+    def __init__(
+        self,
+        *,
+        scope: builtins.str = ...,
+        service_name: builtins.str = ...,
+        call: builtins.int = ...,
+        end: Global___SlotRequest.End.ValueType = ...,
+        timeout_ms: builtins.int = ...,
+        waited_ms: builtins.int = ...,
+        avoid: collections.abc.Iterable[builtins.str] | None = ...,
+        runs_at: builtins.str = ...,
+        is_resumed: builtins.bool = ...,
+    ) -> None: ...
+    def ClearField(self, field_name: typing.Literal["avoid", b"avoid", "call", b"call", "end", b"end", "is_resumed", b"is_resumed", "runs_at", b"runs_at", "scope", b"scope", "service_name", b"service_name", "timeout_ms", b"timeout_ms", "waited_ms", b"waited_ms"]) -> None: ...
+
+Global___SlotRequest: typing_extensions.TypeAlias = SlotRequest
+
+@typing.final
+class SlotResponse(google.protobuf.message.Message):
+    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+
+    CALL_FIELD_NUMBER: builtins.int
+    ADDRESS_FIELD_NUMBER: builtins.int
+    REFUSAL_FIELD_NUMBER: builtins.int
+    call: builtins.int
+    address: builtins.str
+    """The member at which the call has its slot, as `host:port`."""
+    refusal: builtins.str
+    """Instead of an address: why it gets none. The queue is full, or the timeout has passed."""
+    def __init__(
+        self,
+        *,
+        call: builtins.int = ...,
+        address: builtins.str = ...,
+        refusal: builtins.str = ...,
+    ) -> None: ...
+    def ClearField(self, field_name: typing.Literal["address", b"address", "call", b"call", "refusal", b"refusal"]) -> None: ...
+
+Global___SlotResponse: typing_extensions.TypeAlias = SlotResponse

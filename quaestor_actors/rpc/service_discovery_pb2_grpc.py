@@ -54,6 +54,11 @@ class ServiceDiscoveryGrpcStub(object):
                 request_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceRequest.SerializeToString,
                 response_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceResponse.FromString,
                 _registered_method=True)
+        self.TakeSlots = channel.stream_stream(
+                '/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/TakeSlots',
+                request_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotRequest.SerializeToString,
+                response_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotResponse.FromString,
+                _registered_method=True)
 
 
 class ServiceDiscoveryGrpcServicer(object):
@@ -88,6 +93,20 @@ class ServiceDiscoveryGrpcServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TakeSlots(self, request_iterator, context):
+        """The queue of a service with `queue: true`. A client asks for a slot before each call, and gets the address of a
+        member as soon as one is free. It calls the member there, and then gives the slot back. One stream carries any
+        number of calls of one service, and its end frees all their slots.
+
+        A client that has calls must send something each second; an empty request will do. After 3 silent seconds the
+        stream ends with UNAVAILABLE. FAILED_PRECONDITION: the service has no queue.
+
+        All clients must use the same balancer: the first that answers, when their addresses are sorted as text.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ServiceDiscoveryGrpcServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -110,6 +129,11 @@ def add_ServiceDiscoveryGrpcServicer_to_server(servicer, server):
                     servicer.PollService,
                     request_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceRequest.FromString,
                     response_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceResponse.SerializeToString,
+            ),
+            'TakeSlots': grpc.stream_stream_rpc_method_handler(
+                    servicer.TakeSlots,
+                    request_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotRequest.FromString,
+                    response_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -220,6 +244,33 @@ class ServiceDiscoveryGrpc(object):
             '/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/PollService',
             quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceRequest.SerializeToString,
             quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TakeSlots(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/TakeSlots',
+            quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotRequest.SerializeToString,
+            quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -89,7 +89,23 @@ _ServiceDiscoveryGrpcPollServiceType = typing_extensions.TypeVar(
     ],
 )
 
-class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServicesType, _ServiceDiscoveryGrpcDiscoverTopServicesType, _ServiceDiscoveryGrpcFindXdsType, _ServiceDiscoveryGrpcPollServiceType]):
+_ServiceDiscoveryGrpcTakeSlotsType = typing_extensions.TypeVar(
+    '_ServiceDiscoveryGrpcTakeSlotsType',
+    grpc.StreamStreamMultiCallable[
+        quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
+        quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
+    ],
+    grpc.aio.StreamStreamMultiCallable[
+        quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
+        quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
+    ],
+    default=grpc.StreamStreamMultiCallable[
+        quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
+        quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
+    ],
+)
+
+class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServicesType, _ServiceDiscoveryGrpcDiscoverTopServicesType, _ServiceDiscoveryGrpcFindXdsType, _ServiceDiscoveryGrpcPollServiceType, _ServiceDiscoveryGrpcTakeSlotsType]):
     @typing.overload
     def __init__(self: ServiceDiscoveryGrpcStub[
         grpc.UnaryUnaryMultiCallable[
@@ -107,6 +123,10 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
         grpc.UnaryUnaryMultiCallable[
             quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
             quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
+        ],
+        grpc.StreamStreamMultiCallable[
+            quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
+            quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
         ],
     ], channel: grpc.Channel) -> None: ...
 
@@ -128,6 +148,10 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
             quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
             quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
         ],
+        grpc.aio.StreamStreamMultiCallable[
+            quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
+            quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
+        ],
     ], channel: grpc.aio.Channel) -> None: ...
 
     DiscoverServices: _ServiceDiscoveryGrpcDiscoverServicesType
@@ -142,6 +166,17 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
     PollService: _ServiceDiscoveryGrpcPollServiceType
     """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
     service. The answer comes when they differ from the version in the request, or after 1 to 3 seconds.
+    """
+
+    TakeSlots: _ServiceDiscoveryGrpcTakeSlotsType
+    """The queue of a service with `queue: true`. A client asks for a slot before each call, and gets the address of a
+    member as soon as one is free. It calls the member there, and then gives the slot back. One stream carries any
+    number of calls of one service, and its end frees all their slots.
+
+    A client that has calls must send something each second; an empty request will do. After 3 silent seconds the
+    stream ends with UNAVAILABLE. FAILED_PRECONDITION: the service has no queue.
+
+    All clients must use the same balancer: the first that answers, when their addresses are sorted as text.
     """
 
 ServiceDiscoveryGrpcAsyncStub: typing_extensions.TypeAlias = ServiceDiscoveryGrpcStub[
@@ -160,6 +195,10 @@ ServiceDiscoveryGrpcAsyncStub: typing_extensions.TypeAlias = ServiceDiscoveryGrp
     grpc.aio.UnaryUnaryMultiCallable[
         quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
         quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
+    ],
+    grpc.aio.StreamStreamMultiCallable[
+        quaestor_actors.rpc.service_discovery_pb2.SlotRequest,
+        quaestor_actors.rpc.service_discovery_pb2.SlotResponse,
     ],
 ]
 
@@ -196,6 +235,22 @@ class ServiceDiscoveryGrpcServicer(metaclass=abc.ABCMeta):
     ) -> typing.Union[quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse, collections.abc.Awaitable[quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse]]:
         """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
         service. The answer comes when they differ from the version in the request, or after 1 to 3 seconds.
+        """
+
+    @abc.abstractmethod
+    def TakeSlots(
+        self,
+        request_iterator: _MaybeAsyncIterator[quaestor_actors.rpc.service_discovery_pb2.SlotRequest],
+        context: _ServicerContext,
+    ) -> typing.Union[collections.abc.Iterator[quaestor_actors.rpc.service_discovery_pb2.SlotResponse], collections.abc.AsyncIterator[quaestor_actors.rpc.service_discovery_pb2.SlotResponse]]:
+        """The queue of a service with `queue: true`. A client asks for a slot before each call, and gets the address of a
+        member as soon as one is free. It calls the member there, and then gives the slot back. One stream carries any
+        number of calls of one service, and its end frees all their slots.
+
+        A client that has calls must send something each second; an empty request will do. After 3 silent seconds the
+        stream ends with UNAVAILABLE. FAILED_PRECONDITION: the service has no queue.
+
+        All clients must use the same balancer: the first that answers, when their addresses are sorted as text.
         """
 
 def add_ServiceDiscoveryGrpcServicer_to_server(servicer: ServiceDiscoveryGrpcServicer, server: typing.Union[grpc.Server, grpc.aio.Server]) -> None: ...

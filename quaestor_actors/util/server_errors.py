@@ -20,3 +20,21 @@ SERVER_ERROR_CODES = frozenset(
 A server without memory refuses each call at once, and would look idle. OpenTelemetry's list is at
 https://opentelemetry.io/docs/specs/semconv/rpc/grpc/.
 """
+
+SHUTDOWN_REFUSAL = grpc.StatusCode.UNAVAILABLE, "the server is ending"
+OVERLOAD_REFUSAL = (
+    grpc.StatusCode.RESOURCE_EXHAUSTED,
+    "the server has as many requests as its maximum_concurrent_rpcs allows",
+)
+DEADLINE_REFUSAL = grpc.StatusCode.RESOURCE_EXHAUSTED, "the server is overloaded, and would miss the call's deadline"
+
+REFUSALS = frozenset(
+    (
+        SHUTDOWN_REFUSAL,
+        OVERLOAD_REFUSAL,
+        DEADLINE_REFUSAL,
+        (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded!"),
+        (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded"),
+    )
+)
+"""The statuses by which the SDK's servers and those of grpcio say that they have not begun a call."""

@@ -17,6 +17,7 @@ from quaestor_actors.operations.views.documents.status import (
     ConfigurationDocument,
     JobDocument,
     OptionalHostNameField,
+    QueueDocument,
     ResourceUsageFields,
     SchemaVersionAndClusterFields,
     SchemaVersionField,
@@ -220,6 +221,7 @@ class OverviewDataSections(TypedDict):
     hosts: Sequence[OverviewHostEntry]
     problems: Sequence[OverviewProblemEntry]
     groups: Sequence[OverviewGroupEntry]
+    queues: Sequence[QueueDocument]
     silences: Sequence[SilenceDocument]
     members: Mapping[str, OverviewMemberEntry]
     usage: Mapping[str, OverviewUsageEntry]
@@ -237,6 +239,7 @@ class OverviewChangedSections(TypedDict, total=False):
     hosts: Sequence[OverviewHostEntry]
     problems: Sequence[OverviewProblemEntry]
     groups: Sequence[OverviewGroupEntry]
+    queues: Sequence[QueueDocument]
     silences: Sequence[SilenceDocument]
     members: Mapping[str, OverviewMemberEntry | None]
     usage: Mapping[str, OverviewUsageEntry | None]

@@ -32,6 +32,7 @@ from quaestor_actors.adapters.machine.host_usage import HostUsage, measure_host_
 from quaestor_actors.adapters.members.usage import UsageMeter
 from quaestor_actors.adapters.records.usage_ring import SAMPLE_INTERVAL_S, UsageSample, read_samples, write_samples
 from quaestor_actors.core.hosts.selector import match_name_ignoring_case
+from quaestor_actors.core.location import QueueLength
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.web.observed_host import VersionedHostState
 
@@ -108,7 +109,7 @@ class HostObserver:
                 if (is_more or message.silences is not None) and self._has_recent_subscribers:
                     self._api_actor.wake_at("refresh", self._tree_last_requested_at + MIN_TREE_REQUEST_INTERVAL_S)
             case LoadsReply() if message.request_id == _REQUEST_ID_FOR_ROOT_QUERIES:
-                self._finish_usage_measurement(message.loads)
+                self._finish_usage_measurement(message.loads, message.queues)
             case HostFacts():
                 self._versioned_host_state.update_host_facts(message)
             case _:
@@ -127,7 +128,7 @@ class HostObserver:
         if key == "refresh":
             self._refresh_tree()
         elif self._is_waiting_for_balancer_loads:
-            self._finish_usage_measurement(())
+            self._finish_usage_measurement((), ())
             self._answer_subscribers()
         else:
             self._begin_usage_measurement()
@@ -177,7 +178,7 @@ class HostObserver:
         if self._has_recent_subscribers:
             self._start_collecting_host_facts()
 
-    def _finish_usage_measurement(self, loads: tuple[LoadView, ...]) -> None:
+    def _finish_usage_measurement(self, loads: tuple[LoadView, ...], queues: tuple[QueueLength, ...]) -> None:
         if not self._is_waiting_for_balancer_loads:
             return
         self._is_waiting_for_balancer_loads = False
@@ -195,6 +196,7 @@ class HostObserver:
             at=now,
             members=members,
             loads=loads,
+            queues=queues,
             cpu_percent=None if busy is None else round(100 * min(busy, 1.0), 1),
             memory_percent=round(100 * (1 - machine.available_bytes / machine.memory_bytes), 1),
         )

@@ -42,6 +42,7 @@ from quaestor_actors.operations.views.problems import MemberProblem, find_member
 from quaestor_actors.operations.views.silences import build_silence_documents
 from quaestor_actors.operations.views.status import (
     MemberWithHost,
+    build_queue_documents,
     choose_summary_state,
     describe_host_differences,
     find_moved_members,
@@ -182,6 +183,9 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
         "hosts": [part.host_entry for part in parts],
         "problems": sorted(problems, key=_build_problem_sort_key),
         "groups": _build_group_entries(parts),
+        "queues": build_queue_documents(
+            each for part in parts if (found := part.seen.usage_measurement) is not None for each in found.queues
+        ),
         "silences": build_silence_documents(views, now),
         "members": members,
         "usage": {key: entry for part in parts for key, entry in part.usage.items()},
@@ -194,14 +198,9 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
 def diff_overviews(before: OverviewDataSections, after: OverviewDataSections) -> OverviewChangedSections:
     """Return the sections that differ between two cluster overviews."""
     found: OverviewChangedSections = {}
-    if after["hosts"] != before["hosts"]:
-        found["hosts"] = after["hosts"]
-    if after["problems"] != before["problems"]:
-        found["problems"] = after["problems"]
-    if after["groups"] != before["groups"]:
-        found["groups"] = after["groups"]
-    if after["silences"] != before["silences"]:
-        found["silences"] = after["silences"]
+    for name in ("hosts", "problems", "groups", "queues", "silences"):
+        if after[name] != before[name]:
+            found[name] = after[name]
     if members := _diff_tables(before["members"], after["members"]):
         found["members"] = members
     if usage := _diff_tables(before["usage"], after["usage"]):

@@ -9,6 +9,7 @@ from typing import Any
 import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import ORCA_SERVICE_NAME, OrcaTrailer
@@ -129,7 +130,8 @@ class _CountedRequest:
         self._begin(context)
         default_code = None
         try:
-            return self._function(request, context)
+            with self._load.admit(context.time_remaining()) as is_admitted:
+                return self._function(request, context) if is_admitted else context.abort(*DEADLINE_REFUSAL)
         except Exception:
             default_code = grpc.StatusCode.UNKNOWN
             raise

@@ -6,11 +6,12 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from time import monotonic
 
 from quaestor_actors.rpc import load_reporting_pb2
 from quaestor_actors.worker.machine import MachineUsage
+from quaestor_actors.worker.overload import OverloadGuard
 from quaestor_actors.worker.throughput import Throughput, ThroughputMeter
 
 DOTNET_TICKS_PER_SECOND = 10_000_000
@@ -78,6 +79,7 @@ class ServiceLoad:
         self._started_requests = 0
         self._answered_requests = 0
         self._throughput_meter = ThroughputMeter()
+        self._overload_guard = OverloadGuard()
         self.reports_orca = False
         """Whether each response reports the load to the client in an ORCA trailer.
 
@@ -191,6 +193,13 @@ class ServiceLoad:
             yield
         finally:
             self.end_request()
+
+    def admit(self, remaining_s: float | None) -> AbstractContextManager[bool]:
+        """Return a context around the method of a counted request, which says whether it should run.
+
+        It should not if overload would make it miss its deadline. `CountRequests` calls this.
+        """
+        return self._overload_guard.admit(remaining_s, requests=self._current_requests, capacity=self._capacity)
 
     def set_server_stats(self, *, utilization: float, memory_usage_percent: float = -1.0) -> None:
         """Set the machine's CPU utilization and memory usage, in the same units as the constructor.

@@ -26,6 +26,7 @@ from grpc_reflection.v1alpha import reflection
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
 from quaestor_actors.util.ports import resolve_addresses, try_to_bind
+from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
 from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.cancellation import CancellableRequests, CancelRequestsServicer
 from quaestor_actors.worker.counting import CountedMethodFilter, CountRequests
@@ -64,12 +65,6 @@ Without this grace period, gRPC ends the connections with an error that clients 
 
 WHOLE_SERVER_HEALTH_NAME = ""
 """The service name that stands for the whole server in health checks."""
-
-SHUTDOWN_REFUSAL = grpc.StatusCode.UNAVAILABLE, "the server is ending"
-OVERLOAD_REFUSAL = (
-    grpc.StatusCode.RESOURCE_EXHAUSTED,
-    "the server has as many requests as its maximum_concurrent_rpcs allows",
-)
 
 GrpcServerOptions = Sequence[tuple[str, Any]]
 

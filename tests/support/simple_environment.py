@@ -338,6 +338,9 @@ class RecordingBalancer:
     def reject(self, client: XdsClient, rejection: Rejection) -> None:
         self._on_notice(XdsRejected(client=client, rejection=rejection))
 
+    def measure_queues(self) -> tuple[()]:
+        return ()
+
     def list_ejected_addresses(self) -> frozenset[str]:
         return frozenset(
             each.registration.location.address for each in self.build_status().locations if each.errors.ejection

@@ -196,5 +196,8 @@ class OfferStatusPoller:
         )
         locations = (each.location for each in self._agent_specs.list_registrations(process, group))
         return [
-            IsSuccessorOfferedQuery(service=at.service_name, address=at.address, replaced=replaced) for at in locations
+            IsSuccessorOfferedQuery(
+                service=at.service_name, address=at.address, replaced=replaced, is_rollback=group.trial.goes_back
+            )
+            for at in locations
         ]

@@ -87,7 +87,8 @@ class BalancerActor(ProcessActor):
             case RegistryChanged():
                 self._apply_registry_change(message)
             case ListLoads():
-                self.send(message.reply_to, LoadsReply(request_id=message.request_id, loads=self._list_loads(message)))
+                loads, queues = self._list_loads(message), self._balancer.measure_queues()
+                self.send(message.reply_to, LoadsReply(request_id=message.request_id, loads=loads, queues=queues))
             case ListXdsClients():
                 self._list_xds_clients(message)
             case OffersRequest():
@@ -134,6 +135,7 @@ class BalancerActor(ProcessActor):
             directory=message.directory,
             on_notice=self._queue_grpc_server_notification,
             on_crash=self._server_notices.post,
+            queue_balancers=message.queue_balancers,
         )
         port = self._balancer.start()
         self._address = join_address(message.spec.host_name, port)

@@ -426,6 +426,7 @@ class HostsActor(ProcessActor):
             loads=merge_loads(request.addresses, {name: reply.loads for name, reply in replies.items()}),
             is_complete=not finished_inquiry.hosts_yet_to_answer
             and all(reply.is_complete for reply in replies.values()),
+            queues=replies[self._own_host].queues if self._own_host in replies else (),
         )
 
     def _build_hosts_reply(self, request: HostsRequest, answers: Mapping[str, Any]) -> HostsReply:

@@ -25,6 +25,8 @@ class StartBalancer:
     """The number of this balancer process among those that share the port, from 1 to `spec.frontends`."""
     directory: Path
     """The directory in which the balancer processes that share a port find each other."""
+    queue_balancers: tuple[str, ...] = ()
+    """The addresses of the balancers of all hosts, in the order in which clients try them for a queue."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

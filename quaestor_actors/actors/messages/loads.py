@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from quaestor_actors.actors.messages.view import LoadView
+from quaestor_actors.core.location import QueueLength
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
@@ -45,6 +46,8 @@ class LoadsReply(WireMessage):
 
     It is False if one does not run at the moment, or is silent.
     """
+    queues: tuple[QueueLength, ...] = ()
+    """The queues of the answering host's own balancer."""
 
 
 def merge_loads(addresses: Iterable[str], answers: Mapping[str, Sequence[LoadView]]) -> tuple[LoadView, ...]:

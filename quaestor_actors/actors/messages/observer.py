@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from quaestor_actors.actors.messages.status import TreeDifference
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView
+from quaestor_actors.core.location import QueueLength
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
@@ -26,6 +27,7 @@ class HostMeasurement(WireMessage):
     cpu_percent: float | None
     """The usage of all CPUs of the machine in per cent, or None for the first measurement."""
     memory_percent: float
+    queues: tuple[QueueLength, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,7 +16,7 @@ from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.agent.restart_kind import RESTART_KINDS
 from quaestor_actors.core.etcd.space import SPACE_METRIC_DESCRIPTIONS
 from quaestor_actors.core.job.record import JobRunOutcome
-from quaestor_actors.core.location import join_address
+from quaestor_actors.core.location import QueueLength, join_address
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.metrics.counter_files import (
     COUNTED_RPC_METHODS,
@@ -68,6 +68,7 @@ class HostMeasurements:
 
     loads: Sequence[LoadView] = ()
     """The loads of this host's members."""
+    queues: Sequence[QueueLength] = ()
     hosts: Sequence[HostView] = ()
     member_usage_by_pid: Mapping[int, Usage] = field(default_factory=dict)
     """The CPU and memory usage of the members, by pid."""
@@ -222,6 +223,16 @@ def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iter
         ],
     )
     yield from _build_call_error_metrics(members, measurements.loads)
+    yield _build_gauge(
+        "quaestor_queue_waiting_calls",
+        "Calls that wait for a slot at this host's balancer.",
+        [MetricSample((("service", name),), waiting) for name, waiting, _ in measurements.queues],
+    )
+    yield _build_gauge(
+        "quaestor_queue_wait_seconds",
+        "How long the oldest of these calls has waited.",
+        [MetricSample((("service", name),), wait_s) for name, _, wait_s in measurements.queues],
+    )
     if (machine := measurements.host_resource_usage) is not None:
         yield _build_counter(
             "quaestor_host_cpu_seconds_total",

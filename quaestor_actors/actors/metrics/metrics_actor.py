@@ -191,6 +191,7 @@ class MetricsActor(ProcessActor):
         loads, hosts = self._replies_by_type.get(LoadsReply), self._replies_by_type.get(HostsReply)
         found = HostMeasurements(
             loads=() if loads is None else loads.loads,
+            queues=() if loads is None else loads.queues,
             hosts=() if hosts is None else hosts.hosts,
             member_usage_by_pid=self._member_usage_meter.measure(
                 each.pid for each in tree.members if each.pid is not None

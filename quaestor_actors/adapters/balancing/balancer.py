@@ -26,6 +26,7 @@ from weakref import WeakValueDictionary
 from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendLifecycleState
 from quaestor_actors.adapters.balancing.hand_outs import HandOutExchange
 from quaestor_actors.adapters.balancing.load_watch import LoadWatch
+from quaestor_actors.adapters.balancing.queues import TICK_S, ServiceQueues
 from quaestor_actors.adapters.balancing.ranking_plugin import load_ranking_or_default
 from quaestor_actors.adapters.balancing.service_polls import PollReplyCallback, ServiceLongPollHandler
 from quaestor_actors.adapters.connections.event_loop import LoopThread
@@ -77,7 +78,7 @@ from quaestor_actors.core.balancing.traffic import (
     TrafficTracker,
 )
 from quaestor_actors.core.balancing.traffic import Effect as TrafficEffect
-from quaestor_actors.core.location import ClientTls, Location, Registration
+from quaestor_actors.core.location import ClientTls, Location, QueueLength, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.metrics.counter_files import build_discovery_counter_file_name
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
@@ -205,6 +206,7 @@ class BalancerServer:
         on_notice: Callable[[BalancerEvent], None],
         on_crash: Callable[[BaseException], None],
         ranking: Ranking | None = None,
+        queue_balancers: Sequence[str] = (),
     ) -> None:
         """Store the settings; `start` starts the balancer.
 
@@ -216,6 +218,8 @@ class BalancerServer:
             on_notice: Called on the balancer's thread with each notice; must not block.
             on_crash: Called on the balancer's thread with an unexpected error.
             ranking: Replaces the ranking that the specification names.
+            queue_balancers: The addresses of all balancers that offer the same members, in the order in which
+                clients try them for a queue.
         """
         self._spec = spec
         self._loop = LoopThread(name="balancer", on_crash=on_crash)
@@ -231,6 +235,7 @@ class BalancerServer:
             counter=MetricCounterFile(
                 None if directory is None else directory / build_discovery_counter_file_name(number)
             ),
+            queue_balancers=queue_balancers,
         )
         self._port = spec.port
 
@@ -291,6 +296,10 @@ class BalancerServer:
         """Return the connected xDS clients without blocking the balancer, or none if xDS is not configured."""
         return () if self._engine.xds is None else self._engine.xds.list_clients()
 
+    def measure_queues(self) -> tuple[QueueLength, ...]:
+        """Return the length of each queue, without waiting for the balancer's loop."""
+        return self._engine.queues.measure()
+
     def list_ejected_addresses(self) -> frozenset[str]:
         """Return the addresses of the ejected locations, without blocking the balancer."""
         return frozenset(location.address for location in self._engine.traffic_tracker.list_ejected_members())
@@ -327,15 +336,21 @@ class _BalancerEngine:
         on_notice: Callable[[BalancerEvent], None],
         ranking: Ranking,
         counter: MetricCounterFile,
+        queue_balancers: Sequence[str],
     ) -> None:
         self.top_locations = TopLocations(ranking, load_report_max_age_s=spec.load_report_max_age_s)
+        self.traffic_tracker = TrafficTracker(lambda service: spec.find_service(build_resource_name(*service)))
+        self.queues = ServiceQueues(
+            spec, view=lambda: self.view, traffic=self.traffic_tracker, on_client=partial(loop.post, self._tick_queues)
+        )
+        self.take_slots = self.queues.serve
+        self._queue_timer: asyncio.TimerHandle | None = None
         self.frontend = Frontend(spec=spec, discovery=self, counter=counter)
         self.xds: XdsControlPlane | None = None
         self._spec = spec
         self._loop = loop
         self._hand_out_exchange = exchange
         self._event_callback = on_notice
-        self.traffic_tracker = TrafficTracker(lambda service: spec.find_service(build_resource_name(*service)))
         self._share_update_timer: asyncio.TimerHandle | None = None
         self._polls = ServiceLongPollHandler(
             spec,
@@ -343,6 +358,7 @@ class _BalancerEngine:
             traffic=self.traffic_tracker,
             on_report=self._on_client_report,
             has_own_ranking=not isinstance(ranking, LeastLoaded),
+            queue_balancers=queue_balancers,
         )
         self._view_lock = threading.Lock()
         """The lock that is held while the view of the locations or their hand-outs change."""
@@ -434,8 +450,12 @@ class _BalancerEngine:
 
     def handle_long_poll(self, request: PollServiceRequest, reply: PollReplyCallback) -> None:
         """Answer the long-polling `PollService` RPC."""
-        self._load_watch.record_long_poll((request.scope, request.service_name))
         self._polls.handle_poll(request, reply)
+
+    def _tick_queues(self, *, is_due: bool = False) -> None:
+        if is_due or self._queue_timer is None:
+            again = partial(self._tick_queues, is_due=True)
+            self._queue_timer = self._loop.call_later(TICK_S, again) if self.queues.tick() else None
 
     def _on_client_report(self, report: ClientReport) -> None:
         if self._hand_out_exchange is not None:
@@ -461,7 +481,8 @@ class _BalancerEngine:
         self._perform_traffic_effects(self.traffic_tracker.advance(self._loop.time()))
 
     def _notify_clients_of_changed_services(self, services: set[ServiceKey]) -> None:
-        """Notify the xDS and long-polling clients about services whose locations may have changed."""
+        """Notify the queues, and the xDS and long-polling clients, about services whose locations may have changed."""
+        self.queues.update_members(services)
         self._polls.schedule_replies_for_changes(services)
         if self.xds is not None:
             self.xds.refresh_services(services)
@@ -525,6 +546,7 @@ class _BalancerEngine:
             self.traffic_tracker.record_load_report(registration.location, report, now=self._loop.time())
         )
         self._apply_event(LoadReported(registration=registration, report=report))
+        self.queues.record_load(registration.location, report)
 
     def on_load_pushed(self, registration: Registration, report: LoadReport) -> None:
         """Apply a load report that a location has pushed over a stream."""
@@ -591,10 +613,12 @@ class _BalancerEngine:
         """Stop accepting requests, and give the running ones `grace_s` seconds to finish."""
         # Afterwards, so that the clients' next requests are refused.
         asyncio.get_running_loop().call_later(ANSWER_LONG_POLLS_AFTER_DRAIN_S, self._polls.release_all)
+        self.queues.close()
         await self.frontend.drain(grace_s)
 
     async def close(self) -> None:
         """Stop all servers, timers and monitoring at once."""
+        self.queues.close()
         await self.frontend.drain(0)
         self._polls.release_all()
         if self._share_update_timer is not None:

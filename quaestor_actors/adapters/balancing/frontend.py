@@ -105,6 +105,12 @@ class LocationFinder(Protocol):
         """Handle a `PollService` request on the event loop, and reply within a few seconds, or with None."""
         ...
 
+    def take_slots(
+        self, requests: Iterator[service_discovery_pb2.SlotRequest], context: grpc.ServicerContext
+    ) -> Iterator[service_discovery_pb2.SlotResponse]:
+        """Serve a `TakeSlots` stream. It has a thread of its own."""
+        ...
+
 
 class Frontend:
     """The balancer's gRPC server, which serves discovery, health checks and reflection.
@@ -241,6 +247,11 @@ class _DiscoveryService:
                 partial(self._answer_poll, loop), RunOnGrpcThreadExecutor(partial(self._answer_poll_when_ready, loop))
             ),
             request_deserializer=_parse_poll_request,
+        )
+        handlers["TakeSlots"] = grpc.stream_stream_rpc_method_handler(
+            self._discovery.take_slots,
+            request_deserializer=make_safe_decoder(service_discovery_pb2.SlotRequest.FromString),
+            response_serializer=service_discovery_pb2.SlotResponse.SerializeToString,
         )
         add_rpc_handlers(server, _FULL_SERVICE_NAME, handlers)
 

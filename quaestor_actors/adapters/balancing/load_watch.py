@@ -37,6 +37,7 @@ from quaestor_actors.core.balancing.orca import OrcaLoad, parse_orca_load
 from quaestor_actors.core.balancing.report_interval import ServiceDemand
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, orca_pb2
+from quaestor_actors.util.backoff import grow_delay
 
 MIN_LOAD_STREAM_READ_INTERVAL_S = 0.002
 """The minimum seconds between two reads from a stream of load reports.
@@ -52,7 +53,9 @@ ORCA_INTERVAL_S = 1
 A server may have a longer minimum: 30 s in gRPC for Go.
 """
 
-ORCA_RETRY_S = 5.0
+FIRST_ORCA_RETRY_S = 1.0
+MAX_ORCA_RETRY_S = 120.0
+"""The longest delay before an ORCA stream is opened again. Only UNIMPLEMENTED ends the attempts (gRFC A51)."""
 
 _STREAM_END_REASON_BY_GRPC_CODE = {
     grpc.StatusCode.UNIMPLEMENTED: WatchEndReason.UNKNOWN,
@@ -207,11 +210,6 @@ class LoadWatch:
                 calls.demand.handed_out_at = self._loop.time()
                 self._expect_report_of_hand_outs(calls)
 
-    def record_long_poll(self, service: tuple[str, str]) -> None:
-        """Record that a channel follows the service with this scope and name, if it is known."""
-        if (demand := self._demand_by_service.get(service)) is not None:
-            demand.long_polled_at = self._loop.time()
-
     def close(self) -> None:
         """Stop monitoring the load of all locations."""
         for calls in list(self._calls_by_location.values()):
@@ -293,6 +291,7 @@ class LoadWatch:
         registration, request = calls.registration, orca_pb2.OrcaLoadReportRequest()
         request.report_interval.seconds = ORCA_INTERVAL_S
         method: Any = calls.connection.channel.unary_stream(ORCA_METHOD)
+        failures = 0
         while True:
             call, has_reported = method(request.SerializeToString()), False
             try:
@@ -301,14 +300,14 @@ class LoadWatch:
                     has_reported = True
                     await asyncio.sleep(MIN_LOAD_STREAM_READ_INTERVAL_S)
             except grpc.aio.AioRpcError as error:
-                if not has_reported and error.code() is not grpc.StatusCode.UNAVAILABLE:
-                    # It has no such method, or does not let us call it.
+                if not has_reported and error.code() is grpc.StatusCode.UNIMPLEMENTED:
                     return
             finally:
                 call.cancel()
             if has_reported:
                 self._listener.on_orca_reported(registration, None)
-            await asyncio.sleep(ORCA_RETRY_S)
+            failures = 0 if has_reported else failures + 1
+            await asyncio.sleep(grow_delay(FIRST_ORCA_RETRY_S, max_s=MAX_ORCA_RETRY_S, steps=failures))
 
     async def _request_load(self, calls: _LocationLoadRpcs) -> None:
         registration = calls.registration
@@ -381,6 +380,7 @@ def _decode_orca_load(raw: bytes) -> OrcaLoad | None:
         application_utilization=report.application_utilization,
         cpu_utilization=report.cpu_utilization,
         calls_per_s=report.rps_fractional,
+        errors_per_s=report.eps,
     )
 
 

@@ -6,7 +6,7 @@ A request is held until its service changes.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -53,6 +53,7 @@ class ServiceLongPollHandler:
         traffic: TrafficTracker,
         on_report: Callable[[ClientReport], None],
         has_own_ranking: bool,
+        queue_balancers: Sequence[str],
     ) -> None:
         """Start without waiting requests.
 
@@ -63,6 +64,7 @@ class ServiceLongPollHandler:
         self._traffic_tracker = traffic
         self._on_client_call_report = on_report
         self._has_custom_ranking = has_own_ranking
+        self._queue_balancers = queue_balancers
         self._waiting_replies: dict[ServiceKey, dict[PollReplyCallback, tuple[str, asyncio.TimerHandle]]] = {}
         """The reply callbacks of the waiting long polls, by service.
 
@@ -142,10 +144,14 @@ class ServiceLongPollHandler:
             affinity_key=spec.affinity_key or "",
             same_host_first=spec.same_host_first,
             has_own_ranking=self._has_custom_ranking,
+            has_queue=spec.has_queue,
         )
         entries = list_usable_entries(self._get_live_view(), scope=service[0], service_name=service[1])
         if not entries and not is_service_known(self._get_live_view(), service):
             return _CachedPollResponse("unknown", None, LONG_POLL_TIMEOUT_S)
+        # The balancers of other hosts do not know a member that only this host can reach.
+        if spec.has_queue and not any(each.registration.is_local for each in entries):
+            message.queue_balancers.extend(self._queue_balancers)
         locations = sorted((each.registration.location for each in entries), key=lambda at: (at.host_name, at.port))
         loads = [self._traffic_tracker.estimate_load(location) for location in locations]
         for location, load in zip(locations, loads, strict=True):

@@ -64,7 +64,7 @@ class CallReportService:
         if first is None:
             return
         # Frontends pass reports on to each other, so a counter would not do.
-        client = f"xds/{secrets.token_hex(8)}"
+        client = f"{context.peer().rpartition(':')[0]}/{secrets.token_hex(8)}"
         # Envoy counts what HTTP calls an error of the server, and gRPC every status but OK.
         has_caller_errors = not detect_dialect(first.node.user_agent_name, format_client_version(first.node)).is_envoy
         response = lrs_pb2.LoadStatsResponse(send_all_clusters=True)

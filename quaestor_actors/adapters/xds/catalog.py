@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from functools import lru_cache
 from hashlib import blake2b
 
@@ -20,6 +21,7 @@ from quaestor_actors.core.xds.localities import (
     XdsService,
     build_localities,
     choose_balancing_policy,
+    limit_retries,
 )
 from quaestor_actors.core.xds.stream import ResourceKind, XdsResponse
 from quaestor_actors.core.xds.user_agents import ClientDialect
@@ -78,9 +80,10 @@ class ServiceResourceCache:
         self, kind: ResourceKind, name: str, dialect: ClientDialect, host: str
     ) -> _VersionedResource | None:
         """Return the xDS resource for a client's dialect and host, or None if it is not known yet."""
-        if kind is ResourceKind.LISTENER:
-            return _build_listener(self._find_service_spec(name))
         service = self.services_by_name.get(name)
+        if kind is ResourceKind.LISTENER:
+            spec = self._find_service_spec(name)
+            return _build_listener(spec if service is None else replace(spec, xds_retries=limit_retries(service)))
         if service is None:
             if kind is ResourceKind.CLUSTER:
                 return _build_cluster(XdsService(spec=self._find_service_spec(name)), dialect)

@@ -292,7 +292,11 @@ class XdsControlPlane:
         if not entries:
             # The rest stays, because Envoy would rebuild its cluster.
             return replace(
-                before, members=(), hosts_calling_only_local_members=frozenset(), is_awaiting_addresses=False
+                before,
+                members=(),
+                hosts_calling_only_local_members=frozenset(),
+                is_failing=False,
+                is_awaiting_addresses=False,
             )
         shares = self._traffic_tracker.find_shares((scope, service_name))
         own_addresses = list_own_addresses() if name in self._cross_host_spillovers_by_service else ()
@@ -321,6 +325,7 @@ class XdsControlPlane:
             tls=_build_service_tls(entries, before.tls),
             has_orca_members=any(map(_sends_orca_load_reports, counting)),
             needs_call_reports=len(counting) < len(entries),
+            is_failing=self._traffic_tracker.is_failing((scope, service_name)),
             is_awaiting_addresses=not members or awaits_more,
         )
         return (

@@ -43,10 +43,10 @@ The first delay is `FIRST_RETRY_DELAY_S`.
 The delays double: 0.05, 0.1, 0.2 and 0.4 s, about the time in which a service with one member gets another one.
 """
 
-_RETRY_CONDITIONS = "unavailable,connect-failure,refused-stream,reset"
+_RETRY_CONDITIONS = "unavailable,resource-exhausted,connect-failure,refused-stream,reset"
 """The kinds of failure after which xDS clients retry a call.
 
-gRPC understands only `unavailable`. The others are for Envoy, whose `unavailable` does not cover failed connections.
+gRPC understands only the first two. The others are for Envoy, whose `unavailable` does not cover failed connections.
 """
 
 _CIRCUIT_BREAKER_UNLIMITED = 2**31 - 1

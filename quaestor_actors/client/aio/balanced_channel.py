@@ -25,13 +25,12 @@ from quaestor_actors.client.aio.calls import FailedCall, ReadAheadCall
 from quaestor_actors.client.balanced_channel import GrpcChannelOptions
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.errors import ClientError
+from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
 from quaestor_actors.client.routing import (
-    REDISCOVERY_DELAY_S,
     AskBalancerStep,
     CallAttempt,
     CallRouter,
     DurationEstimate,
-    RetryBudget,
 )
 from quaestor_actors.client.service_location import ServiceLocation
 
@@ -238,30 +237,30 @@ class AsyncCallRouter:
 
     async def call_unary_unary(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
         """Make a unary call with retries, and return the finished call object."""
-        attempts = _make_retry_budget(
+        attempts = self._begin_call(
             details, max_tries=self._max_tries, usual_duration=self._durations_by_method[details.method]
         )
         while True:
             try:
-                attempt, code = await self._route_next_attempt(attempts), None
+                attempt, code, reason = await self._route_next_attempt(attempts), None, None
             except ClientError as error:
                 return FailedCall(error)
             try:
                 call = _start_attempt(details, attempt, attempts, request)
                 await call
             except grpc.aio.AioRpcError as error:
-                code = error.code()
-                if not attempts.should_retry_after_failure(code, error.details(), attempt.connection.location):
+                code, reason = error.code(), error.details()
+                if not attempts.should_retry_after_failure(code, reason, attempt.connection.location):
                     return call
             else:
                 code = grpc.StatusCode.OK
                 return call
             finally:
-                self.router.end_attempt(attempt, code, attempts.method_duration_estimate)
+                self.router.end_attempt(attempt, code, reason, attempts.method_duration_estimate)
 
     async def call_unary_stream(self, details: grpc.aio.ClientCallDetails, request: Any) -> Any:
         """Start a server-streaming call with retries, and return it once it has output or has ended."""
-        attempts = _make_retry_budget(details, max_tries=self._max_tries)
+        attempts = self._begin_call(details, max_tries=self._max_tries)
         while True:
             try:
                 call, location = await self._start_stream(details, attempts, request)
@@ -284,12 +283,25 @@ class AsyncCallRouter:
         It is tried only once, because an attempt uses up the stream of requests.
         """
         try:
-            call, _ = await self._start_stream(details, _make_retry_budget(details, max_tries=1), requests)
+            call, _ = await self._start_stream(details, self._begin_call(details, max_tries=1), requests)
         except ClientError as error:
             return FailedCall(error)
         return call
 
-    async def _route_next_attempt(self, attempts: RetryBudget) -> CallAttempt[grpc.aio.Channel]:
+    def _begin_call(
+        self, details: grpc.aio.ClientCallDetails, *, max_tries: int, usual_duration: DurationEstimate | None = None
+    ) -> CallTries:
+        self._balancers.watches.loop = asyncio.get_running_loop()
+        return CallTries(
+            self.router.retry_budget,
+            max_tries=max_tries,
+            timeout_s=details.timeout,
+            metadata=details.metadata,
+            wait_for_ready=details.wait_for_ready,
+            usual_duration=usual_duration,
+        )
+
+    async def _route_next_attempt(self, attempts: CallTries) -> CallAttempt[grpc.aio.Channel]:
         """Choose the location of a call's next attempt, asking balancers or waiting as needed."""
         for channel in self.router.connections.remove_unused_channels(time.monotonic()):
             await channel.close()
@@ -310,9 +322,11 @@ class AsyncCallRouter:
         except StopIteration as stop:
             attempt: CallAttempt[grpc.aio.Channel] = stop.value
             return attempt
+        finally:
+            steps.close()
 
     async def _start_stream(
-        self, details: grpc.aio.ClientCallDetails, attempts: RetryBudget, request: Any
+        self, details: grpc.aio.ClientCallDetails, attempts: CallTries, request: Any
     ) -> tuple[Any, ServiceLocation]:
         attempt = await self._route_next_attempt(attempts)
         try:
@@ -329,27 +343,15 @@ class AsyncCallRouter:
             return
 
         async def end() -> None:
-            self.router.end_attempt(attempt, await call.code())
+            self.router.end_attempt(attempt, await call.code(), await call.details())
 
         cleanup_task = asyncio.create_task(end())
         self._cleanup_tasks.add(cleanup_task)
         cleanup_task.add_done_callback(self._cleanup_tasks.discard)
 
 
-def _make_retry_budget(
-    details: grpc.aio.ClientCallDetails, *, max_tries: int, usual_duration: DurationEstimate | None = None
-) -> RetryBudget:
-    return RetryBudget(
-        max_tries=max_tries,
-        timeout_s=details.timeout,
-        metadata=details.metadata,
-        wait_for_ready=details.wait_for_ready,
-        usual_duration=usual_duration,
-    )
-
-
 def _start_attempt(
-    details: grpc.aio.ClientCallDetails, attempt: CallAttempt[grpc.aio.Channel], attempts: RetryBudget, request: Any
+    details: grpc.aio.ClientCallDetails, attempt: CallAttempt[grpc.aio.Channel], attempts: CallTries, request: Any
 ) -> Any:
     """Start the gRPC call for one attempt at its location.
 
@@ -358,7 +360,7 @@ def _start_attempt(
     method, compression = _STARTING_CALL_CONTEXTVAR.get()
     return method.bind_to_channel(attempt.connection.channel, details.method)(
         request,
-        timeout=attempts.compute_remaining_s(attempt.began_at),
+        timeout=attempts.compute_remaining_s(time.monotonic()),
         metadata=details.metadata,
         credentials=details.credentials,
         compression=compression,
@@ -366,14 +368,15 @@ def _start_attempt(
 
 
 async def _wait_for_future(seconds: float, until: Future[None] | None) -> None:
-    if until is None:
-        await asyncio.sleep(seconds)
-        return
-    waiter = asyncio.wrap_future(until)
+    """Wait for some seconds, or until a future is done. `asyncio.wait` would leave a granted slot idle for longer."""
+    loop, woken = asyncio.get_running_loop(), asyncio.Event()
+    timer = loop.call_later(seconds, woken.set)
+    if until is not None:
+        until.add_done_callback(lambda _: loop.is_closed() or loop.call_soon_threadsafe(woken.set))
     try:
-        await asyncio.wait((waiter,), timeout=seconds)
+        await woken.wait()
     finally:
-        waiter.cancel()
+        timer.cancel()
 
 
 def _make_interceptors(caller: AsyncCallRouter) -> list[grpc.aio.ClientInterceptor]:

@@ -75,10 +75,14 @@ class Trial:
     """Whether the new specification is an earlier one, to which an operator or a failed change returns."""
 
     @property
+    def goes_back(self) -> bool:
+        """Whether the processes that start now have an earlier configuration."""
+        return self.is_rollback or bool(self.change_stop_reason)
+
+    @property
     def replacement_reason(self) -> str:
         """The reason of a member that gets a process with other settings."""
-        goes_back = self.is_rollback or self.change_stop_reason
-        return "its configuration was rolled back" if goes_back else CONFIGURATION_CHANGED_REASON
+        return "its configuration was rolled back" if self.goes_back else CONFIGURATION_CHANGED_REASON
 
     @property
     def fingerprints_to_run_now(self) -> Mapping[str, str]:

@@ -5,8 +5,8 @@ calls in the same time, so nobody is ejected if all members fail. The window end
 siblings, or when it is ejected. After a delay, an ejected member is on *probation*: it gets a few calls, and its share
 grows with each call unless it is ejected again.
 
-The balancer and the SDK's channels both use this module, so it imports nothing else of the core. The state changes in
-place, because a channel records each call.
+The SDK's channels import this module, so it imports nothing else of the core. The state changes in place, because each
+load report changes it.
 """
 
 from __future__ import annotations
@@ -127,8 +127,6 @@ class CallCounts(NamedTuple):
         return CallCounts(self.ended - other.ended, self.failed_calls - other.failed_calls)
 
 
-COUNTS_OF_ONE_SUCCESSFUL_CALL = CallCounts(1, 0)
-COUNTS_OF_ONE_FAILED_CALL = CallCounts(1, 1)
 _NO_CALLS = CallCounts()
 
 
@@ -276,14 +274,6 @@ class EjectionTracker(Generic[K]):
         self._decayed_at: float | None = None
         self._checked_at = -math.inf
         self._last_call_at = -math.inf
-
-    @property
-    def next_probation_at(self) -> float:
-        """The time at which the next probation begins, or infinity if no member is ejected."""
-        return min(
-            (each.probation_starts_at for each in self._ejection_states.values() if each.probation_calls is None),
-            default=math.inf,
-        )
 
     def record_calls(self, results: Iterable[tuple[K, CallCounts]], *, now: float) -> None:
         """Record calls that have ended at about the same time, with one entry for each member."""

@@ -88,7 +88,7 @@ def explain_unsafe_replacement(view: LiveView, question: IsSuccessorOfferedQuery
         registration = entry.registration
         if registration in listed:
             yield "DiscoverServices"
-        if entry.is_offered:
+        if entry.is_offered and not question.is_rollback:
             yield "DiscoverTopServices"
         # While a service changes to or from TLS, xDS takes the new kind only when enough of the other kind have left.
         if is_in_xds and registration in listed and (registration not in alike or is_in_xds(registration)):

@@ -41,16 +41,20 @@ class OrcaLoad(NamedTuple):
         )
 
 
-def parse_orca_load(*, application_utilization: float, cpu_utilization: float, calls_per_s: float) -> OrcaLoad:
+def parse_orca_load(
+    *, application_utilization: float, cpu_utilization: float, calls_per_s: float, errors_per_s: float = 0.0
+) -> OrcaLoad:
     """Build a load from the numbers of an ORCA report, replacing invalid numbers with 0.
 
-    As in gRPC, the application's own utilisation takes precedence over that of the CPU.
+    As in gRPC, the application's own utilisation takes precedence over that of the CPU, and the error rate is added to
+    it (gRFC A58). A server that fails at once would otherwise look fast and idle.
     """
-    application, cpu, calls = (
+    application, cpu, calls, errors = (
         min(number, _MAX_REPORTED_VALUE) if number > 0 else 0.0
-        for number in (application_utilization, cpu_utilization, calls_per_s)
+        for number in (application_utilization, cpu_utilization, calls_per_s, errors_per_s)
     )
-    return OrcaLoad(application or cpu, application or cpu, calls)
+    utilization = (application or cpu) + (min(errors / calls, 1.0) if calls else 0.0)
+    return OrcaLoad(utilization, utilization, calls)
 
 
 def compute_weights(loads: Mapping[Location, OrcaLoad]) -> dict[Location, float]:

@@ -10,17 +10,11 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-LONG_POLL_REPORT_INTERVAL_MS = 20
-"""The interval while channels follow the service. They compare the reported running calls with their own."""
-
 DEFAULT_REPORT_INTERVAL_MS = 200
-"""The interval while the service has only xDS clients, or none. It delays an ejection by as much."""
+"""The interval while no client asks for the best location. It delays an ejection by as much."""
 
-CLIENT_PRESENCE_S = 10.0
-"""The seconds after a request during which its kind of client counts as present.
-
-It is long, because each change of the interval takes a new `WatchLoad` call.
-"""
+CLIENT_PRESENCE_S = 2.0
+"""The seconds after such a request in which more are expected. Each change takes a new `WatchLoad` call."""
 
 
 @dataclass(kw_only=True)
@@ -28,12 +22,7 @@ class ServiceDemand:
     """When clients last needed the loads of one service, in seconds of a monotonic clock."""
 
     handed_out_at: float = -math.inf
-    long_polled_at: float = -math.inf
 
     def choose_report_interval_ms(self, now: float) -> int:
         """Return the minimum time between two reports of a member, or 0 for as soon as it can."""
-        if now < self.handed_out_at + CLIENT_PRESENCE_S:
-            return 0
-        if now < self.long_polled_at + CLIENT_PRESENCE_S:
-            return LONG_POLL_REPORT_INTERVAL_MS
-        return DEFAULT_REPORT_INTERVAL_MS
+        return 0 if now < self.handed_out_at + CLIENT_PRESENCE_S else DEFAULT_REPORT_INTERVAL_MS

@@ -50,6 +50,11 @@ CLIENT_REPORT_TTL_S = 3.0
 DUPLICATE_FAILURE_REPORT_WINDOW_S = 5.0
 """The seconds within which a server's and a client's failure report count as the same failure."""
 
+WITNESS_S = 5.0
+"""The seconds for which one network's success at a member outweighs the failures that only another network reports."""
+
+FAILURE_MEMORY_S = 60.0
+
 REMOVED_MEMBER_RETENTION_S = 600.0
 """The seconds for which the call counts of removed members are kept."""
 
@@ -88,6 +93,7 @@ class ClientReport(NamedTuple):
     """One client's report about its calls to a service."""
 
     client: str
+    """Clients in one network, such as a host, begin their names alike, up to a slash."""
     service: ServiceKey
     ended_calls: Mapping[Location, CallCounts]
     """The calls that have ended since the client's previous report, by location."""
@@ -109,6 +115,26 @@ class _MemberTraffic:
     own_minus_client_reported_failures: int = 0
     """The number of failures that the member has reported, minus the number that its clients have."""
     last_one_sided_failure_report_at: float = -math.inf
+    succeeded_at: dict[str, float] = field(default_factory=dict)
+    failed_at: dict[str, float] = field(default_factory=dict)
+    """When the last two networks reported a failed call here. `succeeded_at` has the same for successes."""
+
+    def is_failure_local(self, network: str, calls: CallCounts, *, now: float) -> bool:
+        """Record a client's calls, and return whether they fail only from its network."""
+        for times, count in (
+            (self.failed_at, calls.failed_calls),
+            (self.succeeded_at, calls.ended - calls.failed_calls),
+        ):
+            if count > 0:
+                times.pop(network, None)
+                times[network] = now
+                if len(times) > 2:  # noqa: PLR2004 - enough to know the latest of another network
+                    del times[next(iter(times))]
+        succeeded_at, failed_at = (
+            max((at for other, at in times.items() if other != network), default=-math.inf)
+            for times in (self.succeeded_at, self.failed_at)
+        )
+        return calls.failed_calls > 0 and now < succeeded_at + WITNESS_S and now >= failed_at + FAILURE_MEMORY_S
 
     def count_newly_reported_failures(self, failed: int, *, is_own: bool, now: float) -> int:
         """Record failures reported by the member or by a client, and return how many of them are new.
@@ -140,6 +166,7 @@ class _ServiceTraffic:
 
     These are the members in `shares`, plus each member whose last calls have failed, with the normal share of 1.
     """
+    is_failing: bool = False
     slow_start_locations: set[Location] = field(default_factory=set)
     ejected_locations: set[Location] = field(default_factory=set)
     """The ejected locations for which `LocationEjected` was already emitted."""
@@ -257,9 +284,10 @@ class TrafficTracker:
             service.client_reports[report.client] = now, running
             service.running_calls.update(running)
             self._services_needing_periodic_updates.add(report.service)
-        results = []
+        results, network = [], report.client.partition("/")[0]
         for location, (ended, failed) in report.ended_calls.items():
-            if (member := service.members.get(location)) is None:
+            member = service.members.get(location)
+            if member is None or member.is_failure_local(network, CallCounts(ended, failed), now=now):
                 continue
             if member.self_reported_calls is None:
                 results.append((location, CallCounts(ended, min(failed, ended))))
@@ -300,6 +328,10 @@ class TrafficTracker:
         """
         found = self._services.get(service)
         return _NO_SHARES if found is None else found.shares
+
+    def is_failing(self, service: ServiceKey) -> bool:
+        """Return whether the last calls have failed at every member of a service."""
+        return (found := self._services.get(service)) is not None and found.is_failing
 
     def pick_member_by_share_not_load(
         self, service: ServiceKey, chance: Callable[[], float]
@@ -409,8 +441,9 @@ class TrafficTracker:
                 effects.append(LocationEjected(registration=registration, reason=ejection.reason))
         shares = _compute_shares(service, now)
         service.shares_overriding_load_ranking = {**dict.fromkeys(ejections.failing_members, 1.0), **shares}
-        if shares != service.shares:
-            service.shares = shares
+        is_failing = len(ejections.failing_members) == len(service.members)
+        if (shares, is_failing) != (service.shares, service.is_failing):
+            service.shares, service.is_failing = shares, is_failing
             effects.append(SharesChanged(service=key))
         if service.slow_start_locations or service.client_reports or ejections.reduced_shares:
             self._services_needing_periodic_updates.add(key)

@@ -58,6 +58,12 @@ class DnsKeys(SectionKeys):
 class BalancingKeys(SectionKeys):
     """The keys of one of the `services` of `loadBalancerConfig`."""
 
+    queue: ConfigKey[bool] = ConfigKey(
+        False,
+        "calls wait in [one queue](balancing.md#the-queue) until a member has a free slot",
+        details="It cannot be combined with `affinityKey`, `sameHostFirst` or several `frontends`",
+        fills={ServiceSpec: "has_queue"},
+    )
     affinity_key: ConfigKey[MetadataKey | None] = ConfigKey(
         None,
         "a metadata key. Calls with the same value go to the same member",

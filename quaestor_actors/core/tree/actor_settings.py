@@ -10,6 +10,7 @@ from quaestor_actors.core.etcd.agent import find_managed_etcd
 from quaestor_actors.core.etcd.space import derive_quota_settings
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.xds.bootstrap import list_balancer_addresses
 
 
 def list_static_registrations(spec: ClusterSpec) -> tuple[Registration, ...]:
@@ -40,7 +41,19 @@ def collect_registry_tls(spec: ClusterSpec) -> dict[str, ClientTls]:
 
 def is_balancer_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:
     """Return whether a configuration change requires the balancer's frontends to be replaced."""
-    return before.balancer is not None and after.balancer not in {None, before.balancer}
+    if before.balancer is None or after.balancer is None:
+        return False
+    return (before.balancer, list_queue_balancers(before)) != (after.balancer, list_queue_balancers(after))
+
+
+def list_queue_balancers(spec: ClusterSpec) -> tuple[str, ...]:
+    """Return the balancers of all hosts in the order in which clients try them for a queue, if they share one."""
+    balancer = spec.balancer
+    # Without a store, each offers only its own host's members.
+    if balancer is None or not spec.stores or not any(each.has_queue for each in balancer.services):
+        return ()
+    addresses = list_balancer_addresses(spec, balancer, balancer.port)
+    return tuple(sorted(addresses)) if len(addresses) > 1 else ()
 
 
 def is_registry_outdated(before: ClusterSpec, after: ClusterSpec) -> bool:

@@ -104,7 +104,7 @@ def build_control_plane_target(
         # gRPC needs the name of a file for services, though not for the control plane.
         named = system_roots()
     return ControlPlaneTarget(
-        servers=_list_control_plane_addresses(spec, balancer, xds.port),
+        servers=list_balancer_addresses(spec, balancer, xds.port),
         has_tls=balancer.certificate is not None,
         tls=replace(own, ca_certificate_file=own.ca_certificate_file or balancer.ca_certificate_file),
         service_tls=replace(own, ca_certificate_file=named),
@@ -124,8 +124,8 @@ def list_service_ca_files(spec: ClusterSpec) -> list[str | None]:
     return list(dict.fromkeys(agent.tls.ca_certificate_file for agent in list_tls_agents(spec)))
 
 
-def _list_control_plane_addresses(spec: ClusterSpec, balancer: BalancerSpec, port: int) -> tuple[str, ...]:
-    """Return the addresses of a cluster's xDS control planes, beginning with the one on this host."""
+def list_balancer_addresses(spec: ClusterSpec, balancer: BalancerSpec, port: int) -> tuple[str, ...]:
+    """Return the addresses of a cluster's balancers with this port, beginning with the one on this host."""
     name = balancer.host_name
     is_everywhere = name in _WILDCARD_ADDRESSES
     own = next((host for host in spec.hosts if host.name == spec.host), None)

@@ -107,6 +107,8 @@ class XdsService:
     """Whether clients must report their calls, because some members do not count their own failures."""
     hosts_calling_only_local_members: frozenset[str] = frozenset()
     """The hosts whose clients call only the members on the same host."""
+    is_failing: bool = False
+    """Whether the last calls have failed at every member."""
     is_awaiting_addresses: bool = False
     """Whether the IP addresses of the service's members are not known yet."""
 
@@ -124,6 +126,17 @@ class Locality:
 
     Clients use priority 1 only while they reach no member with priority 0.
     """
+
+
+def limit_retries(service: XdsService) -> int:
+    """Return how often clients may repeat a call now. xDS has no budget for retries, so the balancer keeps one.
+
+    gRPC repeats a call whether or not it was sent. One that crashes its server must not reach more than two, and calls
+    that fail everywhere must not multiply. Further tries only give the last member's successor time to come.
+    """
+    if service.is_failing:
+        return 0
+    return min(service.spec.xds_retries, 1) if len(service.members) > 1 else service.spec.xds_retries
 
 
 def choose_balancing_policy(service: XdsService, dialect: ClientDialect) -> XdsBalancingPolicy:

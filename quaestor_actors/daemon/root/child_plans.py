@@ -48,7 +48,11 @@ from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction, Slot
 from quaestor_actors.core.tree import cluster_agents
-from quaestor_actors.core.tree.actor_settings import collect_registry_tls, list_static_registrations
+from quaestor_actors.core.tree.actor_settings import (
+    collect_registry_tls,
+    list_queue_balancers,
+    list_static_registrations,
+)
 from quaestor_actors.core.tree.child_actors import MARGIN_PER_MEMBER_S, ChildSpec, RestartRule
 from quaestor_actors.core.tree.user_actor_hosts import select_local_actors
 from quaestor_actors.daemon.root.changes import ConfigurationChangeRunner
@@ -515,6 +519,7 @@ class ChildActorPlanner:
                 identity=self._build_identity(name, incarnation),
                 spec=self.spec.balancer,
                 frontend_number=number,
+                queue_balancers=list_queue_balancers(self.spec),
                 directory=self._start_root_message.state_directory,
             )
 

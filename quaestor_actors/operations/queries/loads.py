@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
@@ -33,7 +34,7 @@ def add_member_loads(directory: Path, status: ClusterStatus) -> ClusterStatus:
         for name, host in index_hosts_by_name(status).items()
         if host.is_current and host.tree is not None
     }
-    asks = {name: LoadsRequest(request_id="") for name, tree in trees.items() if tree.members}
+    asks = {name: LoadsRequest(request_id="") for name, tree in trees.items() if tree.members or tree.balancer_address}
     if not asks or not any(tree.balancer_address for tree in trees.values()):
         return status
     try:
@@ -42,4 +43,5 @@ def add_member_loads(directory: Path, status: ClusterStatus) -> ClusterStatus:
         answers = {}
     replies = {name: reply for name, reply in answers.items() if isinstance(reply, LoadsReply)}
     is_complete = len(replies) == len(asks) and all(reply.is_complete for reply in replies.values())
+    status = replace(status, queues=[each for reply in replies.values() for each in reply.queues])
     return with_member_loads(status, {name: reply.loads for name, reply in replies.items()}, is_complete=is_complete)

@@ -41,6 +41,7 @@ from quaestor_actors.core.hosts.selector import (
     select_members,
     split_selector,
 )
+from quaestor_actors.core.location import QueueLength
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import (
     ActorState,
@@ -57,6 +58,7 @@ from quaestor_actors.operations.views.changes import (
     build_config_change_document,
     format_config_change_lines,
 )
+from quaestor_actors.operations.views.documents.status import QueueDocument
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
@@ -147,6 +149,8 @@ class ClusterStatus:
     """The member loads that the balancers report, by host. It is empty if they were not queried."""
     are_loads_missing: bool = False
     """Whether a balancer did not answer, so that loads are missing."""
+    queues: Sequence[QueueLength] = ()
+    """Those of all balancers."""
 
     @property
     def output_heading(self) -> str:
@@ -474,7 +478,7 @@ def _build_single_host_header_lines(status: ClusterStatus) -> tuple[str, ...]:
         *lines,
         *list_tree_warnings(tree, status.now),
         *list_floating_placement_warnings(tree.coordination),
-        *_list_balancer_warnings(status),
+        *_list_balancer_lines(status),
     )
 
 
@@ -506,12 +510,27 @@ def _build_multi_host_header_lines(status: ClusterStatus, members: Sequence[Memb
     return (
         *lines,
         *list_floating_placement_warnings(_select_best_coordination_view(status)),
-        *_list_balancer_warnings(status),
+        *_list_balancer_lines(status),
     )
 
 
-def _list_balancer_warnings(status: ClusterStatus) -> list[str]:
-    return [NO_LOADS_WARNING] if status.are_loads_missing else []
+def _list_balancer_lines(status: ClusterStatus) -> list[str]:
+    lines = [
+        f"queue of {each['service']}: {each['waiting']} waiting"
+        + (f", the oldest for {format_duration(each['longest_wait_s'], in_sentence=True)}" if each["waiting"] else "")
+        for each in build_queue_documents(status.queues)
+    ]
+    return [*lines, NO_LOADS_WARNING] if status.are_loads_missing else lines
+
+
+def build_queue_documents(queues: Iterable[QueueLength]) -> list[QueueDocument]:
+    """Return each service's queue as JSON data, from the queues of all balancers. Usually one of these is in use."""
+    found: dict[str, QueueDocument] = {}
+    for service, waiting, wait_s in sorted(queues):
+        queue = found.setdefault(service, {"service": service, "waiting": 0, "longest_wait_s": 0.0})
+        queue["waiting"] += waiting
+        queue["longest_wait_s"] = max(queue["longest_wait_s"], round(wait_s, 3))
+    return list(found.values())
 
 
 def format_launcher_killed_warning(launch_command: str) -> str:
@@ -742,7 +761,10 @@ def build_cluster_document(status: ClusterStatus) -> SupervisionTreeDocument:
 
     With several hosts the shape is the same, and each part also names its host.
     """
-    return _build_multi_host_document(status) if status.hosts else _build_single_host_document(status)
+    document = _build_multi_host_document(status) if status.hosts else _build_single_host_document(status)
+    if status.queues:
+        document["queues"] = build_queue_documents(status.queues)
+    return document
 
 
 def _build_single_host_document(status: ClusterStatus) -> SupervisionTreeDocument:

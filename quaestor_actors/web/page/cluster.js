@@ -30,6 +30,7 @@ import { compareNames, getServerTime, setClock } from "./text.js";
  *   is_given_up: boolean, is_host: boolean, is_configuration: boolean, cluster_host: string}} Problem
  * @typedef {{group: string, leader: string | null, member: string | null, since: string | null, why: string,
  *   members: string[]}} Group
+ * @typedef {{service: string, waiting: number, longest_wait_s: number}} Queue
  * @typedef {"bad" | "unknown" | "warn" | "busy" | "idle" | "ok"} Tone
  */
 
@@ -48,6 +49,7 @@ export const cluster = {
   hosts: /** @type {Host[]} */ ([]),
   problems: /** @type {Problem[]} */ ([]),
   groups: /** @type {Group[]} */ ([]),
+  queues: /** @type {Queue[]} */ ([]),
   members: /** @type {Map<string, Member>} */ (new Map()),
   usage: /** @type {Map<string, Usage & Errors>} */ (new Map()),
   locations: /** @type {Map<string, Location>} */ (new Map()),
@@ -68,7 +70,7 @@ export function applyOverview(document) {
   setClock(document.now, document.utc_offset_s);
   cluster.disconnectedSince = null;
   if (document.is_whole) Object.assign(cluster, { name: document.cluster, host: document.host, token: document.token });
-  for (const list of /** @type {const} */ (["hosts", "problems", "groups", "silences"]))
+  for (const list of /** @type {const} */ (["hosts", "problems", "groups", "queues", "silences"]))
     cluster[list] = document[list] ?? cluster[list];
   for (const table of /** @type {const} */ (["members", "usage", "locations", "actors", "agents"])) {
     if (document.is_whole) cluster[table].clear();

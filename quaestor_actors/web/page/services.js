@@ -3,7 +3,15 @@
 import { average, chooseTone, cluster, selectMembers, sum } from "./cluster.js";
 import { getElement, h, measureWidestText, render } from "./dom.js";
 import { buildErrorsCell, buildLoadBar, buildMemberLink, buildToneIcon } from "./parts.js";
-import { compareNames, formatAge, formatCount, formatNumber, formatState, MISSING_VALUE } from "./text.js";
+import {
+  compareNames,
+  formatAge,
+  formatCount,
+  formatDuration,
+  formatNumber,
+  formatState,
+  MISSING_VALUE,
+} from "./text.js";
 
 /**
  * @typedef {import("./cluster.js").Location} Location
@@ -70,10 +78,11 @@ export function showServices() {
     name,
     ...(isOpen(name) ? endpoints.map((each) => each.name) : []),
   ]);
-  getElement("services-panel").hidden = !found.length;
+  getElement("services-panel").hidden = !found.length && !cluster.queues.length;
   getElement("services-panel").style.setProperty("--rows", String(names.length + 1));
   getElement("services-panel").style.setProperty("--service", `${measureWidestText(document.body, names)}px`);
   const headings = COLUMNS.map(([kind, title]) => h("th", { scope: "col", class: kind }, title));
+  render(getElement("queues"), cluster.queues.map(buildQueue));
   render(
     getElement("services"),
     h(
@@ -83,6 +92,12 @@ export function showServices() {
       found.map(([name, endpoints]) => buildService(name, endpoints, isOpen(name))),
     ),
   );
+}
+
+/** @param {import("./cluster.js").Queue} queue */
+function buildQueue({ service, waiting, longest_wait_s: seconds }) {
+  const oldest = waiting ? `, the oldest for ${formatDuration(seconds)}` : "";
+  return h("p", { key: service }, "Queue of ", h("b", {}, service), `: ${formatNumber(waiting)} waiting${oldest}`);
 }
 
 /**

@@ -13,6 +13,7 @@ import grpc
 import grpc.aio
 
 from quaestor_actors.rpc import orca_pb2
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer, build_orca_report, parse_report_interval
@@ -101,8 +102,11 @@ def _wrap_coroutine(
     behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
 ) -> Callable[..., Any]:
     async def answer(request: Any, context: Any) -> Any:
-        with _LoadReportingContext(context, load, trailer, serializer) as call:
-            return await behaviour(request, call)
+        with (
+            _LoadReportingContext(context, load, trailer, serializer) as call,
+            load.admit(call.time_remaining()) as is_admitted,
+        ):
+            return await (behaviour(request, call) if is_admitted else call.abort(*DEADLINE_REFUSAL))
 
     return answer
 
@@ -123,8 +127,11 @@ def _wrap_function(
     behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
 ) -> Callable[..., Any]:
     def answer_on_thread(request: Any, context: Any) -> Any:
-        with _LoadReportingContext(context, load, trailer, serializer) as call:
-            return behaviour(request, call)
+        with (
+            _LoadReportingContext(context, load, trailer, serializer) as call,
+            load.admit(call.time_remaining()) as is_admitted,
+        ):
+            return behaviour(request, call) if is_admitted else call.abort(*DEADLINE_REFUSAL)
 
     return answer_on_thread
 

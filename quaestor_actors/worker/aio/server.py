@@ -21,6 +21,7 @@ from grpc_reflection.v1alpha import reflection
 
 from quaestor_actors.rpc import load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
 from quaestor_actors.util.broken_server import is_server_killed_by_request
+from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
 from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.aio.counting import CountRequests, get_call_task
 from quaestor_actors.worker.aio.orca import stream_orca_reports
@@ -32,9 +33,7 @@ from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import build_orca_service
 from quaestor_actors.worker.server import (
     CONNECTION_CLOSE_GRACE_S,
-    OVERLOAD_REFUSAL,
     RESPONSE_FLUSH_DELAY_S,
-    SHUTDOWN_REFUSAL,
     WHOLE_SERVER_HEALTH_NAME,
     GrpcServerOptions,
     list_builtin_services,

@@ -1,10 +1,12 @@
-"""Short calls of a balanced channel, which ask no balancer: none is lost, whatever happens to members and balancer."""
+"""Calls of a balanced channel, which chooses or has a queue: none is lost, whatever happens to members and balancer."""
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -16,17 +18,17 @@ from e2e.clusters.steady_calls import SERVICE, configure
 from testbed.cluster import Cluster
 from testbed.waiting import wait_until
 
-from quaestor_actors.client import Balancers, balanced_channel, routing
+from quaestor_actors.client import Balancers, balanced_channel, choice
 
 THREADS = 4
-TIMEOUT_S = 10.0
+TIMEOUT_S = 30.0
 
 
 @contextmanager
 def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[grpc.RpcError]]:
     """Call without pause until the block ends, and yield the failures."""
-    # On a busy machine, the time of a question to the balancer says little.
-    monkeypatch.setattr(routing, "LONG_CALL_TO_DISCOVERY_RATIO", float("inf"))
+    # A busy machine makes few calls a second.
+    monkeypatch.setattr(choice, "MAX_ASKING_CALLS_PER_S", 5)
     failures: list[grpc.RpcError] = []
     is_over = threading.Event()
     with (
@@ -44,10 +46,10 @@ def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[l
                     failures.append(error)
 
         calling = [threads.submit(call_without_pause) for _ in range(THREADS)]
-        choice = balancers.watches.get_or_create(SERVICE).picker
+        picker = balancers.watches.get_or_create(SERVICE).picker
         try:
             wait_until(
-                lambda: choice.listed_members and not choice.needs_balancer(is_short=True, may_skip=True),
+                lambda: picker.listed_members and not picker.needs_balancer(may_skip=True, now=time.monotonic()),
                 what="many calls",
             )
             yield failures
@@ -89,4 +91,23 @@ def test__change_and_rolling_restart__no_call_is_lost(cluster: Cluster, monkeypa
         configure(cluster, version="2")
         assert cluster.run("apply", "--yes").returncode == 0
         assert cluster.run("restart", SERVICE, "--rolling").returncode == 0
+    assert failures == []
+
+
+@pytest.mark.long
+def test__queue__loses_no_call__and_is_shown_by_status(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    configure(cluster)
+    file = cluster.directory / "quaestor.loadbalancer.config.yml"
+    queue = f"services: {{{SERVICE}: {{queue: true}}}}, xds:"
+    file.write_text(file.read_text().replace("xds:", queue))
+    cluster.launch()
+    with short_calls(cluster, monkeypatch) as failures:
+        os.kill(cluster.actor_pid("balancer"), signal.SIGKILL)
+        configure(cluster, version="2")
+        for command in (("apply", "--yes"), ("scale", SERVICE, "1"), ("stop", SERVICE)):
+            assert cluster.run(*command).returncode == 0
+        wait_until(lambda: f"queue of {SERVICE}: {THREADS} waiting, the oldest for " in cluster.run("status").stdout)
+        (found,) = json.loads(cluster.run("status", "-o", "json").stdout)["queues"]
+        assert (found["waiting"], found["longest_wait_s"] > 0) == (THREADS, True)
+        assert cluster.run("start", SERVICE).returncode == 0
     assert failures == []

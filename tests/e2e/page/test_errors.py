@@ -1,4 +1,4 @@
-"""A member that fails its calls, on the page."""
+"""A member that fails its calls, and calls that wait, on the page."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from playwright.sync_api import Browser, expect
 from support.failing_member import calling, failing_agent
 from testbed.browser import open_member, opened, row
 from testbed.shop import running_shop
+
+from quaestor_actors.client import Balancers, balanced_channel
 
 pytestmark = pytest.mark.long
 
@@ -28,3 +30,22 @@ def test__ejected_member__stands_out_with_its_error_rate(browser: Browser, tmp_p
             member = open_member(page, "Cart/2")
             expect(member.locator(".state")).to_contain_text("ejected for")
             expect(member.locator("dl")).to_contain_text("100% of its recent calls")
+
+
+def test__queue__shows_its_waiting_calls__also_without_a_member(browser: Browser, tmp_path: Path) -> None:
+    services = "services: {Cart: {queue: true}}"
+    with (
+        running_shop(tmp_path, failing_agent("Cart", tmp_path), balancer=services) as shop,
+        opened(browser, shop.url) as page,
+    ):
+        expect(page.locator("#queues")).to_have_text("Queue of Cart: 0 waiting")
+        host = shop.hosts[0]
+        assert host.run("stop", "Cart").returncode == 0
+        with (
+            Balancers([host.status()["balancer_address"]]) as balancers,
+            balanced_channel("Cart", balancers) as channel,
+        ):
+            _waiting = channel.unary_unary("/Cart/Call").future(b"")
+            expect(page.locator("#queues")).to_have_text(
+                re.compile(r"Queue of Cart: 1 waiting, the oldest for [\d.]+ s")
+            )

@@ -25,6 +25,9 @@ def main() -> None:
     _say(running.port)
     for line in sys.stdin:
         request = json.loads(line)
+        if request == "waiting":
+            _say(sum(waiting for _, waiting, _ in running.balancer.measure_queues()))
+            continue
         if request is not None:
             registered = [registration(port, incarnation=incarnation) for port, incarnation in request]
             running.register(*registered)

@@ -116,6 +116,11 @@ class BalancerProcess:
         """The number of answered requests."""
         return self._ask(None)
 
+    @property
+    def waiting(self) -> int:
+        """The number of calls in its queue."""
+        return self._ask("waiting")
+
     def offer(self, registered: list[tuple[int, int]]) -> None:
         """Register exactly these ports with their incarnations, and wait until all are offered."""
         self._ask(registered)

@@ -11,7 +11,6 @@ import pytest
 from quaestor_actors.client import host_calls, service_watch
 from quaestor_actors.client.choice import ClientSideMemberPicker
 from quaestor_actors.client.host_calls import HostCallTable
-from quaestor_actors.client.routing import DurationEstimate
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceResponse
 
 
@@ -35,12 +34,12 @@ def choice_of(*members, **settings):
 
 
 def start(choice, affinity=None):
-    return choice.start(choice.choose(affinity=affinity, avoided=(), now=0.0).location)
+    return choice.start(choice.choose(affinity=affinity, avoided=()).location)
 
 
 def call(choice, affinity=None, *, fails=()):
     member = start(choice, affinity)
-    choice.end_call(member, has_failed=member.location.port in fails, now=0.0)
+    choice.end_call(member, has_failed=member.location.port in fails)
     return member.location.port
 
 
@@ -82,33 +81,23 @@ def test__member_that_seems_faster__wins_ties_only_while_the_service_is_busy():
     assert {call(choice) for _ in range(3)} == {fast.location.port}
 
 
-def test__method_that_becomes_slow__is_noticed_within_some_calls():
-    question, pace = DurationEstimate(), DurationEstimate()
-    question.record_duration(0.0005)
-    for _ in range(100):
-        pace.record_duration(0.0005)
-    assert not pace.is_long_compared_to(question)
-    ratios = [pace.record_duration(0.05) for _ in range(30)]
-    assert ratios[0] == pytest.approx(math.log(100), rel=0.02)
-    assert pace.is_long_compared_to(question)
-
-
 def test__member_that_fails_at_once__gets_no_more_than_its_share_while_the_others_work():
     choice = choice_of({}, {}, {})
     members = [start(choice) for _ in range(3)]
-    choice.end_call(next(each for each in members if each.location.port == 0), has_failed=True, now=0.0)
+    choice.end_call(next(each for each in members if each.location.port == 0), has_failed=True)
     ports = []
     for _ in range(90):
         ports.append((member := start(choice)).location.port)
         if member.location.port == 0:
-            choice.end_call(member, has_failed=True, now=0.0)
+            choice.end_call(member, has_failed=True)
     assert ports.count(0) < 45
 
 
-def test__failing_member__is_ejected_without_a_balancer():
+def test__failing_member__gets_few_calls_without_a_balancer__until_it_succeeds():
     choice = choice_of({}, {}, {})
-    assert [call(choice, fails={0}) for _ in range(300)].count(0) <= 10
-    assert [each.port for each in choice.list_ejected(0.0)] == [0]
+    assert [call(choice, fails={0}) for _ in range(300)].count(0) <= 50
+    assert [each.location.port for each in choice.listed_members if choice.distrusts(each.location)] == [0]
+    assert [call(choice) for _ in range(90)][-30:].count(0) == 10
 
 
 def test__shares__limit_members_unless_no_other_is_left():
@@ -116,8 +105,8 @@ def test__shares__limit_members_unless_no_other_is_left():
     ports = Counter(call(choice) for _ in range(1100))
     assert (ports[0], ports[1]) == (0, pytest.approx(100, abs=30))
     locations = sorted((member.location for member in choice.listed_members), key=lambda location: location.port)
-    assert choice.choose(affinity=None, avoided=locations[2:], now=0.0).location == locations[1]
-    assert choice.choose(affinity=None, avoided=locations[::-1], now=0.0).location == locations[2]
+    assert choice.choose(affinity=None, avoided=locations[2:]).location == locations[1]
+    assert choice.choose(affinity=None, avoided=locations[::-1]).location == locations[2]
 
 
 def test__same_host_first__until_its_members_are_full_or_ejected():
@@ -151,23 +140,35 @@ def test__affinity__stays_while_all_members_are_equally_full():
     assert 1 - home in {start(choice, b"anna").location.port for _ in range(20)}
 
 
-@pytest.mark.parametrize(("foreign", "asks"), [(0, False), (20, True)])
-def test__long_calls__ask_a_balancer_unless_this_host_is_the_only_client(foreign, asks):
+@pytest.mark.parametrize(
+    ("own", "foreign", "asks"),
+    [
+        (50, {}, False),
+        (0, {}, False),
+        (50, {"started": 20}, True),
+        (0, {"running": 1}, True),
+        (200, {"started": 20}, False),
+    ],
+)
+def test__balancer_is_asked__while_members_have_calls_of_other_hosts_and_this_one_makes_few(own, foreign, asks):
     choice = choice_of({"reports_load": True, "started": 0})
-    assert choice.needs_balancer(is_short=True, may_skip=True), "rare calls"
-    for second in (1, 2):
-        for _ in range(50):
+    for second in (1, 2, 3):
+        for _ in range(own):
             call(choice)
-        choice.apply_balancer_answer(answer({"reports_load": True, "started": second * (50 + foreign)}), (), second)
-    assert choice.needs_balancer(is_short=False, may_skip=True) is asks
-    assert not choice.needs_balancer(is_short=True, may_skip=True)
-    assert choice.needs_balancer(is_short=True, may_skip=False)
+        # A report lags behind, and still has a call that has ended.
+        load = {
+            "started": second * (own + foreign.get("started", 0)) - own // 5,
+            "running": foreign.get("running", int(own > 0)),
+        }
+        choice.apply_balancer_answer(answer({"reports_load": True, **load}), (), second)
+    assert choice.needs_balancer(may_skip=True, now=3.0) is asks
+    assert choice.needs_balancer(may_skip=False, now=3.0)
 
 
 def test__report__fits_into_a_request_and_has_each_call_once():
     choice = choice_of(*[{"host_name": "h" * 200}] * 500)
     for member in choice.listed_members:
-        choice.end_call(choice.start(member.location), has_failed=False, now=0.0)
+        choice.end_call(choice.start(member.location), has_failed=False)
     reports = [list(choice.collect_report()) for _ in range(3)]
     assert [sum(each.ended for each in report) for report in reports] == [len(reports[0]), 500 - len(reports[0]), 0]
     assert sum(each.ByteSize() for each in reports[0]) < 60_000
@@ -179,7 +180,7 @@ def test__table__shows_the_calls_of_others_until_they_close_or_die(directory, mo
     assert second.renew([("b:1", 9), ("a:1", 2)], started_calls=11)[0]["a:1"] == row
     third.renew([("a:1", 300)], started_calls=300)
     first.publish_counts(row, running_calls=1, started_calls=1)
-    assert (first.count_other_processes_calls(row), first.renew([("a:1", 1)], started_calls=1)[1]) == (257, 0)
+    assert (first.count_other_processes_calls(row), first.renew([("a:1", 1)], started_calls=1)[1]) == (257, 311)
     second.publish_counts(row, running_calls=3, started_calls=12)
     third.close()
     assert (first.count_other_processes_calls(row), first.renew([("a:1", 1)], started_calls=1)[1]) == (3, 1)

@@ -14,7 +14,7 @@ from testbed.ports import free_port
 from testbed.waiting import wait_until
 
 from quaestor_actors import client
-from quaestor_actors.client import routing
+from quaestor_actors.client import choice
 
 DEADLINE_S = 20.0
 
@@ -65,12 +65,12 @@ def test__member_that_fails__is_ejected_for_all_clients_and_comes_back(make_fiel
     broken = field.workers[0]
     broken.fails_with = grpc.StatusCode.INTERNAL
     channel, other = connect(field.addresses), connect(field.addresses)
-    choice = other.balancers.watches.get_or_create("Worker").picker
+    picker = other.balancers.watches.get_or_create("Worker").picker
 
     def is_ejected_by_the_balancer():
         channel.try_call()
         other.balancers.watches.get_or_create("Worker").keep_active(time.monotonic())
-        return any(member.share == 0 for member in choice.listed_members)
+        return any(member.share == 0 for member in picker.listed_members)
 
     wait_until(is_ejected_by_the_balancer, what="the ejection")
     assert [other.try_call() for _ in range(100)].count(None) <= 5
@@ -122,23 +122,30 @@ def test__slow_start__gives_a_new_member_few_calls(make_field, connect):
     assert Counter(channel.call() for _ in range(100))[new.port] < 35
 
 
-def test__frequent_short_calls__skip_the_balancer_and_heed_the_load_of_other_hosts(make_field, connect, monkeypatch):
-    monkeypatch.setattr(routing, "LONG_CALL_TO_DISCOVERY_RATIO", float("inf"))
-    monkeypatch.setattr(routing, "BALANCER_PROBE_INTERVAL_S", 3600)
+def test__frequent_calls__skip_the_balancer(make_field, connect, monkeypatch):
+    monkeypatch.setattr(choice, "MAX_ASKING_CALLS_PER_S", 5)
     field = make_field(workers=2)
-    busy, idle = field.workers
-    busy.foreign_requests = 6
     channel, asking = connect(field.addresses), connect(field.addresses, xds=False)
 
     def is_answered_without_questions():
         asked = field.balancers[0].answered
-        return {channel.call() for _ in range(40)} == {idle.port} and field.balancers[0].answered == asked
+        return {channel.call() for _ in range(40)} == {each.port for each in field.workers} and field.balancers[
+            0
+        ].answered == asked
 
     wait_until(is_answered_without_questions, what="calls without questions")
     asked = field.balancers[0].answered
     for _ in range(10):
         asking.call()
     assert field.balancers[0].answered == asked + 10
+
+
+def test__members_have_calls_of_other_hosts__the_balancer_chooses(make_field, connect):
+    field = make_field(workers=2, balancers=0)
+    busy, idle = field.workers
+    busy.foreign_requests = 6
+    field.start_balancer()
+    assert connect(field.addresses).call() == idle.port
 
 
 def test__own_ranking__is_asked_for_each_call(make_field, connect):

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import signal
+import socket
+import subprocess
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Any
@@ -153,3 +157,41 @@ def test__second_try__has_the_rest_of_the_timeout(open_channel: Open) -> None:
 
     open_channel(refuse_later, note).unary_unary("/Test/One")(b"", timeout=TIMEOUT_S)
     assert left[0] < TIMEOUT_S - 0.4
+
+
+def test__member_that_never_completes_a_connection__gets_no_call_of_any_kind() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent, Server(greet) as server, ExitStack() as stack:
+        address = stack.enter_context(serving(HereBalancer(silent.getsockname()[1], server.port)))
+        balancers = stack.enter_context(Balancers([address], timeout_s=TIMEOUT_S))
+        channel = stack.enter_context(balanced_channel("Worker", balancers, max_tries=1))
+        assert channel.stream_unary("/Test/Many")(iter([b"a"]), timeout=TIMEOUT_S) == b"hello"
+        assert channel.unary_unary("/Test/One").future(b"", timeout=TIMEOUT_S).result() == b"hello"
+
+
+@pytest.mark.long
+def test__request_that_ends_its_server__ends_at_most_two() -> None:
+    program = (
+        "import grpc, os; from concurrent.futures import ThreadPoolExecutor\n"
+        "methods = {'One': grpc.unary_unary_rpc_method_handler(lambda *_: os._exit(3))}\n"
+        "server = grpc.server(ThreadPoolExecutor(1), [grpc.method_handlers_generic_handler('Test', methods)])\n"
+        "port = server.add_insecure_port('127.0.0.1:0')\n"
+        "server.start(); print(port, flush=True); server.wait_for_termination()"
+    )
+    with ExitStack() as stack:
+        servers = [
+            stack.enter_context(subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE))
+            for _ in range(3)
+        ]
+        for server in servers:
+            stack.callback(server.kill)
+        address = stack.enter_context(serving(HereBalancer(*(int(each.stdout.readline()) for each in servers))))
+        balancers = stack.enter_context(Balancers([address], timeout_s=TIMEOUT_S))
+        with balanced_channel("Worker", balancers) as channel, pytest.raises(grpc.RpcError, match="UNAVAILABLE"):
+            channel.unary_unary("/Test/One")(b"", timeout=TIMEOUT_S)
+        for server in servers:
+            server.terminate()
+        assert sorted(server.wait() for server in servers) == [-signal.SIGTERM, 3, 3]
+
+
+def test__address_in_brackets__is_the_same_as_without() -> None:
+    assert {ServiceLocation("Worker", host, 1).address for host in ("::1", "[::1]")} == {"[::1]:1"}

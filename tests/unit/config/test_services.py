@@ -59,6 +59,8 @@ def test__keys__fill_the_specification(tmp_path: Path) -> None:
         ("{Greeter: {affinityKey: \u212aey}}", "affinityKey: expected a metadata key"),
         ("{Greeter: {affinityKey: ''}}", "affinityKey: expected a metadata key"),
         ("{Greeter: {affinityKey: user, sameHostFirst: true}}", "sameHostFirst: contradicts affinityKey"),
+        ("{Greeter: {queue: true, sameHostFirst: true}}", "queue: contradicts sameHostFirst"),
+        ("{Greeter: {queue: true, affinityKey: user}}", "queue: contradicts affinityKey"),
         ("{Greeter: {requestCapacity: 0}}", "requestCapacity: expected a number not below 1"),
         ("{Greeter: {xdsRetries: 5}}", "xdsRetries: expected a number not above 4"),
         ("{Greeter: {slowStart: 5}}", "did you mean slowStartSeconds?"),
@@ -126,3 +128,9 @@ def test__change__is_named_by_its_key_and_neither_order_nor_defaults_are_one(tmp
         "services.B.sameHostFirst: true -> false",
         "services.C.affinityKey: not set -> user",
     ]
+
+
+def test__queue__needs_one_frontend(tmp_path: Path) -> None:
+    assert balancer_of(load(tmp_path, "{Greeter: {queue: true}}")).find_service("Greeter").has_queue
+    with pytest.raises(ConfigError, match="queue: a queue is kept by one process; remove frontends"):
+        load(tmp_path, "{Greeter: {queue: true}}", beside="frontends: 2")

@@ -217,6 +217,14 @@ class HostInStatusDocument(HostStateDocument):
     change: ConfigurationDocument | None
 
 
+class QueueDocument(TypedDict):
+    """The JSON form of a service's queue."""
+
+    service: str
+    waiting: int
+    longest_wait_s: float
+
+
 class StatusAndTopSharedFields(SchemaVersionAndClusterFields):
     """The JSON fields that `quaestor status` and `quaestor top` share.
 
@@ -235,6 +243,7 @@ class StatusAndTopSharedFields(SchemaVersionAndClusterFields):
     change: ConfigurationDocument | None
     refused: Sequence[str]
     coordination: NotRequired[HostCoordinationDocument]
+    queues: NotRequired[Sequence[QueueDocument]]
 
 
 class SilenceDocument(TypedDict):

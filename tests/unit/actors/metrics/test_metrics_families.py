@@ -215,3 +215,12 @@ def test__files__are_named_after_their_numbers() -> None:
         build_discovery_counter_file_name(2),
     }
     assert names == {"W.restarts.tally", "W.probes.tally", "discover-1.tally", "discover-2.tally"}
+
+
+def test__queue__has_its_length_and_its_longest_wait() -> None:
+    found = scraped(TROUBLED.tree, HostMeasurements(queues=[("Greeter", 3, 1.5)]))
+    samples = [found[f"quaestor_queue_{name}"].samples[0] for name in ("waiting_calls", "wait_seconds")]
+    assert [(each.labels, each.value) for each in samples] == [
+        ({"service": "Greeter"}, 3),
+        ({"service": "Greeter"}, 1.5),
+    ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -46,11 +47,15 @@ def start(stack, servers, **service):
 class OrcaServer(TinyServer):
     """A stock server that reports its processor's utilisation out of band."""
 
-    def __init__(self, utilization):
+    def __init__(self, utilization, *, refusals=0):
         super().__init__()
         report = orca_pb2.OrcaLoadReport(cpu_utilization=utilization).SerializeToString()
 
-        def stream(_request, _context, send):
+        calls = itertools.count()
+
+        def stream(_request, context, send):
+            if next(calls) < refusals:
+                context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "busy")
             send(report)
 
         stream.experimental_non_blocking = True
@@ -143,3 +148,9 @@ def test__poll_before_the_first_view__is_refused_so_that_the_client_keeps_its_lo
     stub = ServiceDiscoveryGrpcStub(stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{running.port}")))
     with pytest.raises(grpc.RpcError, match="does not know the locations"):
         stub.PollService(PollServiceRequest(service_name="Worker"), timeout=DEADLINE_S)
+
+
+@pytest.mark.long
+def test__server_that_refuses_its_first_orca_stream__is_asked_again(stack):
+    _, poll = start(stack, [stack.enter_context(OrcaServer(0.9, refusals=1))])
+    wait_until(lambda: poll().members[0].load_rate == 0.9, what="the ORCA report")

@@ -42,6 +42,8 @@ LOCATIONS = (
 class Book:
     """A `Discovery` with two locations, which records the requests."""
 
+    take_slots = None
+
     def __init__(self) -> None:
         self.view = LiveView(has_complete_list=True)
         self.asked: list[tuple[str, str, str, int]] = []

@@ -64,6 +64,7 @@ def test__server_without_load_reports__replaces_only_its_like(running: RunningBa
         wait_until(lambda: len(running.all()) == 3)
         wait_until(lambda: not ask(running, new, old))
         wait_until(lambda: " by DiscoverTopServices: DiscoverTopServices leaves it out" in ask(running, new, with_load))
+        assert running.balancer.find_objections([replace(question(new, with_load), is_rollback=True)]) == ("",)
 
 
 def test__server_of_another_protocol__has_to_be_in_dns(running: RunningBalancer) -> None:

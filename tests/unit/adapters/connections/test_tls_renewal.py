@@ -105,6 +105,7 @@ class Nowhere:
         return ()
 
     discover_top = discover
+    take_slots = None
 
 
 @pytest.fixture

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+import copy
 import random
 from collections import Counter
 
 import pytest
 
 from quaestor_actors.core.balancing.ejection import (
-    COUNTS_OF_ONE_FAILED_CALL,
-    COUNTS_OF_ONE_SUCCESSFUL_CALL,
     CallCounts,
     EjectionTracker,
     has_clearly_higher_error_rate,
@@ -31,14 +30,11 @@ class Service:
         calls, count = Counter(), int(seconds * self._per_s)
         for _ in range(count):
             self.now += 1 / self._per_s
-            if self.now >= self.ejections.next_probation_at:
+            if self.ejections.reduced_shares:
                 self.ejections.advance(self.now)
             shares = [self.ejections.reduced_shares.get(each, 1.0) for each in range(len(rates))]
             (member,) = self._random.choices(range(len(rates)), shares)
-            result = (
-                COUNTS_OF_ONE_FAILED_CALL if self._random.random() < rates[member] else COUNTS_OF_ONE_SUCCESSFUL_CALL
-            )
-            self.ejections.record_calls([(member, result)], now=self.now)
+            self.ejections.record_calls([(member, CallCounts(1, self._random.random() < rates[member]))], now=self.now)
             self.ever_ejected.update(self.ejections.reduced_shares)
             calls[member] += 1
         return [calls[each] / count for each in range(len(rates))]
@@ -89,7 +85,8 @@ def test__member_that_stays_broken__is_tried_ever_more_rarely_and_shows_its_rate
 def test__siblings_fail_alike_later__the_member_is_back_before_its_delay_is_over():
     service = Service(200)
     service.run(25, 1, 0, 0)
-    assert service.ejections.next_probation_at > service.now + 10
+    unchanged = copy.deepcopy(service)
+    assert unchanged.run(10, 0, 0, 0)[0] == 0, "its delay is not over"
     service.run(2, 1, 1, 1)
     assert not service.ejections.reduced_shares
 

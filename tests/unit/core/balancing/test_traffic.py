@@ -155,3 +155,26 @@ def test__members_that_leave__are_forgotten_but_for_their_last_calls():
         False,
         {},
     )
+
+
+def test__calls_fail_from_one_network_alone__the_member_is_not_ejected():
+    traffic, failing = traffic_of(ONE, TWO), {ONE: CallCounts(20, 20), TWO: CallCounts(20, 0)}
+    report(traffic, {ONE: CallCounts(1, 0)}, client="good/1")
+    assert [report(traffic, failing, client=each) for each in ("cut/1", "cut/2")] == [[], []]
+    assert LocationEjected in map(type, report(traffic, failing, client="good/1"))
+
+
+def test__service_is_failing__while_the_last_calls_have_failed_at_every_member():
+    traffic = traffic_of(ONE, TWO)
+    assert report(traffic, {ONE: CallCounts(2, 2)}) == []
+    assert (report(traffic, {TWO: CallCounts(2, 2)}), traffic.is_failing(SERVICE)) == (
+        [SharesChanged(service=SERVICE)],
+        True,
+    )
+    report(traffic, {TWO: CallCounts(1, 0)})
+    assert not traffic.is_failing(SERVICE)
+
+
+def test__orca__errors_count_as_load():
+    failing = parse_orca_load(application_utilization=0.1, cpu_utilization=0, calls_per_s=100, errors_per_s=50)
+    assert failing == orca(0.6, 100)

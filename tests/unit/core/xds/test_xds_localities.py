@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from support.xds_clients import ENVOY, GRPC, NODE, member, service
 
@@ -11,6 +13,7 @@ from quaestor_actors.core.xds.localities import (
     XdsEndpoint,
     build_localities,
     choose_balancing_policy,
+    limit_retries,
 )
 from quaestor_actors.core.xds.names import build_resource_name
 
@@ -94,3 +97,8 @@ def test__policy__heeds_localities_only_where_it_has_to() -> None:
 )
 def test__service__has_one_name(scope: str, service: str, name: str) -> None:
     assert build_resource_name(scope, service) == name
+
+
+def test__retries__are_one_with_several_members__and_none_while_all_fail() -> None:
+    one, two = service(member(1)), service(member(1), member(2))
+    assert [limit_retries(each) for each in (one, two, replace(two, is_failing=True))] == [4, 1, 0]

@@ -1,0 +1,36 @@
+"""How long the recent calls of a service or a member have taken.
+
+The balancer's queue and the SDK's servers both use this module, so it imports nothing else of the core.
+"""
+
+from __future__ import annotations
+
+WINDOW_CALLS = 32
+"""The number of calls over which the figures are averaged."""
+
+AMPLE_DEVIATIONS = 6
+"""The mean deviations that `ample_s` adds. Long calls are few, but take much of the capacity, so it must cover them."""
+
+
+class RecentDurations:
+    """Moving averages of durations, and of their distance from the mean. Both are 0 without a call."""
+
+    __slots__ = ("_count", "_deviation_s", "mean_s")
+
+    def __init__(self) -> None:
+        """Start without calls."""
+        self.mean_s = 0.0
+        self._deviation_s = 0.0
+        self._count = 0
+
+    @property
+    def ample_s(self) -> float:
+        """The seconds that suffice for nearly every call, with a tenth to spare for its way."""
+        return 1.1 * self.mean_s + AMPLE_DEVIATIONS * self._deviation_s
+
+    def record(self, duration_s: float) -> None:
+        """Add a call."""
+        distance_s = abs(duration_s - self.mean_s) if self._count else 0.0
+        self._count = min(self._count + 1, WINDOW_CALLS)
+        self._deviation_s += (distance_s - self._deviation_s) / self._count
+        self.mean_s += (duration_s - self.mean_s) / self._count

@@ -1,0 +1,213 @@
+"""Calls of either kind of channel to a service with a queue, with real balancers and servers."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+import threading
+import time
+from queue import SimpleQueue
+
+import grpc
+import pytest
+from testbed.waiting import wait_until
+
+from quaestor_actors.adapters.balancing.queues import GATHERING_S
+from quaestor_actors.client import QueueError
+from quaestor_actors.core.balancing.queue import MAX_WAITING_CALLS
+from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
+from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
+
+DEADLINE_S = 20.0
+
+
+@pytest.fixture
+def make_pool(make_field):
+    return lambda **counts: make_field(is_stock=True, has_queue=True, request_capacity=1, **counts)
+
+
+def count_requests(field):
+    return sum(len(worker.requests) for worker in field.workers)
+
+
+def fill(field, channel):
+    """Give each worker a call that stays open."""
+    calls = [channel.start(b"hold") for _ in field.workers]
+    wait_until(lambda: all(b"hold" in worker.requests for worker in field.workers), what="a call at each worker")
+    return calls
+
+
+def expect_waiting(balancer, count):
+    wait_until(lambda: balancer.waiting == count, what=f"{count} waiting calls")
+
+
+def test__calls_of_two_clients__wait_for_the_first_free_member_in_their_order(make_pool, connect):
+    field = make_pool(workers=2)
+    channels, calls = [connect(field.addresses) for _ in range(2)], []
+    _held = fill(field, channels[0])
+    for number in range(4):
+        calls.append(channels[number % 2].start(b"%d" % number))
+        expect_waiting(field.balancers[0], number + 1)
+    free = field.workers[1]
+    free.held.set_result(None)
+    assert [call.result() for call in calls] == [free.answer(str(number)) for number in range(4)]
+    assert free.requests == [b"hold", b"0", b"1", b"2", b"3"]
+
+
+@pytest.mark.long
+def test__call_that_waits__can_be_cancelled__ends_at_its_deadline__or_goes_to_a_new_member(make_pool, connect):
+    field = make_pool(workers=0)
+    channel = connect(field.addresses)
+    cancelled, patient = channel.start(b"a"), channel.start(b"b")
+    expect_waiting(field.balancers[0], 2)
+    cancelled.cancel()
+    with pytest.raises(QueueError, match="queue of 'Worker': no member was free") as caught:
+        channel.call(timeout=0.2)
+    assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+    expect_waiting(field.balancers[0], 1)
+    worker = field.start_worker(is_stock=True)
+    field.offer()
+    assert (patient.result(), worker.requests) == (worker.answer("b"), [b"b"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("end", ["kill", "hang"])
+def test__clients_meet_at_one_balancer__and_follow_with_their_slots_when_it_is_lost(make_pool, connect, end):
+    field = make_pool(workers=2, balancers=2)
+    first, second = sorted(field.balancers, key=lambda each: str(each.port))
+    one, other = connect(field.addresses, timeout_s=2), connect(field.addresses[::-1], timeout_s=4)
+    _held = fill(field, one)
+    calls = [one.start(b"a"), other.start(b"b")]
+    expect_waiting(first, 2)
+    if end == "kill":
+        # On a busy machine, it could reach the second balancer long before the client that holds the slots.
+        calls.pop().cancel()
+    getattr(first, end)()
+    expect_waiting(second, len(calls))
+    assert count_requests(field) == 2
+    field.workers[0].held.set_result(None)
+    assert [field.port_of(call.result()) for call in calls] == [field.workers[0].port] * len(calls)
+
+
+@pytest.mark.long
+def test__no_balancer_answers__calls_take_free_members__and_return_to_the_queue(make_pool, connect):
+    field = make_pool(workers=2)
+    channel, port = connect(field.addresses), field.balancers[0].port
+    held = fill(field, channel)
+    waiting = channel.start(b"a")
+    expect_waiting(field.balancers[0], 1)
+    field.balancers.pop().kill()
+    free = field.workers[1]
+    free.held.set_result(None)
+    assert (waiting.result(), channel.call()) == (free.answer("a"), free.port)
+    field.stop_worker(free)
+    balancer = field.start_balancer(port=port, service={"has_queue": True, "request_capacity": 1})
+    waiting = channel.start(b"b")
+    expect_waiting(balancer, 1)
+    field.workers[0].held.set_result(None)
+    assert all(each.result() for each in (*held, waiting))
+
+
+@pytest.mark.long
+def test__first_balancer_returns__clients_meet_there_again(make_pool, connect):
+    field = make_pool(workers=1, balancers=2)
+    first, second = sorted(field.balancers, key=lambda each: str(each.port))
+    channel = connect(field.addresses)
+    field.balancers.remove(first)
+    first.kill()
+    _calls = [*fill(field, channel), channel.start(b"a")]
+    expect_waiting(second, 1)
+    expect_waiting(field.start_balancer(port=first.port, service={"has_queue": True, "request_capacity": 1}), 1)
+    expect_waiting(second, 0)
+
+
+@pytest.mark.long
+def test__balancers_of_a_cluster__send_all_clients_to_the_first(make_pool, connect):
+    field = make_pool(workers=1)
+    service = {"has_queue": True, "request_capacity": 1}
+    field.start_balancer(service=service, queue_balancers=field.addresses)
+    channel = connect(field.addresses[1:])
+    _calls = [*fill(field, channel), channel.start(b"a")]
+    expect_waiting(field.balancers[0], 1)
+
+
+HOLDING_CLIENT = """
+import asyncio, sys
+from quaestor_actors.client.aio import Balancers, balanced_channel
+async def main():
+    call = balanced_channel("Worker", Balancers(sys.argv[1:])).unary_unary("/Echo/UnaryUnary")(b"hold")
+    await asyncio.to_thread(sys.stdin.readline)
+    sys.stdin.readline()
+asyncio.run(main())
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP, None], ids=["dies", "stops", "blocks its loop"])
+def test__slot_of_a_client_that_dies_or_hangs__returns(make_pool, connect, number):
+    field = make_pool(workers=1)
+    with subprocess.Popen([sys.executable, "-c", HOLDING_CLIENT, *field.addresses], stdin=subprocess.PIPE) as other:
+        try:
+            wait_until(lambda: count_requests(field), what="the other client's call")
+            call = connect(field.addresses).start(b"a")
+            expect_waiting(field.balancers[0], 1)
+            if number is None:
+                other.stdin.write(b"\n")
+                other.stdin.flush()
+            else:
+                other.send_signal(number)
+            assert call.result() == field.workers[0].answer("a")
+        finally:
+            other.kill()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["sync"], indirect=True)
+def test__any_grpc_client__takes_slots__and_is_refused_beyond_the_bound(make_pool, connect):
+    field, requests = make_pool(workers=1), SimpleQueue()
+    with grpc.insecure_channel(field.addresses[0]) as channel:
+        take_slots = ServiceDiscoveryGrpcStub(channel).TakeSlots
+        with pytest.raises(grpc.RpcError, match=r"(?s)FAILED_PRECONDITION.*'Other' has no queue"):
+            next(take_slots(iter([SlotRequest(service_name="Other")]), timeout=DEADLINE_S))
+        with pytest.raises(grpc.RpcError, match="INVALID_ARGUMENT"):
+            list(
+                channel.stream_stream("/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/TakeSlots")(
+                    iter([SlotRequest(service_name="Worker").SerializeToString(), b"\xff"]), timeout=DEADLINE_S
+                )
+            )
+        stream, is_over = take_slots(iter(requests.get, None), timeout=3 * DEADLINE_S), threading.Event()
+
+        def ping():
+            while not is_over.wait(0.5):
+                requests.put(SlotRequest())
+
+        answers = (each for each in stream if each.call)
+        for number in range(1, MAX_WAITING_CALLS + 3):
+            requests.put(SlotRequest(service_name="Worker", call=number))
+        threading.Thread(target=ping).start()
+        try:
+            assert next(answers).address.endswith(f":{field.workers[0].port}")
+            assert next(answers).refusal == "1000 calls wait already"
+            with pytest.raises(QueueError, match="1000 calls wait already") as caught:
+                connect(field.addresses).call()
+            assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+            requests.put(SlotRequest(call=1, end=SlotRequest.ANSWERED))
+            assert next(answers).call == 2
+        finally:
+            is_over.set()
+            requests.put(None)
+        assert list(answers) == []
+    expect_waiting(field.balancers[0], 0)
+
+
+@pytest.mark.long
+def test__first_client_from_another_balancer__waits_a_moment_for_the_others(make_pool):
+    field, requests = make_pool(workers=1), SimpleQueue()
+    with grpc.insecure_channel(field.addresses[0]) as channel:
+        began = time.monotonic()
+        requests.put(SlotRequest(service_name="Worker", is_resumed=True, call=1))
+        assert next(ServiceDiscoveryGrpcStub(channel).TakeSlots(iter(requests.get, None), timeout=DEADLINE_S)).address
+        requests.put(None)
+        assert time.monotonic() >= began + GATHERING_S
