@@ -308,7 +308,7 @@ class UnaryResponseMethod(_BalancedMethod):
                 result = method.with_call(request, timeout=attempts.compute_remaining_s(time.monotonic()), **options)
             except grpc.RpcError as error:
                 code, details = error.code(), error.details()
-                if not attempts.should_retry_after_failure(code, details, attempt.connection.location):
+                if not attempts.should_retry_after_failure(error, attempt.connection.location):
                     raise
             else:
                 code = grpc.StatusCode.OK

@@ -183,9 +183,7 @@ class CallAttemptRunner:
             if self._current_grpc_call is not call:
                 return
             location = attempt.connection.location
-            should_retry = not self._is_final_attempt and self.attempts.should_retry_after_failure(
-                code, call.details(), location
-            )
+            should_retry = not self._is_final_attempt and self.attempts.should_retry_after_failure(call, location)
             if should_retry:
                 self._current_grpc_call = None
                 self._change_condition.notify_all()

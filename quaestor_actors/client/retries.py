@@ -22,7 +22,7 @@ from quaestor_actors.client.errors import (
     NotReadyError,
 )
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSALS
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SDK_REFUSALS
 
 if TYPE_CHECKING:
     from quaestor_actors.client.routing import DurationEstimate
@@ -41,6 +41,12 @@ MAX_FREE_REPEATS = 10
 RETRIES_PER_CALL = 0.2
 FIRST_SAVED_RETRIES = 10
 MAX_SAVED_RETRIES = 100
+
+_REFUSALS = SDK_REFUSALS | {
+    # Those of grpcio's synchronous and asyncio servers.
+    (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded!"),
+    (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded"),
+}
 
 _BROKEN_CONNECTION = re.compile("Socket closed|Connection reset|Broken pipe|Stream removed|Cancelling all calls")
 """How gRPC describes a call whose server has ended under it. The status is that of a server's own UNAVAILABLE."""
@@ -139,9 +145,14 @@ class CallTries:
         """Return whether the call's deadline leaves time to wait and repeat discovery."""
         return now + REDISCOVERY_DELAY_S < self.deadline
 
-    def should_retry_after_failure(self, code: grpc.StatusCode, details: str | None, location: ServiceLocation) -> bool:
-        """Record an attempt that failed before any response, and return whether to retry the call."""
-        details = details or ""
+    def should_retry_after_failure(self, call: Any, location: ServiceLocation) -> bool:
+        """Record an attempt that failed before any response, given its call or error. Return whether to retry."""
+        code, details = call.code(), call.details() or ""
+        may_be_passed_on = (code, details) in SDK_REFUSALS and REFUSAL_TRAILER not in tuple(
+            call.trailing_metadata() or ()
+        )
+        if may_be_passed_on and self._remaining_tries <= 1:
+            return False
         # gRPC also answers so to a message that is too large, which it would be anywhere.
         is_full = code is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" not in details
         if not (is_full or code is grpc.StatusCode.UNAVAILABLE) or not self._can_resend_request:
@@ -154,7 +165,7 @@ class CallTries:
         self.failed_locations[location] = None
         self.last_wait_reason = details or code.name
         if is_unsent(code, details, location):
-            may_wait = self.is_queued if (code, details) in REFUSALS else self.waits_for_ready
+            may_wait = self.is_queued if (code, details) in _REFUSALS else self.waits_for_ready
             if may_wait:
                 return True
             self._remaining_tries -= not is_new
@@ -176,4 +187,4 @@ def is_unsent(code: grpc.StatusCode | None, details: str, location: ServiceLocat
     The port of a failed connection must match, because a server may pass on the same text from one of its own calls.
     """
     is_connect_failure = details.startswith("failed to connect to all addresses") and f":{location.port}:" in details
-    return (code, details) in REFUSALS or (code is grpc.StatusCode.UNAVAILABLE and is_connect_failure)
+    return (code, details) in _REFUSALS or (code is grpc.StatusCode.UNAVAILABLE and is_connect_failure)

@@ -317,13 +317,12 @@ class CallRouter(Generic[ChannelT]):
             since = connection.connecting_since = connection.connecting_since or now
             has_failed = state is grpc.ChannelConnectivity.TRANSIENT_FAILURE
             if has_failed or now >= since + patience_s:
-                has_others = any(each.location not in avoided for each in self.service_watch.picker.listed_members)
-                if has_failed and not has_others:
+                if has_failed and all(each.location in avoided for each in self.service_watch.picker.listed_members):
                     # The call fails at once, with gRPC's reason.
                     return None
                 self._location_preference.avoid_location(connection.location, now)
                 attempts.last_wait_reason = f"no connection to {connection.location.address} yet"
-                return 0.0 if has_others else CONNECT_POLL_S
+                return CONNECT_POLL_S if connection.location in avoided else 0.0
             yield WaitStep(min(CONNECT_POLL_S, 0.001 + (now - since) / 4))
             self.check_open()
         connection.connecting_since = None

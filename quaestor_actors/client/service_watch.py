@@ -256,7 +256,8 @@ class ServiceWatch:
             self._send_final_call_report()
             return False
         with self.lock:
-            if self._listeners or self.picker.running_calls or time.monotonic() < self._last_used_at + IDLE_TIMEOUT_S:
+            has_calls = self.picker.running_calls or self.slots.tickets
+            if self._listeners or has_calls or time.monotonic() < self._last_used_at + IDLE_TIMEOUT_S:
                 return True
             self._stop()
             return False

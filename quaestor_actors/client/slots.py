@@ -84,7 +84,7 @@ class SlotClient:
         self._lock = lock
         self._watches = watches
         self._numbers = count(1)
-        self._tickets: dict[int, Ticket] = {}
+        self.tickets: dict[int, Ticket] = {}
         self._stream: _Stream | None = None
         self._retry_at: dict[str, float] = {}
         """The balancers that have failed."""
@@ -97,7 +97,7 @@ class SlotClient:
         with self._lock:
             ticket = Ticket(next(self._numbers), began_at, deadline, avoided)
             ticket.answered.set_running_or_notify_cancel()
-            self._tickets[ticket.number], self._idle_ticks = ticket, 0
+            self.tickets[ticket.number], self._idle_ticks = ticket, 0
             self._send(self._describe(ticket))
             if not self._is_ticking:
                 self._is_ticking = True
@@ -109,7 +109,7 @@ class SlotClient:
     def leave(self, ticket: Ticket, end: SlotRequest.End.ValueType) -> None:
         """End a call's wait, or free its slot."""
         with self._lock:
-            del self._tickets[ticket.number]
+            del self.tickets[ticket.number]
             self._send(SlotRequest(call=ticket.number, end=end))
             self._choose_without_balancer()
 
@@ -148,13 +148,13 @@ class SlotClient:
 
     def _tick(self) -> None:
         self._ticks += 1
-        self._idle_ticks = 0 if self._tickets else self._idle_ticks + 1
+        self._idle_ticks = 0 if self.tickets else self._idle_ticks + 1
         if (stream := self._stream) is not None:
             if stream.silent_ticks * TICK_S > self._watches.timeout_s:
                 self._give_up(stream, RETRY_S)
             elif stream.silent_ticks:
                 stream.silent_ticks += 1
-            elif self._list_waiting() or (self._tickets and not self._ticks % TICKS_PER_PING):
+            elif self._list_waiting() or (self.tickets and not self._ticks % TICKS_PER_PING):
                 stream.silent_ticks = 1
                 self._send(SlotRequest())
         self._follow_first_balancer()
@@ -179,7 +179,7 @@ class SlotClient:
         stream = self._stream = _Stream(connection)
         self._send(SlotRequest(scope=self._watches.scope, service_name=self._service, is_resumed=is_resumed))
         # Those that run come first, so that their slots are not given away.
-        for ticket in sorted(self._tickets.values(), key=lambda each: (each.member is None, each.began_at)):
+        for ticket in sorted(self.tickets.values(), key=lambda each: (each.member is None, each.began_at)):
             self._send(self._describe(ticket))
         with bypass_interceptors():
             stream.call = connection.channel[1].TakeSlots(iter(stream.outbox.get, None))
@@ -198,7 +198,7 @@ class SlotClient:
 
     def _handle(self, stream: _Stream, response: SlotResponse) -> None:
         with self._lock:
-            stream.silent_ticks, ticket = 0, self._tickets.get(response.call)
+            stream.silent_ticks, ticket = 0, self.tickets.get(response.call)
             if stream is self._stream and ticket is not None and not ticket.answered.done():
                 if response.address:
                     ticket.member = self._picker.start(ServiceLocation(self._service, *split_address(response.address)))
@@ -230,7 +230,7 @@ class SlotClient:
                 return
 
     def _list_waiting(self) -> list[Ticket]:
-        return [each for each in list(self._tickets.values()) if not each.answered.done()]
+        return [each for each in list(self.tickets.values()) if not each.answered.done()]
 
     def _describe(self, ticket: Ticket) -> SlotRequest:
         timeout_ms = (ticket.deadline - ticket.began_at) * 1000

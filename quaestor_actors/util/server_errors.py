@@ -28,13 +28,8 @@ OVERLOAD_REFUSAL = (
 )
 DEADLINE_REFUSAL = grpc.StatusCode.RESOURCE_EXHAUSTED, "the server is overloaded, and would miss the call's deadline"
 
-REFUSALS = frozenset(
-    (
-        SHUTDOWN_REFUSAL,
-        OVERLOAD_REFUSAL,
-        DEADLINE_REFUSAL,
-        (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded!"),
-        (grpc.StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded"),
-    )
-)
-"""The statuses by which the SDK's servers and those of grpcio say that they have not begun a call."""
+SDK_REFUSALS = frozenset((SHUTDOWN_REFUSAL, OVERLOAD_REFUSAL, DEADLINE_REFUSAL))
+"""The statuses by which the SDK's servers say that they have not begun a call."""
+
+REFUSAL_TRAILER = "quaestor-refused", "1"
+"""It comes with each of them, but not with one that a server has merely passed on from a call of its own."""

@@ -10,7 +10,7 @@ import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
-from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
+from quaestor_actors.worker.handlers import get_handler_function, refuse_call, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import ORCA_SERVICE_NAME, OrcaTrailer
 from quaestor_actors.worker.results import CallOutcomeRecorder, CountingSerializer
@@ -131,7 +131,7 @@ class _CountedRequest:
         default_code = None
         try:
             with self._load.admit(context.time_remaining()) as is_admitted:
-                return self._function(request, context) if is_admitted else context.abort(*DEADLINE_REFUSAL)
+                return self._function(request, context) if is_admitted else refuse_call(context, *DEADLINE_REFUSAL)
         except Exception:
             default_code = grpc.StatusCode.UNKNOWN
             raise

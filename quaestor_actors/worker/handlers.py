@@ -8,6 +8,7 @@ from typing import Any
 
 import grpc
 
+from quaestor_actors.util.server_errors import REFUSAL_TRAILER
 from quaestor_actors.worker.own_threads import HandlerFunctionWithPool, get_dedicated_pool
 
 _HandlerFields = namedtuple(  # noqa: PYI024 - gRPC's interface has the types
@@ -44,3 +45,9 @@ def with_handler_function(
     functions[2 * streams_requests + streams_responses] = function
     serializer = serializer or handler.response_serializer
     return _MethodHandler(streams_requests, streams_responses, handler.request_deserializer, serializer, *functions)
+
+
+def refuse_call(context: Any, code: grpc.StatusCode, reason: str) -> Any:
+    """End a call that has not begun, so that channels repeat it elsewhere. An asyncio method awaits the result."""
+    context.set_trailing_metadata((REFUSAL_TRAILER,))
+    return context.abort(code, reason)

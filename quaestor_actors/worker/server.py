@@ -31,7 +31,7 @@ from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.cancellation import CancellableRequests, CancelRequestsServicer
 from quaestor_actors.worker.counting import CountedMethodFilter, CountRequests
 from quaestor_actors.worker.forks import reset_signals_in_forked_children
-from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
+from quaestor_actors.worker.handlers import get_handler_function, refuse_call, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaStreamHandler, build_orca_service
 from quaestor_actors.worker.own_threads import RequestExecutor, assign_thread_pools, get_dedicated_pool
@@ -400,7 +400,7 @@ class _AdmittedRequest:
 
 def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
     def refuse(_requests: Any, context: grpc.ServicerContext) -> NoReturn:
-        context.abort(code, reason)
+        refuse_call(context, code, reason)
         raise AssertionError("abort() raises")
 
     # A stream-stream method answers without reading the request, and callers of every kind accept its status.

@@ -35,6 +35,9 @@ MAX_CALLS_PER_STREAM = 100_000
 CLIENT_SILENCE_S = 3.0
 """The seconds without a message after which a client that has calls counts as hung, and loses them."""
 
+IDLE_SILENCE_S = 60.0
+"""The same for a client without calls, whose host may be gone."""
+
 GATHERING_S = 0.25
 """The seconds for which a queue gives no slot after its clients have begun to come from another balancer.
 
@@ -78,11 +81,20 @@ class ServiceQueues:
         self._on_client = on_client
         self._queues = {each.name: CallQueue() for each in spec.services if each.has_queue}
         self._lock = threading.Lock()
+        self._stream_slots = threading.BoundedSemaphore(MAX_STREAMS)
         self._streams: set[_Stream] = set()
         self._owners: dict[Call, tuple[_Stream, int]] = {}
 
     def serve(self, requests: Iterator[SlotRequest], context: grpc.ServicerContext) -> Iterator[SlotResponse]:
         """Answer one stream, on its own thread."""
+        if not self._stream_slots.acquire(blocking=False):
+            context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"{MAX_STREAMS} clients use the queues already")
+        try:
+            yield from self._serve(requests, context)
+        finally:
+            self._stream_slots.release()
+
+    def _serve(self, requests: Iterator[SlotRequest], context: grpc.ServicerContext) -> Iterator[SlotResponse]:
         if (first := next(requests, None)) is None:
             return
         refuse_undecodable_request(first, context)
@@ -130,10 +142,9 @@ class ServiceQueues:
         now = time.monotonic()
         with self._lock:
             for stream in list(self._streams):
-                stream.silent_ticks = stream.silent_ticks + 1 if stream.calls else 0
-                if stream.silent_ticks * TICK_S > CLIENT_SILENCE_S:
-                    reason = f"the client had calls, and has sent nothing for {CLIENT_SILENCE_S:g} s"
-                    self._end(stream, (grpc.StatusCode.UNAVAILABLE, reason))
+                stream.silent_ticks += 1
+                if stream.silent_ticks * TICK_S > (limit_s := CLIENT_SILENCE_S if stream.calls else IDLE_SILENCE_S):
+                    self._end(stream, (grpc.StatusCode.UNAVAILABLE, f"the client has sent nothing for {limit_s:g} s"))
                 for number in [number for number, call in stream.calls.items() if now >= call.deadline]:
                     if stream.calls[number].address is None:
                         stream.outbox.put(SlotResponse(call=number, refusal="its timeout has passed in the queue"))
@@ -166,8 +177,6 @@ class ServiceQueues:
         if not is_service_known(view, stream.service) and not list_usable_entries(view, scope=scope, service_name=name):
             return grpc.StatusCode.UNAVAILABLE, "the balancer does not know the locations of this service yet"
         with self._lock:
-            if len(self._streams) >= MAX_STREAMS:
-                return grpc.StatusCode.RESOURCE_EXHAUSTED, f"{MAX_STREAMS} clients use the balancer's queues already"
             if is_resumed and all(each.service != stream.service for each in self._streams):
                 self._get_queue(stream.service).paused_until = time.monotonic() + GATHERING_S
             self._streams.add(stream)

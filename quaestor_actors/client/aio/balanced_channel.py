@@ -250,7 +250,7 @@ class AsyncCallRouter:
                 await call
             except grpc.aio.AioRpcError as error:
                 code, reason = error.code(), error.details()
-                if not attempts.should_retry_after_failure(code, reason, attempt.connection.location):
+                if not attempts.should_retry_after_failure(error, attempt.connection.location):
                     return call
             else:
                 code = grpc.StatusCode.OK
@@ -270,7 +270,7 @@ class AsyncCallRouter:
                 # Without any metadata, it is not known yet whether a server has answered.
                 return call if await call.initial_metadata() else ReadAheadCall(call, [await call.read()])
             except grpc.aio.AioRpcError as error:
-                if not attempts.should_retry_after_failure(error.code(), error.details(), location):
+                if not attempts.should_retry_after_failure(error, location):
                     # Not the call itself: after `read`, gRPC does not allow iteration.
                     return ReadAheadCall(call, [], error)
             except BaseException:

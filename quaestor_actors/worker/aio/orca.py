@@ -14,7 +14,7 @@ import grpc.aio
 
 from quaestor_actors.rpc import orca_pb2
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
-from quaestor_actors.worker.handlers import get_handler_function, with_handler_function
+from quaestor_actors.worker.handlers import get_handler_function, refuse_call, with_handler_function
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer, build_orca_report, parse_report_interval
 from quaestor_actors.worker.results import CallOutcomeRecorder, CountingSerializer
@@ -106,7 +106,7 @@ def _wrap_coroutine(
             _LoadReportingContext(context, load, trailer, serializer) as call,
             load.admit(call.time_remaining()) as is_admitted,
         ):
-            return await (behaviour(request, call) if is_admitted else call.abort(*DEADLINE_REFUSAL))
+            return await (behaviour(request, call) if is_admitted else refuse_call(call, *DEADLINE_REFUSAL))
 
     return answer
 
@@ -131,7 +131,7 @@ def _wrap_function(
             _LoadReportingContext(context, load, trailer, serializer) as call,
             load.admit(call.time_remaining()) as is_admitted,
         ):
-            return behaviour(request, call) if is_admitted else call.abort(*DEADLINE_REFUSAL)
+            return behaviour(request, call) if is_admitted else refuse_call(call, *DEADLINE_REFUSAL)
 
     return answer_on_thread
 

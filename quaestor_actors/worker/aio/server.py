@@ -29,6 +29,7 @@ from quaestor_actors.worker.aio.reporter import LoadReporter
 from quaestor_actors.worker.cancellation import CancellableRequests
 from quaestor_actors.worker.counting import CountedMethodFilter
 from quaestor_actors.worker.forks import reset_signals_in_forked_children
+from quaestor_actors.worker.handlers import refuse_call
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import build_orca_service
 from quaestor_actors.worker.server import (
@@ -255,7 +256,7 @@ class AdmissionInterceptor(grpc.aio.ServerInterceptor):
 
 def _build_refusal_handler(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
     async def refuse(_requests: Any, context: grpc.aio.ServicerContext[Any, Any]) -> None:
-        await context.abort(code, reason)
+        await refuse_call(context, code, reason)
 
     # A stream-stream method answers without reading the request, and callers of every kind accept its status.
     return grpc.stream_stream_rpc_method_handler(refuse)

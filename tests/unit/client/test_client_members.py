@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import subprocess
 import sys
 import time
@@ -169,6 +170,28 @@ def test__find_xds__names_a_target_for_a_plain_channel(make_field):
         with pytest.raises(client.BalancersUnavailableError):
             balancers.pick("Worker")
         assert balancers.has_lost(target)
+
+
+@pytest.mark.long
+def test__xds__repeats_a_call_once__and_not_at_all_while_every_member_fails(make_field):
+    field = make_field(workers=3, balancers=0, is_stock=True)
+    field.start_balancer(xds=free_port())
+    for worker in field.workers:
+        worker.fails_with = grpc.StatusCode.RESOURCE_EXHAUSTED
+    with client.Balancers(field.addresses, timeout_s=DEADLINE_S) as balancers:
+        target, numbers = balancers.find_xds("Worker"), itertools.count()
+    with grpc.insecure_channel(
+        target.name, options=[*(dict(target.options) | {"grpc.enable_retries": 1}).items()]
+    ) as channel:
+
+        def count_tries():
+            request = b"%d" % next(numbers)
+            with pytest.raises(grpc.RpcError, match="broken"):
+                channel.unary_unary("/Echo/UnaryUnary")(request, timeout=DEADLINE_S)
+            return sum(worker.requests.count(request) for worker in field.workers)
+
+        assert count_tries() == 2
+        wait_until(lambda: count_tries() == 1, what="a call that is not repeated")
 
 
 def test__find_xds__older_balancer_or_one_with_tls__has_none():

@@ -6,21 +6,23 @@ import itertools
 
 import pytest
 from grpc import StatusCode
+from grpc.aio import AioRpcError, Metadata
 
 from quaestor_actors.client import ServiceLocation
 from quaestor_actors.client.retries import MAX_FREE_REPEATS, CallTries, RetryBudget
-from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, SHUTDOWN_REFUSAL
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SHUTDOWN_REFUSAL
 
 BROKEN = StatusCode.UNAVAILABLE, "Stream removed (Socket closed)"
 UNREACHABLE = StatusCode.UNAVAILABLE, "failed to connect to all addresses; last error: ipv4:127.0.0.1:{port}: refused"
 ANSWERED = StatusCode.UNAVAILABLE, "the database is away"
 
 
-def count_tries(status, *, budget=None, max_tries=3, members=100):
+def count_tries(status, *, budget=None, max_tries=3, members=100, trailers=(REFUSAL_TRAILER,)):
     tries, (code, details) = CallTries(budget or RetryBudget(), max_tries=max_tries, timeout_s=None), status
     for count in itertools.count(1):
         port = count % members
-        if not tries.should_retry_after_failure(code, details.format(port=port), ServiceLocation("S", "a", port)):
+        error = AioRpcError(code, Metadata(), Metadata(*trailers), details.format(port=port))
+        if not tries.should_retry_after_failure(error, ServiceLocation("S", "a", port)):
             return count
     raise AssertionError
 
@@ -43,6 +45,11 @@ def test__call_that_no_server_has_begun__is_repeated_once_at_each_member_for_fre
 )
 def test__sent_call__has_few_tries__and_one_if_it_may_not_run_twice(status, tries):
     assert (count_tries(status), count_tries(status, max_tries=1)) == (tries, 1)
+
+
+def test__refusal_that_a_server_may_have_passed_on__repeats_no_call_that_may_not_run_twice():
+    assert count_tries(SHUTDOWN_REFUSAL, max_tries=1, trailers=()) == 1
+    assert count_tries(SHUTDOWN_REFUSAL, trailers=()) > MAX_FREE_REPEATS
 
 
 def test__call_that_two_overloaded_members_refuse__fails():

@@ -10,7 +10,9 @@ import grpc
 import pytest
 from testbed.waiting import wait_until
 
-from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSALS
+from quaestor_actors.client import ServiceLocation
+from quaestor_actors.client.retries import CallTries, RetryBudget
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 from quaestor_actors.worker import CountRequests, ServiceLoad, aio, overload
 
 DEADLINE_S = 20.0
@@ -59,11 +61,14 @@ def service(work):
 
 
 def call(port, **options):
+    """Return the response, or the status of a refusal that a channel repeats even with one try."""
     with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
-        try:
-            return channel.unary_unary("/Test/Work")(b"a", **options)
-        except grpc.RpcError as error:
-            return error.code(), error.details()
+        future = channel.unary_unary("/Test/Work").future(b"a", **options)
+        if future.code() is grpc.StatusCode.OK:
+            return future.result()
+        once = CallTries(RetryBudget(), max_tries=1, timeout_s=None)
+        assert once.should_retry_after_failure(future, ServiceLocation("Test", "127.0.0.1", port)), future
+        return future.code(), future.details()
 
 
 def test__synchronous_server__refuses_so_that_channels_know_it():
@@ -76,7 +81,7 @@ def test__synchronous_server__refuses_so_that_channels_know_it():
         try:
             patient = thread.submit(call, port)
             wait_until(lambda: load.current_requests == 3, what="the call without a deadline")
-            assert call(port, timeout=DEADLINE_S) in REFUSALS, "gRPC's own limit"
+            assert "Concurrent RPC limit" in call(port, timeout=DEADLINE_S)[1]
             released.set()
             assert patient.result() == b"a"
             wait_until(lambda: call(port, timeout=DEADLINE_S) == DEADLINE_REFUSAL, what="the SDK's refusal")
@@ -104,3 +109,25 @@ def test__asyncio_server__refuses_too(is_coroutine):
                 await server.stop(None)
 
     assert (asyncio.run(serve()), begun) == (DEADLINE_REFUSAL, [])
+
+
+def test__asyncio_server_at_grpcs_own_limit__is_known_to_refuse():
+    async def serve():
+        begun = asyncio.Event()
+
+        async def work(_request, _context):
+            begun.set()
+            await asyncio.Event().wait()
+
+        server = grpc.aio.server(handlers=service(work), maximum_concurrent_rpcs=1)
+        port = server.add_insecure_port("127.0.0.1:0")
+        await server.start()
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+            try:
+                _running = channel.unary_unary("/Test/Work")(b"")
+                await asyncio.wait_for(begun.wait(), DEADLINE_S)
+                return await asyncio.to_thread(call, port, timeout=DEADLINE_S)
+            finally:
+                await server.stop(None)
+
+    assert "Concurrent RPC limit" in asyncio.run(serve())[1]
