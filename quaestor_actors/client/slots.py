@@ -2,7 +2,7 @@
 
 All clients try the balancers in the same order, so they meet at the first that answers. A new stream begins with the
 calls that wait or run, so these keep their places and their slots at another balancer. While none answers, the waiting
-calls get the members that this host's calls leave free.
+calls get the members that this host's calls leave free, and after a while any member.
 """
 
 from __future__ import annotations
@@ -42,8 +42,14 @@ SILENT_TICKS = 3
 IDLE_TICKS = 100
 """The ticks without a call after which the stream and the thread end."""
 
-RETRY_S = 1.0
-REFUSED_RETRY_S = 30.0
+MAX_OUTAGE_WAIT_S = 3.0
+"""The seconds for which a call waits for a free member while no balancer answers, at most a quarter of its timeout.
+
+A balancer is usually back by then. Without a limit, the process that frees a slot would always be the one to take it.
+"""
+
+RETRY_S = 0.5
+REFUSED_RETRY_S = 5.0
 """The seconds before a balancer is tried again that runs, but has refused the stream. It may lack the queue."""
 
 _MAX_MS = 2**32 - 1
@@ -88,6 +94,7 @@ class SlotClient:
         self._stream: _Stream | None = None
         self._retry_at: dict[str, float] = {}
         """The balancers that have failed."""
+        self._unanswered_since = math.inf
         self._is_ticking = False
         self._ticks = 0
         self._idle_ticks = 0
@@ -141,7 +148,7 @@ class SlotClient:
             self._stop()
 
     def _stop(self) -> None:
-        self._is_ticking = False
+        self._is_ticking, self._unanswered_since = False, math.inf
         self._close_stream()
         for ticket in self._list_waiting():
             ticket.answered.set_result(None)
@@ -198,7 +205,8 @@ class SlotClient:
 
     def _handle(self, stream: _Stream, response: SlotResponse) -> None:
         with self._lock:
-            stream.silent_ticks, ticket = 0, self.tickets.get(response.call)
+            stream.silent_ticks, self._unanswered_since = 0, math.inf
+            ticket = self.tickets.get(response.call)
             if stream is self._stream and ticket is not None and not ticket.answered.done():
                 if response.address:
                     ticket.member = self._picker.start(ServiceLocation(self._service, *split_address(response.address)))
@@ -221,13 +229,22 @@ class SlotClient:
     def _choose_without_balancer(self) -> None:
         if self._stream is not None and self._stream.silent_ticks <= SILENT_TICKS:
             return
+        now = time.monotonic()
+        self._unanswered_since = min(self._unanswered_since, now)
+        is_full = False
         for ticket in sorted(self._list_waiting(), key=lambda each: each.began_at):
-            if (member := self._picker.find_free_member(avoided=ticket.avoided)) is not None:
+            patience_s = (
+                min(MAX_OUTAGE_WAIT_S, (ticket.deadline - ticket.began_at) / 4) if self._picker.has_queue else 0
+            )
+            is_overdue = now >= max(self._unanswered_since, ticket.began_at) + patience_s
+            member = None if is_full else self._picker.find_free_member(avoided=ticket.avoided)
+            is_full = is_full or (member is None and not ticket.avoided)
+            if member is None and is_overdue and self._picker.listed_members:
+                member = self._picker.choose(affinity=None, avoided=ticket.avoided)
+            if member is not None:
                 ticket.member = self._picker.start(member.location)
                 self._send(self._describe(ticket))
                 ticket.answered.set_result(None)
-            elif not ticket.avoided:
-                return
 
     def _list_waiting(self) -> list[Ticket]:
         return [each for each in list(self.tickets.values()) if not each.answered.done()]

@@ -21,7 +21,7 @@ from weakref import WeakSet
 import grpc
 
 from quaestor_actors.client.aio.balancers import Balancers
-from quaestor_actors.client.aio.calls import FailedCall, ReadAheadCall
+from quaestor_actors.client.aio.calls import FailedCall, OwnedStream, ReadAheadCall
 from quaestor_actors.client.balanced_channel import GrpcChannelOptions
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.errors import ClientError
@@ -54,8 +54,8 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     running event loop. `interceptors` are those of gRPC's own channels; they see each call once, whatever its tries.
 
     Calls behave as on a gRPC channel with interceptors: `done()` is true only a moment after `cancel()`, and cancelling
-    a wait for `code()` cancels the call. An abandoned call runs to its end unless you cancel it. A response stream
-    delivers empty metadata only with its first message.
+    a wait for `code()` cancels the call. An abandoned call runs to its end unless you cancel it, except for a response
+    stream in a queue. A response stream delivers empty metadata only with its first message.
 
     Raises:
         ValueError: `max_tries` is below 1.
@@ -85,7 +85,7 @@ class _BalancedChannel(grpc.aio.Channel):
         self._router = caller.router
         all_interceptors = [*interceptors, *_make_interceptors(caller)]
         self._interceptor_only_channel = grpc.aio.insecure_channel("localhost:0", interceptors=all_interceptors)
-        self._call_tracker = _ChannelCallTracker()
+        self._call_tracker = _ChannelCallTracker(caller.router)
 
     def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
         return _BalancedMethod(
@@ -146,9 +146,15 @@ class _BalancedChannel(grpc.aio.Channel):
 class _ChannelCallTracker:
     """Holds weak references to a channel's calls, so that closing the channel can cancel them."""
 
-    def __init__(self) -> None:
+    def __init__(self, router: CallRouter[grpc.aio.Channel]) -> None:
+        self._picker = router.service_watch.picker
         self.started_calls = WeakSet[grpc.aio.Call]()
         self.is_closed = False
+
+    def free_slot(self, call: grpc.aio.Call, loop: asyncio.AbstractEventLoop) -> None:
+        """Cancel a stream that its caller has dropped, if it would keep a slot of a queue. Any thread may call this."""
+        if self._picker.has_queue and not loop.is_closed():
+            loop.call_soon_threadsafe(call.cancel)
 
     async def close(self, grace_s: float | None) -> None:
         """Refuse new calls, and cancel the calls that are still running after the grace period."""
@@ -196,6 +202,8 @@ class _BalancedMethod:
         timeout_s = options.get("timeout")
         # gRPC leaves this method out of intercepted calls.
         call.time_remaining = partial(_compute_remaining_s, None if timeout_s is None else time.monotonic() + timeout_s)
+        if self._method_kind.endswith("stream"):
+            return OwnedStream(call, partial(self._call_tracker.free_slot, call, asyncio.get_event_loop()))
         return call
 
     def bind_to_channel(self, channel: grpc.aio.Channel, name: str | bytes) -> Any:

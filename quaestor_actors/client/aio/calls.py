@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import AsyncIterator, Callable, Generator
 from typing import Any, NoReturn
 
@@ -65,6 +66,24 @@ class ReadAheadCall(grpc.aio.UnaryStreamCall[Any, Any]):
 
     async def wait_for_connection(self) -> None:
         await self._call.wait_for_connection()
+
+
+class OwnedStream(ReadAheadCall, grpc.aio.StreamStreamCall[Any, Any]):
+    """A stream of responses that notices at once when its caller drops it.
+
+    gRPC's own refers to itself, and it does not end until its messages are read.
+    """
+
+    def __init__(self, call: Any, on_dropped: Callable[[], object]) -> None:
+        """Wrap a call of which nothing has been read."""
+        super().__init__(call, [])
+        weakref.finalize(self, on_dropped)
+
+    async def write(self, request: Any) -> None:
+        await self._call.write(request)
+
+    async def done_writing(self) -> None:
+        await self._call.done_writing()
 
 
 class FailedCall(

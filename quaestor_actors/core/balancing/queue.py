@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from bisect import insort
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -29,11 +29,17 @@ AVOID_S = 1.0
 REPORT_DELAY_S = 0.05
 """The seconds after the end of a call in which a load report that still shows it may arrive."""
 
+UNUSED_SLOT_S = 2.0
+"""The seconds after which a slot returns if its member counts its calls, and does not report this one.
+
+Its client may never call, or may leave a stream unread.
+"""
+
 LONG_BACKLOG = 0.25
 """The share of a call's timeout that the backlog must take before the call can lose its turn."""
 
 FRESH_SHARE = 0.9
-"""A call that has this share of its timeout left keeps its turn, however long calls take."""
+"""A call that has this share of its timeout left keeps its turn, however long its like take."""
 
 CLEARLY_SLOWER = 4
 """A free member gets no call while another free one is so many times faster."""
@@ -62,6 +68,12 @@ class Call:
     """The member at which it holds a slot."""
     granted_at: float = 0.0
 
+    @property
+    def timeout_class(self) -> int:
+        """A number that is the same for timeouts within a factor of two. None counts as the longest."""
+        # Not at the whole powers of two, which are common timeouts, and would fall on either side by rounding.
+        return math.frexp(0.9 * min(self.deadline - self.began_at, 1e9))[1]
+
 
 @dataclass(slots=True)
 class _Member:
@@ -85,9 +97,11 @@ class CallQueue:
         """The oldest first."""
         self.paused_until = -math.inf
         self._members: dict[str, _Member] = {}
-        self._held = Counter[str]()
-        """The held slots by address, also at members that are not offered at the moment."""
+        self._held: dict[str, list[Call]] = {}
+        """The calls that hold a slot, the oldest first, also at members that are not offered at the moment."""
         self._durations = RecentDurations()
+        self._durations_by_timeout = defaultdict[int, RecentDurations](RecentDurations)
+        """Calls with similar timeouts are alike. So a few long calls do not make all others seem long."""
 
     def set_members(self, members: Mapping[str, tuple[int, float]]) -> set[str]:
         """Replace the members, given the capacity and the share of each address. Return the new addresses."""
@@ -105,8 +119,12 @@ class CallQueue:
         running = report.current_requests if rate is None else int(min(rate, 1.0) * report.request_capacity)
         member.slots = math.ceil(report.request_capacity * member.share)
         member.reported_calls = running
+        if report.started_requests and rate is None:
+            settled = [each for each in self._held.get(address, ()) if now >= each.granted_at + UNUSED_SLOT_S]
+            for call in settled[running:]:
+                self._free_slot(call, address)
         is_outdated = now < member.answered_at + REPORT_DELAY_S
-        member.calls_without_slot = max(0, running - self._held[address] - is_outdated)
+        member.calls_without_slot = max(0, running - self._count_held(address) - is_outdated)
 
     def enter(self, call: Call, *, now: float) -> bool:
         """Let a call wait, and return False if the queue is full."""
@@ -119,7 +137,7 @@ class CallQueue:
     def hold(self, call: Call, address: str, *, now: float) -> None:
         """Give a slot to a call that does not wait. It may already run there, even if the member is full."""
         call.address, call.granted_at = address, now
-        self._held[address] += 1
+        self._held.setdefault(address, []).append(call)
         if (member := self._members.get(address)) is not None:
             member.granted_at = now
 
@@ -128,16 +146,16 @@ class CallQueue:
         if (address := call.address) is None:
             self.waiting.remove(call)
             return
-        self._held[address] -= 1
-        if not self._held[address]:
-            del self._held[address]
+        if call not in self._held.get(address, ()):
+            return
+        self._free_slot(call, address)
         member = self._members.get(address) or _Member()
         # A call that has run until its deadline would have taken at least so long.
         if outcome is Outcome.ANSWERED or now >= call.deadline - REPORT_DELAY_S:
-            self._durations.record(now - call.granted_at)
-            member.durations.record(now - call.granted_at)
+            for durations in (self._durations, member.durations, self._durations_by_timeout[call.timeout_class]):
+                durations.record(now - call.granted_at)
         if outcome is Outcome.ABANDONED:
-            member.calls_without_slot = max(0, member.reported_calls - self._held[address])
+            member.calls_without_slot = max(0, member.reported_calls - self._count_held(address))
             return
         member.answered_at = now
         member.failures_in_a_row = member.failures_in_a_row + 1 if outcome is Outcome.FAILED else 0
@@ -159,11 +177,19 @@ class CallQueue:
             granted.append(call)
         return granted
 
+    def _count_held(self, address: str) -> int:
+        return len(self._held.get(address, ()))
+
+    def _free_slot(self, call: Call, address: str) -> None:
+        self._held[address].remove(call)
+        if not self._held[address]:
+            del self._held[address]
+
     def _list_free_members(self, now: float) -> list[str]:
         return [
             address
             for address, member in self._members.items()
-            if self._held[address] + member.calls_without_slot < member.slots and now >= member.rests_until
+            if self._count_held(address) + member.calls_without_slot < member.slots and now >= member.rests_until
         ]
 
     def _list_usable(self, call: Call, free: list[str], now: float) -> list[str]:
@@ -178,10 +204,11 @@ class CallQueue:
         that loses its turn stays, and gets a slot that no other call can use.
         """
         backlog_s = len(self.waiting) * self._durations.mean_s / sum(each.slots for each in self._members.values())
-        ample_s, newest = self._durations.ample_s, None
+        newest = None
         for call in self.waiting:
             if self._list_usable(call, free, now):
                 timeout_s, newest = call.deadline - call.began_at, call
+                ample_s = self._durations_by_timeout[call.timeout_class].ample_s
                 if backlog_s <= LONG_BACKLOG * timeout_s or call.deadline - now >= min(
                     ample_s, FRESH_SHARE * timeout_s
                 ):
@@ -196,7 +223,7 @@ class CallQueue:
 
         def rank(address: str) -> tuple[bool, bool, float, float]:
             member = self._members[address]
-            load = (self._held[address] + member.calls_without_slot) / member.slots
+            load = (self._count_held(address) + member.calls_without_slot) / member.slots
             return member.share < 1, member.durations.mean_s > slow_s, load, member.granted_at
 
         return min(free, key=rank)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import subprocess
 import sys
@@ -14,7 +15,7 @@ import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.balancing.queues import GATHERING_S
-from quaestor_actors.client import QueueError
+from quaestor_actors.client import QueueError, aio, slots
 from quaestor_actors.core.balancing.queue import MAX_WAITING_CALLS
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
@@ -73,12 +74,15 @@ def test__call_that_waits__can_be_cancelled__ends_at_its_deadline__or_goes_to_a_
 
 @pytest.mark.long
 @pytest.mark.parametrize("end", ["kill", "hang"])
-def test__clients_meet_at_one_balancer__and_follow_with_their_slots_when_it_is_lost(make_pool, connect, end):
+def test__clients_meet_at_one_balancer__and_follow_with_their_slots_when_it_is_lost(
+    make_pool, connect, monkeypatch, end
+):
     field = make_pool(workers=2, balancers=2)
     first, second = sorted(field.balancers, key=lambda each: str(each.port))
     one, other = connect(field.addresses, timeout_s=2), connect(field.addresses[::-1], timeout_s=4)
     _held = fill(field, one)
-    calls = [one.start(b"a"), other.start(b"b")]
+    monkeypatch.setattr(slots, "MAX_OUTAGE_WAIT_S", DEADLINE_S)
+    calls = [one.start(b"a", timeout=4 * DEADLINE_S), other.start(b"b", timeout=4 * DEADLINE_S)]
     expect_waiting(first, 2)
     if end == "kill":
         # On a busy machine, it could reach the second balancer long before the client that holds the slots.
@@ -91,11 +95,12 @@ def test__clients_meet_at_one_balancer__and_follow_with_their_slots_when_it_is_l
 
 
 @pytest.mark.long
-def test__no_balancer_answers__calls_take_free_members__and_return_to_the_queue(make_pool, connect):
+def test__no_balancer_answers__calls_take_free_members__and_return_to_the_queue(make_pool, connect, monkeypatch):
     field = make_pool(workers=2)
     channel, port = connect(field.addresses), field.balancers[0].port
+    monkeypatch.setattr(slots, "MAX_OUTAGE_WAIT_S", DEADLINE_S)
     held = fill(field, channel)
-    waiting = channel.start(b"a")
+    waiting = channel.start(b"a", timeout=None)
     expect_waiting(field.balancers[0], 1)
     field.balancers.pop().kill()
     free = field.workers[1]
@@ -103,7 +108,7 @@ def test__no_balancer_answers__calls_take_free_members__and_return_to_the_queue(
     assert (waiting.result(), channel.call()) == (free.answer("a"), free.port)
     field.stop_worker(free)
     balancer = field.start_balancer(port=port, service={"has_queue": True, "request_capacity": 1})
-    waiting = channel.start(b"b")
+    waiting = channel.start(b"b", timeout=None)
     expect_waiting(balancer, 1)
     field.workers[0].held.set_result(None)
     assert all(each.result() for each in (*held, waiting))
@@ -130,6 +135,40 @@ def test__balancers_of_a_cluster__send_all_clients_to_the_first(make_pool, conne
     channel = connect(field.addresses[1:])
     _calls = [*fill(field, channel), channel.start(b"a")]
     expect_waiting(field.balancers[0], 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_turned_off", [False, True])
+def test__balancer_stays_away_or_has_no_queue_any_more__calls_go_to_full_members(
+    make_pool, connect, monkeypatch, is_turned_off
+):
+    monkeypatch.setattr(slots, "MAX_OUTAGE_WAIT_S", 1e6 if is_turned_off else 0.1)
+    field = make_pool(workers=1)
+    channel, port = connect(field.addresses), field.balancers[0].port
+    _held, waiting = fill(field, channel), channel.start(b"a", timeout=1e6)
+    expect_waiting(field.balancers[0], 1)
+    field.balancers.pop().kill()
+    if is_turned_off:
+        field.start_balancer(port=port)
+    assert waiting.result(DEADLINE_S) == field.workers[0].answer("a")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["unary_stream", "stream_stream"])
+def test__asyncio_stream_that_its_caller_drops__frees_its_slot(make_pool, kind):
+    field = make_pool(workers=1)
+
+    async def call():
+        async with (
+            aio.Balancers(field.addresses, timeout_s=DEADLINE_S) as balancers,
+            aio.balanced_channel("Worker", balancers) as channel,
+        ):
+            method = getattr(channel, kind)(f"/Echo/{kind.title().replace('_', '')}")
+            async for _ in method(b"a" if kind == "unary_stream" else iter([b"a", b"b"])):
+                break
+            return await channel.unary_unary("/Echo/UnaryUnary")(b"c", timeout=DEADLINE_S)
+
+    assert asyncio.run(call()) == field.workers[0].answer("c")
 
 
 HOLDING_CLIENT = """

@@ -9,7 +9,7 @@ import random
 import pytest
 
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.queue import AVOID_S, MAX_WAITING_CALLS, Call, CallQueue, Outcome
+from quaestor_actors.core.balancing.queue import AVOID_S, MAX_WAITING_CALLS, UNUSED_SLOT_S, Call, CallQueue, Outcome
 
 
 def queue_of(**capacities):
@@ -79,6 +79,23 @@ def test__load_that_holds_no_slot__takes_one__unless_its_report_is_outdated(load
     leave(queue, prompt := enter(queue, 1.002), 2)
     report(queue, "a", 0, 3, **load)
     assert (prompt.address, enter(queue, 3).address) == ("a", None)
+
+
+@pytest.mark.parametrize(("started", "returns"), [(1, True), (0, False), (None, False)])
+def test__slot_that_a_counting_member_does_not_report__returns(started, returns):
+    queue = queue_of(a=1)
+    unused, second, _ = (enter(queue) for _ in range(3))
+    assert report(queue, "a", 0, 1, started_requests=started) == []
+    assert report(queue, "a", 0, UNUSED_SLOT_S, started_requests=started) == [second] * returns
+    assert leave(queue, unused, 3) == [second] * (not returns)
+
+
+def test__long_calls__cost_calls_with_short_timeouts_no_turn():
+    queue = queue_of(a=1)
+    leave(queue, enter(queue, deadline=30), 3)
+    running = enter(queue, 3, deadline=5)
+    short, *_ = (enter(queue, 3, deadline=deadline) for deadline in (5, 33, 33))
+    assert leave(queue, running, 3.3) == [short]
 
 
 def test__avoided_member__goes_to_later_calls_for_a_moment():
