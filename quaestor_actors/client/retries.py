@@ -101,6 +101,7 @@ class CallTries:
         budget.add_call()
         self._budget = budget
         self._remaining_tries = max_tries
+        self._may_run_twice = max_tries > 1
         self._has_lost_server = False
         self.began_at = time.monotonic()
         self.deadline = math.inf if timeout_s is None else self.began_at + timeout_s
@@ -148,11 +149,6 @@ class CallTries:
     def should_retry_after_failure(self, call: Any, location: ServiceLocation) -> bool:
         """Record an attempt that failed before any response, given its call or error. Return whether to retry."""
         code, details = call.code(), call.details() or ""
-        may_be_passed_on = (code, details) in SDK_REFUSALS and REFUSAL_TRAILER not in tuple(
-            call.trailing_metadata() or ()
-        )
-        if may_be_passed_on and self._remaining_tries <= 1:
-            return False
         # gRPC also answers so to a message that is too large, which it would be anywhere.
         is_full = code is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" not in details
         if not (is_full or code is grpc.StatusCode.UNAVAILABLE) or not self._can_resend_request:
@@ -164,7 +160,7 @@ class CallTries:
         self.failed_locations.pop(location, None)
         self.failed_locations[location] = None
         self.last_wait_reason = details or code.name
-        if is_unsent(code, details, location):
+        if is_unsent(code, details, location) and self._may_trust(call):
             may_wait = self.is_queued if (code, details) in _REFUSALS else self.waits_for_ready
             if may_wait:
                 return True
@@ -179,6 +175,13 @@ class CallTries:
             if self._remaining_tries > 0 and not self._budget.take_retry():
                 return False
         return self._remaining_tries > 0 and time.monotonic() < self.deadline
+
+    def _may_trust(self, call: Any) -> bool:
+        """Return whether a refusal counts as the server's own. It may have done its work, and passed on another's."""
+        status = call.code(), call.details()
+        if status in SDK_REFUSALS:
+            return REFUSAL_TRAILER in tuple(call.trailing_metadata() or ())
+        return status not in _REFUSALS or self.is_queued or self._may_run_twice
 
 
 def is_unsent(code: grpc.StatusCode | None, details: str, location: ServiceLocation) -> bool:

@@ -19,7 +19,6 @@ from concurrent.futures import Future
 from contextlib import suppress
 from enum import Enum, auto
 from functools import lru_cache, partial
-from pathlib import Path
 from weakref import WeakValueDictionary
 
 import grpc
@@ -161,7 +160,7 @@ class ServiceWatch:
         self._host_call_table = HostCallTable(repr((watches.scope, service, sorted(watches.addresses))))
         self.picker = ClientSideMemberPicker(service, self._host_call_table)
         self.slots = SlotClient(service, self.picker, self.lock, watches)
-        self._client_id = f"{_identify_network()}/{secrets.token_hex(8)}"
+        self._client_id = secrets.token_hex(8)
         self._listeners: tuple[Callable[[], None], ...] = ()
         self._thread: threading.Thread | None = None
         self._wake_event = threading.Event()
@@ -417,13 +416,6 @@ def _make_uncancellable_future() -> Future[None]:
     update = Future[None]()
     update.set_running_or_notify_cancel()
     return update
-
-
-def _identify_network() -> str:
-    """Return a text that the processes of this host and network namespace have in common."""
-    with suppress(OSError):
-        return f"{socket.gethostname()} {Path('/proc/self/ns/net').stat().st_ino}"
-    return socket.gethostname()
 
 
 @lru_cache(maxsize=1024)

@@ -137,9 +137,7 @@ class PollServiceRequest(google.protobuf.message.Message):
     version: builtins.str
     """That of the last response. Empty: answer at once."""
     client_id: builtins.str
-    """The same in all requests of one client, and different for each client. Clients in one network, such as a host, begin
-    it alike, up to a slash.
-    """
+    """The same in all requests of one client, and different for each client."""
     @property
     def calls(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___CallCountsMsg]:
         """Only locations with calls."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache
+from time import monotonic
 from typing import Any
 
 import grpc
@@ -110,11 +111,12 @@ class _CountedRequest:
     needed for a call that ends before it gets a thread: gRPC does not report that, but only drops the handler.
     """
 
-    __slots__ = ("_function", "_is_running", "_load", "_serializer", "_trailer")
+    __slots__ = ("_arrived_at", "_function", "_is_running", "_load", "_serializer", "_trailer")
 
     def __init__(
         self, function: Callable[..., Any], load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
     ) -> None:
+        self._arrived_at = monotonic()
         self._function = function
         self._load = load
         self._trailer = trailer
@@ -130,7 +132,7 @@ class _CountedRequest:
         self._begin(context)
         default_code = None
         try:
-            with self._load.admit(context.time_remaining()) as is_admitted:
+            with self._load.admit(self._arrived_at, context.time_remaining()) as is_admitted:
                 return self._function(request, context) if is_admitted else refuse_call(context, *DEADLINE_REFUSAL)
         except Exception:
             default_code = grpc.StatusCode.UNKNOWN

@@ -194,12 +194,14 @@ class ServiceLoad:
         finally:
             self.end_request()
 
-    def admit(self, remaining_s: float | None) -> AbstractContextManager[bool]:
+    def admit(self, arrived_at: float, remaining_s: float | None) -> AbstractContextManager[bool]:
         """Return a context around the method of a counted request, which says whether it should run.
 
         It should not if overload would make it miss its deadline. `CountRequests` calls this.
         """
-        return self._overload_guard.admit(remaining_s, requests=self._current_requests, capacity=self._capacity)
+        return self._overload_guard.admit(
+            arrived_at=arrived_at, remaining_s=remaining_s, requests=self._current_requests, capacity=self._capacity
+        )
 
     def set_server_stats(self, *, utilization: float, memory_usage_percent: float = -1.0) -> None:
         """Set the machine's CPU utilization and memory usage, in the same units as the constructor.

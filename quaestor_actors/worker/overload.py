@@ -11,45 +11,59 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from time import monotonic
 
-from quaestor_actors.core.balancing.durations import RecentDurations
+from quaestor_actors.core.balancing.durations import DurationsByTimeout
 
-OVERLOAD_MEMORY_S = 30.0
-"""The seconds after a missed deadline, or after a refusal, in which a full server refuses calls."""
+MISSES_TO_REFUSE = 3
+"""Refusals begin when crowded calls have missed so many deadlines. Each that is met takes back `SUCCESS_WEIGHT`."""
+
+SUCCESS_WEIGHT = 0.1
+
+MIN_REFUSING_S = 30.0
+REFUSING_TIMEOUTS = 20
+"""Refusals end after so many timeouts, and at least `MIN_REFUSING_S`, without a sign that the overload lasts."""
+
+LASTING_SHARE = 0.4
+"""The share of its timeout from which a crowded call is such a sign. Refusals are none, or they would never end."""
 
 LATE_SHARE = 0.95
-"""The share of its time after which a call counts as late. Its client's deadline passes before the server's."""
+"""The share of its timeout after which a call counts as late. Its client's deadline passes before the server's."""
+
+LONG_WAIT_SHARE = 0.1
+"""The share of its timeout from which a call's wait for a thread shows a backlog."""
 
 
 class OverloadGuard:
     """Decides which calls of one service are refused. It needs no lock, because a lost measurement is harmless.
 
-    It acts only after a call has missed its deadline while the server was above its capacity. A server may well do more
+    A call is *crowded* if the service is above its capacity, and the call may have to wait for other unary ones, or has
+    waited. Only such calls are refused, and only after several have missed their deadlines: a server may well do more
     at once than it says.
     """
 
     def __init__(self) -> None:
         """Start without evidence of overload."""
-        self._turns = RecentDurations()
+        self._turns = DurationsByTimeout()
         """The duration of each method, divided by the turns that it may have had to wait, including its own."""
         self._running: list[None] = []
-        self._overloaded_until = -math.inf
+        self._misses = 0.0
+        self._refuses_until = -math.inf
 
     @contextmanager
-    def admit(self, remaining_s: float | None, *, requests: int, capacity: int) -> Iterator[bool]:
+    def admit(self, *, arrived_at: float, remaining_s: float | None, requests: int, capacity: int) -> Iterator[bool]:
         """Yield whether a method should run now, and measure it while it does.
 
         Args:
-            remaining_s: The time until the call's deadline.
+            arrived_at: When the call came, on the monotonic clock.
+            remaining_s: The time until its deadline.
             requests: Those that run or wait for a thread, including this one.
             capacity: The requests that the service can work on at once.
         """
-        began_at, is_full = monotonic(), requests > capacity
-        remaining_s = math.inf if remaining_s is None else remaining_s
-        turns = max(1.0, (len(self._running) + 1) / max(1, capacity))
+        began_at, remaining_s = monotonic(), math.inf if remaining_s is None else remaining_s
+        timeout_s = began_at - arrived_at + remaining_s
+        turns, turn = max(1.0, (len(self._running) + 1) / max(1, capacity)), self._turns[timeout_s]
+        is_crowded = requests > capacity and (turns > 1 or began_at - arrived_at > LONG_WAIT_SHARE * timeout_s)
         # The turns of others count twice, because they vary, too.
-        needed_s = 2 * (turns - 1) * self._turns.mean_s + self._turns.ample_s
-        if is_full and began_at < self._overloaded_until and remaining_s < needed_s:
-            self._overloaded_until = began_at + OVERLOAD_MEMORY_S
+        if is_crowded and began_at < self._refuses_until and remaining_s < 2 * (turns - 1) * turn.mean_s + turn.ample_s:
             yield False
             return
         self._running.append(None)
@@ -57,7 +71,9 @@ class OverloadGuard:
             yield True
         finally:
             self._running.pop()
-            duration_s = monotonic() - began_at
-            self._turns.record(duration_s / turns)
-            if is_full and duration_s >= LATE_SHARE * remaining_s:
-                self._overloaded_until = monotonic() + OVERLOAD_MEMORY_S
+            now = monotonic()
+            turn.record((now - began_at) / turns)
+            used = (now - arrived_at) / timeout_s if is_crowded and timeout_s > 0 else 0.0
+            self._misses = max(0.0, self._misses + (1 if used >= LATE_SHARE else -SUCCESS_WEIGHT))
+            if self._misses >= MISSES_TO_REFUSE or (now < self._refuses_until and used >= LASTING_SHARE):
+                self._misses, self._refuses_until = 0.0, now + max(MIN_REFUSING_S, REFUSING_TIMEOUTS * timeout_s)

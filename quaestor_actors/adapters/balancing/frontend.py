@@ -33,6 +33,7 @@ from quaestor_actors.adapters.connections.listening import listen
 from quaestor_actors.adapters.connections.tls import load_server_certificate
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.balancing.live_view import LiveView, is_service_known
+from quaestor_actors.core.balancing.traffic import name_client
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.metrics.counter_files import (
     COUNTERS_PER_RPC_METHOD,
@@ -263,7 +264,7 @@ class _DiscoveryService:
             self._answer_delayed_request(answer)
 
     def _answer_when_serving(
-        self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object
+        self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object, _peer: str
     ) -> None:
         """Delay an answer until all locations have been checked once, or until a timeout passes.
 
@@ -284,15 +285,19 @@ class _DiscoveryService:
         answer()
 
     def _answer_poll_when_ready(
-        self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], poll: object
+        self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], poll: object, peer: str
     ) -> None:
         """Delay the answer to a long poll until the event loop has the response, so that no thread waits."""
         if isinstance(poll, _PendingPoll):
-            self._forward_poll_to_loop(loop, poll).add_done_callback(lambda _: answer())
+            self._forward_poll_to_loop(loop, poll, peer).add_done_callback(lambda _: answer())
         else:
             answer()
 
-    def _forward_poll_to_loop(self, loop: asyncio.AbstractEventLoop, poll: _PendingPoll) -> Future[bytes | None]:
+    def _forward_poll_to_loop(
+        self, loop: asyncio.AbstractEventLoop, poll: _PendingPoll, peer: str
+    ) -> Future[bytes | None]:
+        if poll.request.client_id:
+            poll.request.client_id = name_client(peer, poll.request.client_id)
         response = poll.response = Future()
 
         def forward() -> None:
@@ -313,7 +318,7 @@ class _DiscoveryService:
         if poll.response is None:
             # No gate has seen the request. This runs on one of a few threads, so it must not wait for a change.
             poll.request.ClearField("version")
-        if (response := (poll.response or self._forward_poll_to_loop(loop, poll)).result()) is None:
+        if (response := (poll.response or self._forward_poll_to_loop(loop, poll, context.peer())).result()) is None:
             context.abort(grpc.StatusCode.UNAVAILABLE, _NOT_KNOWN_DETAILS)
         return response
 

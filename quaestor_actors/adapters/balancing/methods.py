@@ -25,11 +25,11 @@ _UNDECODABLE_REQUEST_SENTINEL: Final = object()
 
 log = logging.getLogger(__name__)
 
-RequestDelayCallback = Callable[[Callable[[], None], Any], None]
+RequestDelayCallback = Callable[[Callable[[], None], Any, str], None]
 """A callback that decides when a gRPC request is answered.
 
-It gets the function that answers, and the request if it is known by then. It runs that function at once, or later on
-any thread, and must not block.
+It gets the function that answers, and the request and its peer if they are known by then. It runs that function at
+once, or later on any thread, and must not block.
 """
 
 _ALREADY_COMPLETED_FUTURE: Final = Future[None]()
@@ -116,7 +116,7 @@ class RunOnGrpcThreadExecutor(ThreadPoolExecutor):
             ended = receive(event)
             message, state.request = state.request, None
             if message is not None:
-                self._run_through_gate(answer, message)
+                self._run_through_gate(answer, message, rpc_event.call)
             elif grpc_own.is_rpc_active(state):
                 # The client ended the call without a message. gRPC knows how to refuse that.
                 super(RunOnGrpcThreadExecutor, self).submit(fn, *args)
@@ -126,11 +126,11 @@ class RunOnGrpcThreadExecutor(ThreadPoolExecutor):
         rpc_event.call.start_server_batch((grpc_own.receive_message_operation(0),), on_received)
         return _ALREADY_COMPLETED_FUTURE
 
-    def _run_through_gate(self, function: Callable[[], Any], request: Any) -> None:
+    def _run_through_gate(self, function: Callable[[], Any], request: Any, call: Any = None) -> None:
         if (gate := self._request_gate) is None:
             function()
         else:
-            gate(function, request)
+            gate(function, request, "" if call is None else call.peer().decode())
 
 
 class ThreadPerCallExecutor(ThreadPoolExecutor):

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 
 from quaestor_actors.adapters.xds.streams import format_client_version
 from quaestor_actors.core.balancing.ejection import CallCounts
-from quaestor_actors.core.balancing.traffic import ClientReport
+from quaestor_actors.core.balancing.traffic import ClientReport, name_client
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.xds.call_reports import AbandonedCallDetector, LocalityCalls, attribute_calls_to_members
 from quaestor_actors.core.xds.localities import XdsService
@@ -64,7 +64,7 @@ class CallReportService:
         if first is None:
             return
         # Frontends pass reports on to each other, so a counter would not do.
-        client = f"{context.peer().rpartition(':')[0]}/{secrets.token_hex(8)}"
+        client = name_client(context.peer(), secrets.token_hex(8))
         # Envoy counts what HTTP calls an error of the server, and gRPC every status but OK.
         has_caller_errors = not detect_dialect(first.node.user_agent_name, format_client_version(first.node)).is_envoy
         response = lrs_pb2.LoadStatsResponse(send_all_clusters=True)

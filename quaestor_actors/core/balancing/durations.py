@@ -5,6 +5,9 @@ The balancer's queue and the SDK's servers both use this module, so it imports n
 
 from __future__ import annotations
 
+import math
+from collections import defaultdict
+
 WINDOW_CALLS = 32
 """The number of calls over which the figures are averaged."""
 
@@ -34,3 +37,16 @@ class RecentDurations:
         self._count = min(self._count + 1, WINDOW_CALLS)
         self._deviation_s += (distance_s - self._deviation_s) / self._count
         self.mean_s += (duration_s - self.mean_s) / self._count
+
+
+class DurationsByTimeout:
+    """Keeps calls with different timeouts apart, so that a few long calls do not make all others seem long."""
+
+    def __init__(self) -> None:
+        """Start without calls."""
+        self._classes = defaultdict[int, RecentDurations](RecentDurations)
+
+    def __getitem__(self, timeout_s: float) -> RecentDurations:
+        """Return those of the timeouts within a factor of two. An infinite one counts as the longest."""
+        # Not divided at whole powers of two, which are common timeouts, and would fall on either side by rounding.
+        return self._classes[math.frexp(0.9 * min(timeout_s, 1e9))[1]]

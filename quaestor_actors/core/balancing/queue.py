@@ -11,13 +11,12 @@ from __future__ import annotations
 
 import math
 from bisect import insort
-from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from operator import attrgetter
 
-from quaestor_actors.core.balancing.durations import RecentDurations
+from quaestor_actors.core.balancing.durations import DurationsByTimeout, RecentDurations
 from quaestor_actors.core.balancing.ejection import FAILED_CALLS_TO_IGNORE_REPORTED_LOAD
 from quaestor_actors.core.balancing.load import LoadReport
 
@@ -68,12 +67,6 @@ class Call:
     """The member at which it holds a slot."""
     granted_at: float = 0.0
 
-    @property
-    def timeout_class(self) -> int:
-        """A number that is the same for timeouts within a factor of two. None counts as the longest."""
-        # Not at the whole powers of two, which are common timeouts, and would fall on either side by rounding.
-        return math.frexp(0.9 * min(self.deadline - self.began_at, 1e9))[1]
-
 
 @dataclass(slots=True)
 class _Member:
@@ -100,8 +93,7 @@ class CallQueue:
         self._held: dict[str, list[Call]] = {}
         """The calls that hold a slot, the oldest first, also at members that are not offered at the moment."""
         self._durations = RecentDurations()
-        self._durations_by_timeout = defaultdict[int, RecentDurations](RecentDurations)
-        """Calls with similar timeouts are alike. So a few long calls do not make all others seem long."""
+        self._durations_by_timeout = DurationsByTimeout()
 
     def set_members(self, members: Mapping[str, tuple[int, float]]) -> set[str]:
         """Replace the members, given the capacity and the share of each address. Return the new addresses."""
@@ -152,7 +144,8 @@ class CallQueue:
         member = self._members.get(address) or _Member()
         # A call that has run until its deadline would have taken at least so long.
         if outcome is Outcome.ANSWERED or now >= call.deadline - REPORT_DELAY_S:
-            for durations in (self._durations, member.durations, self._durations_by_timeout[call.timeout_class]):
+            alike = self._durations_by_timeout[call.deadline - call.began_at]
+            for durations in (self._durations, member.durations, alike):
                 durations.record(now - call.granted_at)
         if outcome is Outcome.ABANDONED:
             member.calls_without_slot = max(0, member.reported_calls - self._count_held(address))
@@ -208,7 +201,7 @@ class CallQueue:
         for call in self.waiting:
             if self._list_usable(call, free, now):
                 timeout_s, newest = call.deadline - call.began_at, call
-                ample_s = self._durations_by_timeout[call.timeout_class].ample_s
+                ample_s = self._durations_by_timeout[timeout_s].ample_s
                 if backlog_s <= LONG_BACKLOG * timeout_s or call.deadline - now >= min(
                     ample_s, FRESH_SHARE * timeout_s
                 ):

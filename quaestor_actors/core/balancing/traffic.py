@@ -89,11 +89,16 @@ class SharesChanged:
 Effect = LocationEjected | LocationRestored | SharesChanged
 
 
+def name_client(peer: str, own_name: str) -> str:
+    """Return a client's name in reports: its network, which is gRPC's `peer` without the port, a slash and its own."""
+    return f"{peer.rpartition(':')[0]}/{own_name}"
+
+
 class ClientReport(NamedTuple):
     """One client's report about its calls to a service."""
 
     client: str
-    """Clients in one network, such as a host, begin their names alike, up to a slash."""
+    """The result of `name_client`."""
     service: ServiceKey
     ended_calls: Mapping[Location, CallCounts]
     """The calls that have ended since the client's previous report, by location."""

@@ -6,6 +6,7 @@ import asyncio
 import inspect
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from contextlib import aclosing
+from time import monotonic
 from types import TracebackType
 from typing import Any, Self
 
@@ -101,10 +102,12 @@ def prepare_load_report(
 def _wrap_coroutine(
     behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
 ) -> Callable[..., Any]:
+    arrived_at = monotonic()
+
     async def answer(request: Any, context: Any) -> Any:
         with (
             _LoadReportingContext(context, load, trailer, serializer) as call,
-            load.admit(call.time_remaining()) as is_admitted,
+            load.admit(arrived_at, call.time_remaining()) as is_admitted,
         ):
             return await (behaviour(request, call) if is_admitted else refuse_call(call, *DEADLINE_REFUSAL))
 
@@ -126,10 +129,12 @@ def _wrap_async_generator(
 def _wrap_function(
     behaviour: Any, load: ServiceLoad, trailer: OrcaTrailer, serializer: CountingSerializer
 ) -> Callable[..., Any]:
+    arrived_at = monotonic()
+
     def answer_on_thread(request: Any, context: Any) -> Any:
         with (
             _LoadReportingContext(context, load, trailer, serializer) as call,
-            load.admit(call.time_remaining()) as is_admitted,
+            load.admit(arrived_at, call.time_remaining()) as is_admitted,
         ):
             return behaviour(request, call) if is_admitted else refuse_call(call, *DEADLINE_REFUSAL)
 

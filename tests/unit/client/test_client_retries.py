@@ -49,7 +49,9 @@ def test__sent_call__has_few_tries__and_one_if_it_may_not_run_twice(status, trie
 
 def test__refusal_that_a_server_may_have_passed_on__repeats_no_call_that_may_not_run_twice():
     assert count_tries(SHUTDOWN_REFUSAL, max_tries=1, trailers=()) == 1
-    assert count_tries(SHUTDOWN_REFUSAL, trailers=()) > MAX_FREE_REPEATS
+    assert count_tries(SHUTDOWN_REFUSAL, trailers=()) == 3
+    grpcs_own = StatusCode.RESOURCE_EXHAUSTED, "Concurrent RPC limit exceeded!"
+    assert (count_tries(grpcs_own, max_tries=1), count_tries(grpcs_own) > MAX_FREE_REPEATS) == (1, True)
 
 
 def test__call_that_two_overloaded_members_refuse__fails():

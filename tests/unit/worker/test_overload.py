@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -25,34 +26,53 @@ class Server:
         self.guard, self.now = overload.OverloadGuard(), 0.0
         monkeypatch.setattr(overload, "monotonic", lambda: self.now)
 
-    def call(self, remaining_s, *, requests=2):
-        with self.guard.admit(remaining_s, requests=requests, capacity=1) as is_admitted:
+    def admit(self, *, waited_s=0.0, timeout_s=2.0, requests=2):
+        remaining_s = None if timeout_s is None else timeout_s - waited_s
+        return self.guard.admit(arrived_at=self.now - waited_s, remaining_s=remaining_s, requests=requests, capacity=1)
+
+    def call(self, **arguments):
+        """Return whether a call of 1 s is admitted."""
+        with self.admit(**arguments) as is_admitted:
             self.now += is_admitted
         return is_admitted
 
 
-def test__only_after_a_missed_deadline__a_full_server_refuses_calls_that_lack_the_time(monkeypatch):
+@pytest.fixture
+def server(monkeypatch):
+    """A server that has just become overloaded."""
     server = Server(monkeypatch)
-    assert all([server.call(9), server.call(0.5, requests=1), server.call(0.5)])
-    assert [server.call(each) for each in (0.9, 1.5, None)] == [False, True, True]
-    assert server.call(0.9, requests=1), "no other call needs the time"
-    server.now += overload.OVERLOAD_MEMORY_S
-    assert server.call(0.9)
+    assert [server.call(waited_s=1.5) for _ in range(4)] == [True, True, True, False]
+    return server
 
 
-def test__calls_that_wait_inside_their_method__count_as_turns(monkeypatch):
+def test__overloaded_server__refuses_calls_that_lack_the_time__and_only_for_a_while(server):
+    assert [server.call(waited_s=each) for each in (1.2, 0.5)] == [False, True]
+    assert server.call(waited_s=1.5, timeout_s=None)
+    assert server.call(waited_s=1.5, requests=1), "no other call needs the time"
+    server.now += overload.REFUSING_TIMEOUTS * 2
+    assert server.call(waited_s=1.5)
+
+
+def test__calls_that_wait_inside_their_method__count_as_turns__but_streams_do_not(server):
+    assert server.call(requests=9)
+    with server.admit(timeout_s=None):
+        assert not server.call()
+        assert server.call(timeout_s=0.5), "nothing shows that such calls are long"
+
+
+def test__a_miss_now_and_then__is_no_overload(monkeypatch):
     server = Server(monkeypatch)
-    server.call(0.5)
-    with server.guard.admit(None, requests=1, capacity=1), server.guard.admit(None, requests=2, capacity=1):
-        assert [server.call(each, requests=3) for each in (4.9, 5.2)] == [False, True]
+    assert all(server.call(waited_s=0.5 if number % 20 else 1.5) for number in range(200))
 
 
 def overloaded_load():
-    """Return the load of a server that is full, and whose calls take far longer than any deadline of the tests."""
+    """Return the load of a server that is full, and whose calls take far longer than the deadline of the tests."""
     load = ServiceLoad(request_capacity=1, current_requests=2)
-    with load.admit(0.0):
-        pass
-    load._overload_guard._turns.record(1000)
+    guard = load._overload_guard
+    guard._refuses_until = math.inf
+    guard._running.append(None)
+    guard._turns[DEADLINE_S].record(1000)
+    guard._turns[DEADLINE_S / 2].record(1000)
     return load
 
 
@@ -61,12 +81,13 @@ def service(work):
 
 
 def call(port, **options):
-    """Return the response, or the status of a refusal that a channel repeats even with one try."""
+    """Return the response, or the status of a refusal that a channel repeats in a queue, even with one try."""
     with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
         future = channel.unary_unary("/Test/Work").future(b"a", **options)
         if future.code() is grpc.StatusCode.OK:
             return future.result()
         once = CallTries(RetryBudget(), max_tries=1, timeout_s=None)
+        once.is_queued = True
         assert once.should_retry_after_failure(future, ServiceLocation("Test", "127.0.0.1", port)), future
         return future.code(), future.details()
 
