@@ -35,7 +35,7 @@ Its client may never call, or may leave a stream unread.
 """
 
 LONG_BACKLOG = 0.25
-"""The share of a call's timeout that the backlog must take before the call can lose its turn."""
+"""The share of a call's timeout that the backlog must take, and have taken, before the call can lose its turn."""
 
 FRESH_SHARE = 0.9
 """A call that has this share of its timeout left keeps its turn, however long its like take."""
@@ -65,7 +65,9 @@ class Call:
     avoids_until: float = -math.inf
     address: str | None = None
     """The member at which it holds a slot."""
-    granted_at: float = 0.0
+    held_since: float = 0.0
+    is_granted: bool = False
+    """Whether it has got its slot from this queue. Otherwise its duration says little: it may wait at its member."""
 
 
 @dataclass(slots=True)
@@ -112,7 +114,7 @@ class CallQueue:
         member.slots = math.ceil(report.request_capacity * member.share)
         member.reported_calls = running
         if report.started_requests and rate is None:
-            settled = [each for each in self._held.get(address, ()) if now >= each.granted_at + UNUSED_SLOT_S]
+            settled = [each for each in self._held.get(address, ()) if now >= each.held_since + UNUSED_SLOT_S]
             for call in settled[running:]:
                 self._free_slot(call, address)
         is_outdated = now < member.answered_at + REPORT_DELAY_S
@@ -128,10 +130,8 @@ class CallQueue:
 
     def hold(self, call: Call, address: str, *, now: float) -> None:
         """Give a slot to a call that does not wait. It may already run there, even if the member is full."""
-        call.address, call.granted_at = address, now
+        call.address, call.held_since = address, now
         self._held.setdefault(address, []).append(call)
-        if (member := self._members.get(address)) is not None:
-            member.granted_at = now
 
     def leave(self, call: Call, outcome: Outcome, *, now: float) -> None:
         """End a call's wait, or free its slot."""
@@ -143,10 +143,10 @@ class CallQueue:
         self._free_slot(call, address)
         member = self._members.get(address) or _Member()
         # A call that has run until its deadline would have taken at least so long.
-        if outcome is Outcome.ANSWERED or now >= call.deadline - REPORT_DELAY_S:
+        if call.is_granted and (outcome is Outcome.ANSWERED or now >= call.deadline - REPORT_DELAY_S):
             alike = self._durations_by_timeout[call.deadline - call.began_at]
             for durations in (self._durations, member.durations, alike):
-                durations.record(now - call.granted_at)
+                durations.record(now - call.held_since)
         if outcome is Outcome.ABANDONED:
             member.calls_without_slot = max(0, member.reported_calls - self._count_held(address))
             return
@@ -154,7 +154,7 @@ class CallQueue:
         member.failures_in_a_row = member.failures_in_a_row + 1 if outcome is Outcome.FAILED else 0
         if member.failures_in_a_row >= FAILED_CALLS_TO_IGNORE_REPORTED_LOAD:
             # A member that fails at once is always free, and would fail the whole backlog before it is ejected.
-            member.rests_until = call.granted_at + self._estimate_duration_s(now)
+            member.rests_until = call.held_since + self._estimate_duration_s(now)
 
     def grant(self, *, now: float, drawn: str | None = None) -> list[Call]:
         """Give the free slots to waiting calls, and return those.
@@ -166,7 +166,9 @@ class CallQueue:
             if (call := self._find_next_call(free, now)) is None:
                 break
             self.waiting.remove(call)
-            self.hold(call, self._choose_member(self._list_usable(call, free, now), drawn), now=now)
+            address = self._choose_member(self._list_usable(call, free, now), drawn)
+            call.is_granted, self._members[address].granted_at = True, now
+            self.hold(call, address, now=now)
             granted.append(call)
         return granted
 
@@ -196,7 +198,8 @@ class CallQueue:
         Served strictly in order, each call of a lasting overload would begin just before its deadline, and fail. A call
         that loses its turn stays, and gets a slot that no other call can use.
         """
-        backlog_s = len(self.waiting) * self._durations.mean_s / sum(each.slots for each in self._members.values())
+        expected_s = len(self.waiting) * self._durations.mean_s / sum(each.slots for each in self._members.values())
+        backlog_s = min(expected_s, now - self.waiting[0].began_at)
         newest = None
         for call in self.waiting:
             if self._list_usable(call, free, now):

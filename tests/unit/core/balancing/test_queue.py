@@ -171,3 +171,10 @@ def test__overload__costs_only_the_excess(timeout_s, is_constant):
 def test__without_overload_or_without_deadlines__no_call_loses_its_turn(load, timeout_s):
     _, starts = simulate(load=load, timeout_s=timeout_s, is_constant=False)
     assert starts == sorted(starts)
+
+
+def test__calls_that_ran_without_the_queue__do_not_make_later_ones_seem_long():
+    queue = queue_of(a=1)
+    queue.hold(outside := Call(began_at=0, deadline=3), "a", now=0)
+    first, _ = enter(queue, 1, deadline=4), enter(queue, 2.8, deadline=5.8)
+    assert leave(queue, outside, 2.9) == [first]
