@@ -40,6 +40,9 @@ LONG_BACKLOG = 0.25
 FRESH_SHARE = 0.9
 """A call that has this share of its timeout left keeps its turn, however long its like take."""
 
+OUTLIER = 5
+"""A call counts as at most so many usual ones in the estimate of the backlog. A pause must not look like overload."""
+
 CLEARLY_SLOWER = 4
 """A free member gets no call while another free one is so many times faster."""
 
@@ -144,9 +147,10 @@ class CallQueue:
         member = self._members.get(address) or _Member()
         # A call that has run until its deadline would have taken at least so long.
         if call.is_granted and (outcome is Outcome.ANSWERED or now >= call.deadline - REPORT_DELAY_S):
-            alike = self._durations_by_timeout[call.deadline - call.began_at]
-            for durations in (self._durations, member.durations, alike):
-                durations.record(now - call.held_since)
+            duration_s = now - call.held_since
+            self._durations_by_timeout[call.deadline - call.began_at].record(duration_s)
+            member.durations.record(duration_s)
+            self._durations.record(min(duration_s, OUTLIER * self._durations.mean_s or math.inf))
         if outcome is Outcome.ABANDONED:
             member.calls_without_slot = max(0, member.reported_calls - self._count_held(address))
             return

@@ -178,3 +178,12 @@ def test__calls_that_ran_without_the_queue__do_not_make_later_ones_seem_long():
     queue.hold(outside := Call(began_at=0, deadline=3), "a", now=0)
     first, _ = enter(queue, 1, deadline=4), enter(queue, 2.8, deadline=5.8)
     assert leave(queue, outside, 2.9) == [first]
+
+
+def test__one_pause__is_no_overload():
+    queue = queue_of(a=1)
+    for now in range(20):
+        leave(queue, enter(queue, now, deadline=now + 3), now + 0.2)
+    paused = enter(queue, 20, deadline=23)
+    first, _ = (enter(queue, at, deadline=at + 3) for at in (26.5, 27.9))
+    assert leave(queue, paused, 28) == [first]
