@@ -24,14 +24,14 @@ class Estimate:
 
     mean: float
     margin: float
-    """Half of the 95 % confidence interval; NaN if there is only one sample."""
+    """Half of the 95 % confidence interval; NaN if there is only one sample, or one is NaN."""
 
 
 def estimate(samples: Sequence[float]) -> Estimate:
     """Return the mean of at least one sample, with Student's confidence interval."""
     mean = statistics.fmean(samples)
     degrees = len(samples) - 1
-    if degrees == 0:
+    if degrees == 0 or math.isnan(mean):
         return Estimate(mean=mean, margin=math.nan)
     t = _T_975[degrees - 1] if degrees <= len(_T_975) else _NORMAL_975
     return Estimate(mean=mean, margin=t * statistics.stdev(samples) / math.sqrt(len(samples)))

@@ -30,16 +30,16 @@ from quaestor_actors.util.tracing import bypass_interceptors
 if TYPE_CHECKING:
     from quaestor_actors.client.service_watch import ServiceWatchRegistry
 
-TICK_S = 0.1
+TICK_S = 0.2
 """The seconds between two pings while calls wait. Times are counted in ticks, so a pause of this process is none."""
 
-TICKS_PER_PING = 10
-"""The ticks between two pings while calls only run."""
+SLOW_PING_S = 0.8
+"""The seconds after which a ping is due while calls only run."""
 
-SILENT_TICKS = 3
+SILENT_TICKS = 2
 """The ticks after an unanswered ping from which calls no longer wait for the balancer."""
 
-IDLE_TICKS = 100
+IDLE_TICKS = 50
 """The ticks without a call after which the stream and the thread end."""
 
 MAX_OUTAGE_WAIT_S = 3.0
@@ -72,8 +72,8 @@ class Ticket:
 @dataclass(slots=True, eq=False)
 class _Stream:
     connection: PooledChannel[str, Any]
-    outbox: SimpleQueue[SlotRequest | None] = field(default_factory=SimpleQueue)
-    call: Any = None
+    outbox: SimpleQueue[SlotRequest | None]
+    call: Any
     silent_ticks: int = 0
     """The ticks since a ping after which nothing has come."""
 
@@ -96,7 +96,7 @@ class SlotClient:
         """The balancers that have failed."""
         self._unanswered_since = math.inf
         self._is_ticking = False
-        self._ticks = 0
+        self._pinged_at = -math.inf
         self._idle_ticks = 0
 
     def enter(self, *, began_at: float, deadline: float, avoided: Collection[ServiceLocation]) -> Ticket:
@@ -133,10 +133,12 @@ class SlotClient:
         while not closed.wait(TICK_S):
             if (loop := self._watches.loop) is None:
                 tick()
-            elif loop.is_closed():
-                break
             else:
-                loop.call_soon_threadsafe(tick)
+                try:
+                    loop.call_soon_threadsafe(tick)
+                except RuntimeError:
+                    # The loop is closed.
+                    break
             while not ticked.wait(TICK_S) and not closed.is_set():
                 pass
             ticked.clear()
@@ -154,15 +156,14 @@ class SlotClient:
             ticket.answered.set_result(None)
 
     def _tick(self) -> None:
-        self._ticks += 1
         self._idle_ticks = 0 if self.tickets else self._idle_ticks + 1
         if (stream := self._stream) is not None:
             if stream.silent_ticks * TICK_S > self._watches.timeout_s:
                 self._give_up(stream, RETRY_S)
             elif stream.silent_ticks:
                 stream.silent_ticks += 1
-            elif self._list_waiting() or (self.tickets and not self._ticks % TICKS_PER_PING):
-                stream.silent_ticks = 1
+            elif self._list_waiting() or (self.tickets and time.monotonic() >= self._pinged_at + SLOW_PING_S):
+                stream.silent_ticks, self._pinged_at = 1, time.monotonic()
                 self._send(SlotRequest())
         self._follow_first_balancer()
         self._choose_without_balancer()
@@ -183,13 +184,14 @@ class SlotClient:
 
     def _open_stream(self, connection: PooledChannel[str, Any], *, is_resumed: bool) -> None:
         self._close_stream()
-        stream = self._stream = _Stream(connection)
+        outbox = SimpleQueue[SlotRequest | None]()
+        with bypass_interceptors():
+            call = connection.channel[1].TakeSlots(iter(outbox.get, None))
+        stream = self._stream = _Stream(connection, outbox, call)
         self._send(SlotRequest(scope=self._watches.scope, service_name=self._service, is_resumed=is_resumed))
         # Those that run come first, so that their slots are not given away.
         for ticket in sorted(self.tickets.values(), key=lambda each: (each.member is None, each.began_at)):
             self._send(self._describe(ticket))
-        with bypass_interceptors():
-            stream.call = connection.channel[1].TakeSlots(iter(stream.outbox.get, None))
         threading.Thread(target=self._read, args=(stream,), name=f"slots {self._service}", daemon=True).start()
 
     def _read(self, stream: _Stream) -> None:

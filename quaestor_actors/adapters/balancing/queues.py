@@ -38,7 +38,7 @@ CLIENT_SILENCE_S = 3.0
 IDLE_SILENCE_S = 60.0
 """The same for a client without calls, whose host may be gone."""
 
-GATHERING_S = 0.25
+GATHERING_S = 0.3
 """The seconds for which a queue gives no slot after its clients have begun to come from another balancer.
 
 Otherwise the first of them would get the slots that the others hold.

@@ -8,7 +8,7 @@ import pytest
 from balancing.arrivals import Scenario
 from balancing.cases import cases
 from balancing.comparison import IDEAL, MEAN, Comparison, Cpu, Figures, figures_of
-from balancing.contenders import ENVOY, HAPROXY, OURS, ROUND_ROBIN, XDS
+from balancing.contenders import ENVOY, HAPROXY, MAXCONN, OURS, QUEUE, ROUND_ROBIN, XDS
 from balancing.goals import Goal, is_broken
 from balancing.statistic import estimate, quantile
 from targets import Outcome
@@ -70,7 +70,7 @@ def test__comparison__ratios__are_of_the_same_seed() -> None:
 
 
 def test__goals__the_limit_is_within_the_interval__the_ratio_alone_decides() -> None:
-    (goal,) = compared("sdk-equal", {OURS: [figures(mean=1.0), figures(mean=1.3)], IDEAL: [figures()] * 2}).goals()
+    goal, _ = compared("sdk-equal", {OURS: [figures(mean=1.0), figures(mean=1.3)], IDEAL: [figures()] * 2}).goals()
     assert goal.line.startswith("FAIL")
     assert "1.150 x +-1.906" in goal.line
 
@@ -109,7 +109,7 @@ def test__goals__without_a_proxy__are_skipped() -> None:
 def test__goals__xds__is_never_worse_than_taking_turns_and_much_better_with_unequal_workers(
     case: str, mean: float, outcome: Outcome
 ) -> None:
-    _, goal = compared(case, {XDS: [figures(mean=mean)], ROUND_ROBIN: [figures()]}).goals()
+    *_, goal = compared(case, {XDS: [figures(mean=mean)], ROUND_ROBIN: [figures()]}).goals()
     assert goal.outcome is outcome
 
 
@@ -118,3 +118,19 @@ def test__table__has_a_line_for_each_contender() -> None:
     assert title == "SDK servers, equal speeds, 4 clients"
     assert [row.split()[0] for row in rows] == ["ours", "ideal"]
     assert "1.200 +-0.000" in rows[0]
+
+
+def test__table__no_call_of_a_contender_succeeded__has_no_times() -> None:
+    assert "nan +-nan" in compared("stock-overload", {MAXCONN: [figures_of([None], Cpu(0, 0, 0))] * 2}).lines()[2]
+
+
+@pytest.mark.parametrize(("case", "outcome"), [("sdk-heavy", Outcome.FAIL), ("sdk-single", Outcome.PASS)])
+def test__goals__queue__is_held_closer_to_haproxys_for_long_calls(case: str, outcome: Outcome) -> None:
+    mean, p99 = compared(case, {QUEUE: [figures(mean=1.03)], MAXCONN: [figures()]}).goals()
+    assert (mean.outcome, p99.outcome) == (outcome, Outcome.PASS)
+
+
+def test__goals__sdk_servers__are_held_to_the_same_case_without_the_sdk() -> None:
+    sdk = compared("sdk-equal", {OURS: [figures(mean=3)]})
+    others = (compared(name, {OURS: [figures(mean=2)]}) for name in ("stock-equal", "stock-unequal", "sdk-equal"))
+    assert [goal.measured for other in others for goal in sdk.goals_beside(other)] == [1.5]
