@@ -21,10 +21,11 @@ import grpc
 
 from quaestor_actors.client.balancers import Balancers
 from quaestor_actors.client.calls import BalancedCall, CallAttemptRunner
+from quaestor_actors.client.choice import DurationEstimate
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.errors import CallCancelledError, ClientError
 from quaestor_actors.client.retries import CallTries
-from quaestor_actors.client.routing import AskBalancerStep, CallAttempt, CallRouter, DurationEstimate
+from quaestor_actors.client.routing import AskBalancerStep, CallAttempt, CallRouter
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.util.tracing import add_trace_metadata, bypass_interceptors
 

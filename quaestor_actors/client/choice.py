@@ -63,6 +63,9 @@ LATENCY_SAMPLES_FOR_HALF_WEIGHT = 5
 With fewer samples it counts less, because it may be chance.
 """
 
+DURATION_WINDOW_CALLS = 200
+"""The number of calls over which the usual duration of a method is averaged."""
+
 MAX_LOG_LATENCY_RATIO = 3.0
 """The limit for the logarithm of one call's duration relative to the usual duration.
 
@@ -86,6 +89,25 @@ _LEAST_RECENTLY_USED_SORT_KEY = attrgetter("used_as")
 
 _UINT64_MASK = 2**64 - 1
 _HASH_MULTIPLIER = 0x9E3779B97F4A7C15
+
+
+class DurationEstimate:
+    """A running estimate of how long an operation usually takes.
+
+    It needs no lock, because a lost measurement is harmless.
+    """
+
+    def __init__(self) -> None:
+        """Create an estimate that has no measurements yet."""
+        self._mean_log_duration = 0.0
+        self._sample_count = 0
+
+    def record_duration(self, duration_s: float) -> float:
+        """Record a duration, and return log(duration / geometric mean of the recent durations)."""
+        log = math.log(max(duration_s, 1e-9))
+        self._sample_count = min(self._sample_count + 1, DURATION_WINDOW_CALLS)
+        self._mean_log_duration += (log - self._mean_log_duration) / self._sample_count
+        return log - self._mean_log_duration
 
 
 class MemberStats:

@@ -10,10 +10,11 @@ import math
 import re
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import grpc
 
+from quaestor_actors.client.choice import DurationEstimate
 from quaestor_actors.client.errors import (
     BalancersUnavailableError,
     ClientError,
@@ -23,9 +24,6 @@ from quaestor_actors.client.errors import (
 )
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SDK_REFUSALS
-
-if TYPE_CHECKING:
-    from quaestor_actors.client.routing import DurationEstimate
 
 REDISCOVERY_DELAY_S = 0.15
 """The seconds before discovery is repeated for a call that found no usable location.

@@ -7,7 +7,6 @@ The synchronous and the asyncio channel both use it.
 
 from __future__ import annotations
 
-import math
 import threading
 import time
 from collections.abc import Collection, Generator, Iterable
@@ -16,7 +15,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 import grpc
 
-from quaestor_actors.client.choice import MemberStats
+from quaestor_actors.client.choice import DurationEstimate, MemberStats
 from quaestor_actors.client.connections import ChannelPool, PooledChannel, read_state
 from quaestor_actors.client.errors import (
     BalancersUnavailableError,
@@ -61,9 +60,6 @@ CONNECT_PATIENCE_S = 0.5
 CONNECT_POLL_S = 0.02
 """The longest pause between two looks at a connection that is being made."""
 
-DURATION_WINDOW_CALLS = 200
-"""The number of calls over which the usual duration of a method is averaged."""
-
 ChannelT = TypeVar("ChannelT")
 ResultT = TypeVar("ResultT")
 
@@ -86,25 +82,6 @@ class WaitStep(NamedTuple):
 
 
 Steps = Generator[AskBalancerStep | WaitStep, ServiceLocation | None, ResultT]
-
-
-class DurationEstimate:
-    """A running estimate of how long an operation usually takes.
-
-    It needs no lock, because a lost measurement is harmless.
-    """
-
-    def __init__(self) -> None:
-        """Create an estimate that has no measurements yet."""
-        self._mean_log_duration = 0.0
-        self._sample_count = 0
-
-    def record_duration(self, duration_s: float) -> float:
-        """Record a duration, and return log(duration / geometric mean of the recent durations)."""
-        log = math.log(max(duration_s, 1e-9))
-        self._sample_count = min(self._sample_count + 1, DURATION_WINDOW_CALLS)
-        self._mean_log_duration += (log - self._mean_log_duration) / self._sample_count
-        return log - self._mean_log_duration
 
 
 class LocationPreference:

@@ -7,6 +7,7 @@ calls get the members that this host's calls leave free, and after a while any m
 
 from __future__ import annotations
 
+import asyncio
 import math
 import threading
 import time
@@ -16,19 +17,15 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import count
 from queue import SimpleQueue
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import grpc
 
 from quaestor_actors.client.choice import ClientSideMemberPicker, MemberStats
-from quaestor_actors.client.connections import PooledChannel, read_state
+from quaestor_actors.client.connections import ChannelPool, PooledChannel, read_state
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.core.location import split_address
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 from quaestor_actors.util.tracing import bypass_interceptors
-
-if TYPE_CHECKING:
-    from quaestor_actors.client.service_watch import ServiceWatchRegistry
 
 TICK_S = 0.2
 """The seconds between two pings while calls wait. Times are counted in ticks, so a pause of this process is none."""
@@ -53,6 +50,17 @@ REFUSED_RETRY_S = 5.0
 """The seconds before a balancer is tried again that runs, but has refused the stream. It may lack the queue."""
 
 _MAX_MS = 2**32 - 1
+
+
+class BalancerAccess(Protocol):
+    """What all services of one `Balancers` object share."""
+
+    addresses: tuple[str, ...]
+    scope: str
+    timeout_s: float
+    connections: ChannelPool[str, Any]
+    closed_event: threading.Event
+    loop: asyncio.AbstractEventLoop | None
 
 
 @dataclass(slots=True, eq=False)
@@ -82,7 +90,7 @@ class SlotClient:
     """The tickets of one service's calls. Thread-safe, by the lock of its watch."""
 
     def __init__(
-        self, service: str, picker: ClientSideMemberPicker, lock: threading.RLock, watches: ServiceWatchRegistry
+        self, service: str, picker: ClientSideMemberPicker, lock: threading.RLock, watches: BalancerAccess
     ) -> None:
         """Start without a stream or a thread; the first call brings both."""
         self._service = service
@@ -211,7 +219,8 @@ class SlotClient:
             ticket = self.tickets.get(response.call)
             if stream is self._stream and ticket is not None and not ticket.answered.done():
                 if response.address:
-                    ticket.member = self._picker.start(ServiceLocation(self._service, *split_address(response.address)))
+                    host, _, port = response.address.rpartition(":")
+                    ticket.member = self._picker.start(ServiceLocation(self._service, host.strip("[]"), int(port)))
                 ticket.refusal = response.refusal
                 ticket.answered.set_result(None)
 

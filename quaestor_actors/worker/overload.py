@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from time import monotonic
 
-from quaestor_actors.core.balancing.durations import DurationsByTimeout
+from quaestor_actors.util.recent_durations import DurationsByTimeout
 
 MISSES_TO_REFUSE = 3
 """Refusals begin when crowded calls have missed so many deadlines. Each that is met takes back `SUCCESS_WEIGHT`."""

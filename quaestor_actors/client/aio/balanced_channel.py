@@ -23,6 +23,7 @@ import grpc
 from quaestor_actors.client.aio.balancers import Balancers
 from quaestor_actors.client.aio.calls import FailedCall, OwnedStream, ReadAheadCall
 from quaestor_actors.client.balanced_channel import GrpcChannelOptions
+from quaestor_actors.client.choice import DurationEstimate
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
 from quaestor_actors.client.errors import ClientError
 from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
@@ -30,7 +31,6 @@ from quaestor_actors.client.routing import (
     AskBalancerStep,
     CallAttempt,
     CallRouter,
-    DurationEstimate,
 )
 from quaestor_actors.client.service_location import ServiceLocation
 

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from operator import attrgetter
 
-from quaestor_actors.core.balancing.durations import DurationsByTimeout, RecentDurations
 from quaestor_actors.core.balancing.ejection import FAILED_CALLS_TO_IGNORE_REPORTED_LOAD
 from quaestor_actors.core.balancing.load import LoadReport
+from quaestor_actors.util.recent_durations import DurationsByTimeout, RecentDurations
 
 MAX_WAITING_CALLS = 1_000
 

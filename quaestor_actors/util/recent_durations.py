@@ -1,7 +1,4 @@
-"""How long the recent calls of a service or a member have taken.
-
-The balancer's queue and the SDK's servers both use this module, so it imports nothing else of the core.
-"""
+"""How long the recent calls of a service or a member have taken, for a queue and for the SDK's servers."""
 
 from __future__ import annotations
 
