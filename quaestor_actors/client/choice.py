@@ -15,7 +15,7 @@ from operator import attrgetter
 from quaestor_actors.client.host_calls import HostCallTable
 from quaestor_actors.client.other_clients import OtherClients
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.core.balancing.ejection import pick_member_by_share
+from quaestor_actors.core.balancing.ejection import FAILED_CALLS_TO_IGNORE_REPORTED_LOAD, pick_member_by_share
 from quaestor_actors.rpc.service_discovery_pb2 import CallCountsMsg, MemberMsg, PollServiceResponse
 
 MAX_COMPARED_MEMBERS = 32
@@ -172,7 +172,8 @@ class MemberStats:
     @property
     def fixed_share(self) -> float | None:
         """The share of the calls that it gets by lot, or None if it is chosen by its load."""
-        return SHARE_WHEN_FAILING if self.share is None and self.failures_in_a_row > 1 else self.share
+        is_failing = self.failures_in_a_row >= FAILED_CALLS_TO_IGNORE_REPORTED_LOAD
+        return SHARE_WHEN_FAILING if self.share is None and is_failing else self.share
 
     def record_speed(self, log_ratio: float) -> None:
         """Record how long one call to the member took, given as log(duration / usual duration of the method)."""
@@ -361,8 +362,8 @@ class ClientSideMemberPicker:
         self.renew(now)
         host_running = {each: self._count_running_calls_from_this_host(each) for each in listed_members}
         self._other_clients.compare(answer.members, host_running=sum(host_running.values()), now=now)
+        has_others = now < self._other_clients.exist_until
         for member, message in listed_members.items():
-            has_others = now < self._other_clients.exist_until
             member.other_hosts_calls = max(0, message.running - host_running[member]) if has_others else 0
             member.reported_load = message.load_rate // LOAD_ROUNDING_STEP * LOAD_ROUNDING_STEP * member.capacity
 

@@ -21,6 +21,7 @@ from grpc_health.v1 import health_pb2
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from quaestor_actors.adapters.balancing.methods import (
+    NOT_KNOWN_DETAILS,
     UNDECODABLE_REQUEST_DETAILS,
     RpcHandlerFunction,
     RunOnGrpcThreadExecutor,
@@ -60,8 +61,6 @@ INITIAL_CHECKS_TIMEOUT_S = 1.0
 """The maximum seconds that a request waits for a new balancer to finish checking all locations."""
 
 _MAX_CACHED_REQUEST_BYTES = 256
-
-_NOT_KNOWN_DETAILS = "the balancer does not know the locations of this service yet"
 
 _FULL_SERVICE_NAME = service_discovery_pb2.DESCRIPTOR.services_by_name["ServiceDiscoveryGrpc"].full_name
 
@@ -319,7 +318,7 @@ class _DiscoveryService:
             # No gate has seen the request. This runs on one of a few threads, so it must not wait for a change.
             poll.request.ClearField("version")
         if (response := (poll.response or self._forward_poll_to_loop(loop, poll, context.peer())).result()) is None:
-            context.abort(grpc.StatusCode.UNAVAILABLE, _NOT_KNOWN_DETAILS)
+            context.abort(grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS)
         return response
 
     def _answer_find_xds_request(
@@ -346,7 +345,7 @@ class _DiscoveryService:
         locations = discover(scope=scope, service_name=service_name, max_count=max_count)
         # The loop may have replaced the view meanwhile.
         if not locations and not all(is_service_known(each, query[:2]) for each in (before, self._discovery.view)):
-            context.abort(grpc.StatusCode.UNAVAILABLE, _NOT_KNOWN_DETAILS)
+            context.abort(grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS)
         response = _encode_location(locations[0]) if len(locations) == 1 else b"".join(map(_encode_location, locations))
         with self._lock:
             self.requests_answered += 1

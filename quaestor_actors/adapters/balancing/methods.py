@@ -20,6 +20,8 @@ from google.protobuf.message import DecodeError
 UNDECODABLE_REQUEST_DETAILS: Final = "the request is not a message of this method"
 """The details of the status INVALID_ARGUMENT for a request that cannot be decoded."""
 
+NOT_KNOWN_DETAILS: Final = "the balancer does not know the locations of this service yet"
+
 _UNDECODABLE_REQUEST_SENTINEL: Final = object()
 """The placeholder for a request that cannot be decoded, until its method refuses it."""
 

@@ -17,7 +17,11 @@ from queue import SimpleQueue
 
 import grpc
 
-from quaestor_actors.adapters.balancing.methods import UNDECODABLE_REQUEST_DETAILS, refuse_undecodable_request
+from quaestor_actors.adapters.balancing.methods import (
+    NOT_KNOWN_DETAILS,
+    UNDECODABLE_REQUEST_DETAILS,
+    refuse_undecodable_request,
+)
 from quaestor_actors.core.balancing.live_view import LiveView, get_service_key, is_service_known, list_usable_entries
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.queue import MAX_WAITING_CALLS, Call, CallQueue, Outcome
@@ -175,7 +179,7 @@ class ServiceQueues:
             reason = f"the service {name[:100]!r} has no queue; set `queue: true` in loadBalancerConfig.services"
             return grpc.StatusCode.FAILED_PRECONDITION, reason
         if not is_service_known(view, stream.service) and not list_usable_entries(view, scope=scope, service_name=name):
-            return grpc.StatusCode.UNAVAILABLE, "the balancer does not know the locations of this service yet"
+            return grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS
         with self._lock:
             if is_resumed and all(each.service != stream.service for each in self._streams):
                 self._get_queue(stream.service).paused_until = time.monotonic() + GATHERING_S

@@ -54,6 +54,7 @@ WITNESS_S = 5.0
 """The seconds for which one network's success at a member outweighs the failures that only another network reports."""
 
 FAILURE_MEMORY_S = 60.0
+"""The seconds for which a failure from one network confirms those that another reports."""
 
 REMOVED_MEMBER_RETENTION_S = 600.0
 """The seconds for which the call counts of removed members are kept."""
