@@ -44,8 +44,8 @@ test-long: $(TEST_READY) $(GRPCURL) $(RELEASE_READY) $(PROGRAMS_READY) $(NEW_NGI
 
 # The tests that touch a library: gRPC and protobuf; etcd's stubs, xDS and DNS; YAML and pydantic; click; and the others.
 LIBRARY_TESTS := $(addprefix tests/unit/,$(addsuffix .py, \
-  $(addprefix client/test_client_,balanced_channel aio_balanced_channel interface tracing) \
-  $(addprefix worker/test_,cancellation counting draining orca ordinary_grpc results) \
+  $(addprefix client/test_client_,balanced_channel aio_balanced_channel interface tracing tries) \
+  $(addprefix worker/test_,cancellation counting draining orca ordinary_grpc overload results) \
   $(addprefix adapters/,balancing/test_frontend health/test_health health/test_ended_connections) \
   $(addprefix adapters/etcd/test_store_,contract etcd_login etcd_races) adapters/xds/test_control_plane adapters/dns/test_dns_server \
   $(addprefix config/test_,encodings errors loading tls unintended_values values yaml_errors) \

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 import threading
+import time
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -28,6 +29,7 @@ CHANNEL_OPTIONS = (
     ("grpc.max_reconnect_backoff_ms", 1000),
 )
 
+_WATCH_S = 0.001
 _STATES = {state.value[0]: state for state in grpc.ChannelConnectivity}
 
 
@@ -140,7 +142,13 @@ def read_state(channel: Any) -> grpc.ChannelConnectivity:
     # Each interceptor adds a wrapper.
     while channel is not None and not hasattr(channel, "check_connectivity_state"):
         channel = getattr(channel, "_channel", None)
-    return grpc.ChannelConnectivity.READY if channel is None else _STATES[channel.check_connectivity_state(True)]  # noqa: FBT003 - gRPC's
+    if channel is None:
+        return grpc.ChannelConnectivity.READY
+    state = channel.check_connectivity_state(True)  # noqa: FBT003 - gRPC's
+    if _STATES[state] is not grpc.ChannelConnectivity.READY:
+        # grpcio 1.78 reads its sockets only while a thread waits in it, and otherwise every 5 s.
+        channel.watch_connectivity_state(state, time.time() + _WATCH_S)
+    return _STATES[state]
 
 
 def make_balancer_pool(

@@ -1,4 +1,4 @@
-"""The tries of one call: their locations and timeouts. All servers are in this process."""
+"""The tries of one call: their locations and timeouts."""
 
 from __future__ import annotations
 
@@ -166,6 +166,20 @@ def test__member_that_never_completes_a_connection__gets_no_call_of_any_kind() -
         channel = stack.enter_context(balanced_channel("Worker", balancers, max_tries=1))
         assert channel.stream_unary("/Test/Many")(iter([b"a"]), timeout=TIMEOUT_S) == b"hello"
         assert channel.unary_unary("/Test/One").future(b"", timeout=TIMEOUT_S).result() == b"hello"
+
+
+def test__process_without_another_call_or_server__connects(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Older versions of gRPC read their sockets only while a thread waits for them, and every 5 s by this timer.
+    monkeypatch.setenv("GRPC_CLIENT_CHANNEL_BACKUP_POLL_INTERVAL_MS", "0")
+    program = (
+        "import grpc, sys, time; from quaestor_actors.client.connections import read_state\n"
+        "channel = grpc.insecure_channel(sys.argv[1])\n"
+        "while (state := read_state(channel)).name in ('IDLE', 'CONNECTING'): time.sleep(0.01)\n"
+        "print(state.name)"
+    )
+    with Server(greet) as server:
+        command = [sys.executable, "-c", program, f"127.0.0.1:{server.port}"]
+        assert subprocess.check_output(command, timeout=TIMEOUT_S) == b"READY\n"
 
 
 @pytest.mark.long
