@@ -17,21 +17,25 @@ VARIABLE = "QUAESTOR_FLAKY_FILE"
 MOST = 10
 """If more tests than this fail, they are not flaky."""
 
+ERROR_LINES = 10
+
 
 class SecondChance:
     """Collects failed tests, and runs them again after all others."""
 
     def __init__(self, file: Path) -> None:
-        """Add the names of flaky tests to this file."""
+        """Add the names and errors of flaky tests to this file."""
         self._file = file
-        self._failed: dict[str, None] = {}
+        self._failed: dict[str, list[str]] = {}
+        """The failing statement and the error of each test. The end of the output may be all that CI keeps."""
         self._flaky: list[str] = []
         self._lost_tests = False
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Remember a failed test."""
         if report.failed:
-            self._failed[report.nodeid] = None
+            lines = [line for line in report.longreprtext.splitlines() if line.startswith(("> ", "E "))]
+            self._failed.setdefault(report.nodeid, lines[:ERROR_LINES])
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, error: object) -> None:
@@ -46,7 +50,7 @@ class SecondChance:
             return
         self._flaky = [name for name in self._failed if _passes_alone(name, session.config.rootpath)]
         with self._file.open("a") as file:
-            file.writelines(f"{name}\n" for name in self._flaky)
+            file.writelines(f"{line}\n" for name in self._flaky for line in (name, *self._failed[name]))
         if len(self._flaky) == len(self._failed):
             session.exitstatus = pytest.ExitCode.OK
 

@@ -20,6 +20,7 @@ def test_by_chance():
     ran.touch()
     assert is_second
 """
+LISTED = ["test_flaky.py::test_by_chance", ">       assert is_second", "E       assert False"]
 BROKEN = "def test_always(): assert False\n"
 CRASH = FLAKY.replace("assert is_second", "is_second or __import__('os')._exit(3)")
 SOUND = "def test_sound(): pass\n"
@@ -45,13 +46,13 @@ def run(folder: Path, *options: str, **modules: str) -> tuple[int, list[str], st
 @pytest.mark.long
 def test__passes_when_it_runs_alone__the_run_is_green_and_names_it(tmp_path: Path) -> None:
     code, flaky, output = run(tmp_path, *IN_PROCESSES, flaky=FLAKY, sound=SOUND)
-    assert (code, flaky) == (0, ["test_flaky.py::test_by_chance"])
+    assert (code, flaky) == (0, LISTED)
     assert "FLAKY test_flaky.py::test_by_chance" in output
 
 
 def test__fails_twice__the_run_fails_and_names_the_flaky_one_all_the_same(tmp_path: Path) -> None:
     code, flaky, _ = run(tmp_path, flaky=FLAKY, broken=BROKEN)
-    assert (code, flaky) == (1, ["test_flaky.py::test_by_chance"])
+    assert (code, flaky) == (1, LISTED)
 
 
 @pytest.mark.long
