@@ -20,6 +20,8 @@ _SENTENCES: Final = {
     },
     "balance": {
         "SDK servers.*mean by the ideal's": "With SDK servers, the mean is {measured} times that of an ideal balancer",
+        "mean by that with stock": "With SDK servers, the mean is {measured} times that with stock servers",
+        "SDK servers, equal.*: mean by": "With SDK servers, the mean is {measured} times that of the better proxy",
         "stock servers, equal.*: (?:mean|p99) by": (
             "With equal stock servers, a call takes {measured} times as long as through the better proxy"
         ),
