@@ -130,9 +130,8 @@ def test__frequent_calls__skip_the_balancer(make_field, connect, monkeypatch):
 
     def is_answered_without_questions():
         asked = field.balancers[0].answered
-        return {channel.call() for _ in range(40)} == {each.port for each in field.workers} and field.balancers[
-            0
-        ].answered == asked
+        ports = {channel.call() for _ in range(40)}
+        return ports == {each.port for each in field.workers} and field.balancers[0].answered == asked
 
     wait_until(is_answered_without_questions, what="calls without questions")
     asked = field.balancers[0].answered
