@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 
-from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
+from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError, QuaestorError
 
 
 class ExitCode(IntEnum):
@@ -27,7 +27,12 @@ class ExitCode(IntEnum):
     """The exit code after Ctrl+C, as in shells."""
 
 
+class TimedOutError(OperationError):
+    """A command has waited for as long as it may. What it has begun continues, or the same command continues it."""
+
+
 _EXIT_CODES_BY_ERROR: tuple[tuple[type[QuaestorError], ExitCode], ...] = (
+    (TimedOutError, ExitCode.TIMED_OUT),
     (ConfigError, ExitCode.USAGE),
     (NotRunningError, ExitCode.NOT_RUNNING),
     (ConflictError, ExitCode.CONFLICT),

@@ -25,7 +25,7 @@ from quaestor_actors.operations.actions.backup_restore import (
     restore_backup,
     wait_for_restored_cluster,
 )
-from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.exit_codes import ExitCode, TimedOutError
 from quaestor_actors.operations.queries.backup import collect_backup
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.remarks import emit_remark
@@ -104,10 +104,9 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
             emit_remark(INCOMPLETE_RESTORE_MESSAGE)
             raise
     if directory is not None and (late := wait_for_restored_cluster(directory, plan, DEFAULT_WAIT_TIMEOUT_S)):
-        emit_remark(
+        raise TimedOutError(
             f"the backup is written, but {', '.join(late)} has not followed within {DEFAULT_WAIT_TIMEOUT_S:g} s"
         )
-        raise click.exceptions.Exit(ExitCode.TIMED_OUT)
     if plan.unresponsive_host_messages and any(job.host for job in found.job_histories):
         raise OperationError(
             "everything is restored but the job records of the hosts that were left out. When they are back, pause or "

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import click
@@ -13,12 +14,11 @@ from quaestor_actors.cli.options import SecondsParamType, cluster_option
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, wait_for_change
 from quaestor_actors.errors import ConflictError, NotRunningError
-from quaestor_actors.operations.actions.members import run_member_command
+from quaestor_actors.operations.actions.members import name_command, run_member_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
 from quaestor_actors.operations.waiting.goals import GoalCheckResult
-from quaestor_actors.operations.waiting.outcome import RequestedChange
 
 selectors_argument = click.argument(
     "selectors", nargs=-1, required=True, metavar="SELECTOR...", shell_complete=complete_selectors
@@ -38,41 +38,27 @@ def add_wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return no_wait(timeout(command))
 
 
-def _run_member_command_and_wait(
+def _run_and_wait(
     command: MemberCommand, selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None
 ) -> None:
-    """Send a command to the selected members, and wait until they have carried it out.
-
-    Nothing is done unless every selector names a member.
-    """
-    directory = find_running_cluster(name)
-    is_run = command is MemberCommand.RUN_NOW
-    command_name = "run-now" if is_run else command.value.partition("_")[0]
-    outcome = run_member_command(directory, command, selectors)
+    """Send a command to the selected members, and wait until they have carried it out."""
+    directory, verb, is_run = find_running_cluster(name), name_command(command), command is MemberCommand.RUN_NOW
+    if timeout_s is None and command not in {MemberCommand.RESTART_ROLLING, MemberCommand.RUN_NOW}:
+        timeout_s = DEFAULT_WAIT_TIMEOUT_S
+    change = run_member_command(directory, command, selectors)
 
     def print_reached_goal(state: GoalCheckResult) -> None:
-        click.echo(
-            f"{command_name} {state.goal.name}: "
-            f"{escape_unprintable(state.reason) if is_run else format_state(state.state)}"
-        )
+        result = escape_unprintable(state.reason) if is_run else format_state(state.state)
+        click.echo(f"{verb} {state.goal.name}: {result}")
 
     if no_wait:
-        for goal in outcome.member_states_to_wait_for:
-            click.echo(f"{command_name} {goal.name}: requested")
-    elif outcome.member_states_to_wait_for:
-        title = f"{command_name} {' '.join(selectors)}"
-        wait_for_change(
-            RequestedChange(display_name=title, goals=outcome.member_states_to_wait_for),
-            directory.name,
-            timeout_s,
-            print_reached_goal,
-        )
-    if outcome.has_failed:
+        for goal in change.goals:
+            click.echo(f"{verb} {goal.name}: requested")
+    elif change.goals:
+        # A remark has reported the error already.
+        wait_for_change(replace(change, error=""), directory.name, timeout_s, print_reached_goal)
+    if change.error:
         raise click.exceptions.Exit(ExitCode.FAILED)
-
-
-def _apply_default_wait_timeout(timeout_s: float | None) -> float:
-    return DEFAULT_WAIT_TIMEOUT_S if timeout_s is None else timeout_s
 
 
 @click.command()
@@ -90,9 +76,7 @@ def start(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
     Example: quaestor start Worker/2
     """
     try:
-        _run_member_command_and_wait(
-            MemberCommand.START, selectors, name, no_wait=no_wait, timeout_s=_apply_default_wait_timeout(timeout_s)
-        )
+        _run_and_wait(MemberCommand.START, selectors, name, no_wait=no_wait, timeout_s=timeout_s)
     except (ConflictError, NotRunningError) as error:
         if not all(map(os.path.isfile, selectors)):
             raise
@@ -114,9 +98,7 @@ def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout
 
     Example: quaestor stop Worker/2
     """
-    _run_member_command_and_wait(
-        MemberCommand.STOP, selectors, name, no_wait=no_wait, timeout_s=_apply_default_wait_timeout(timeout_s)
-    )
+    _run_and_wait(MemberCommand.STOP, selectors, name, no_wait=no_wait, timeout_s=timeout_s)
 
 
 @click.command()
@@ -143,8 +125,7 @@ def restart(
     Example: quaestor restart Worker --rolling
     """
     command = MemberCommand.RESTART_ROLLING if rolling else MemberCommand.RESTART
-    limit_s = timeout_s if rolling else _apply_default_wait_timeout(timeout_s)
-    _run_member_command_and_wait(command, selectors, name, no_wait=no_wait, timeout_s=limit_s)
+    _run_and_wait(command, selectors, name, no_wait=no_wait, timeout_s=timeout_s)
 
 
 @click.command()
@@ -161,9 +142,7 @@ def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
 
     Example: quaestor drain Worker/2
     """
-    _run_member_command_and_wait(
-        MemberCommand.DRAIN, selectors, name, no_wait=no_wait, timeout_s=_apply_default_wait_timeout(timeout_s)
-    )
+    _run_and_wait(MemberCommand.DRAIN, selectors, name, no_wait=no_wait, timeout_s=timeout_s)
 
 
 @click.command(name="run-now")
@@ -180,4 +159,4 @@ def run_now(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, time
 
     Example: quaestor run-now Backup
     """
-    _run_member_command_and_wait(MemberCommand.RUN_NOW, selectors, name, no_wait=no_wait, timeout_s=timeout_s)
+    _run_and_wait(MemberCommand.RUN_NOW, selectors, name, no_wait=no_wait, timeout_s=timeout_s)

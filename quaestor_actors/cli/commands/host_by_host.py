@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 
 import click
 
@@ -19,6 +20,7 @@ from quaestor_actors.operations.actions.host_rollout import (
     check_confirmed_plan_digest,
     fetch_plans,
     request_host_config_change,
+    roll_out,
 )
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
@@ -77,23 +79,13 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, file: str = "")
     _print_plans(rollout, plans, file)
     if not (options.skips_confirmation or options.digest) and any(plan.actions for plan in plans.values()):
         ask_for_confirmation()
-    if rollout.host_order == (LOCAL_HOST_PLACEHOLDER,):
-        change = _begin_confirmed_change(rollout, LOCAL_HOST_PLACEHOLDER, plans[LOCAL_HOST_PLACEHOLDER], options, file)
-        if not options.skips_waiting_for_completion:
-            wait_for_local_config_change(change, rollout.directory.name, options.timeout_s)
-        return
-    changes = [_change_host_and_wait(rollout, host, plans[host], options) for host in rollout.host_order]
-    # A later host may be the coordinator, and have placed new floating members on an earlier one.
-    for change in changes[:-1]:
-        wait_for_change(
-            change,
-            rollout.directory.name,
-            DEFAULT_CONFIG_CHANGE_TIMEOUT_S if options.timeout_s is None else options.timeout_s,
-        )
-    if rollout.skipped_hosts:
-        raise OperationError(
-            "not all hosts have the configuration; repeat this for the skipped hosts when they are back"
-        )
+    pending = [host for host in rollout.host_order if host != LOCAL_HOST_PLACEHOLDER]
+    with _report_other_hosts_on_failure(rollout.host_order, pending, options.command_name):
+        for change in roll_out(rollout, lambda host: _begin_change(rollout, host, plans[host], options, file)):
+            if not options.skips_waiting_for_completion:
+                wait_for_config_change(change, rollout.directory.name, options.timeout_s)
+            if pending and change.configuration is not None:
+                click.echo(f"{pending.pop(0)}: configuration {change.configuration.number} is in force")
 
 
 def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: str) -> None:
@@ -113,8 +105,8 @@ def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: st
         click.echo(line, err=True)
 
 
-def _begin_confirmed_change(
-    rollout: HostRollout, host: str, plan: ChangePlan, options: ChangeOptions, file: str = ""
+def _begin_change(
+    rollout: HostRollout, host: str, plan: ChangePlan, options: ChangeOptions, file: str
 ) -> RequestedChange:
     """Start the configuration change on one host, whose plan the user has confirmed.
 
@@ -140,31 +132,24 @@ def _build_outdated_plan_error(error: OutdatedPlanError) -> ConflictError:
     return ConflictError(f"{error}; it was not run, and `{format_advised_command('plan')}` shows the current one")
 
 
-def _change_host_and_wait(rollout: HostRollout, host: str, plan: ChangePlan, options: ChangeOptions) -> RequestedChange:
-    """Change the configuration of one of several hosts, and wait for the result.
-
-    On failure, report the state of the other hosts.
-    """
-    rest = _describe_other_hosts(rollout.host_order, host)
+@contextmanager
+def _report_other_hosts_on_failure(order: tuple[str, ...], pending: list[str], command: str) -> Iterator[None]:
+    """Add the state of the other hosts to whatever ends a rollout at the first of the `pending` hosts."""
     try:
-        change = _begin_confirmed_change(rollout, host, plan, options)
-        wait_for_change(
-            change,
-            rollout.directory.name,
-            DEFAULT_CONFIG_CHANGE_TIMEOUT_S if options.timeout_s is None else options.timeout_s,
-        )
+        yield
     except (click.exceptions.Exit, click.Abort, KeyboardInterrupt):
-        click.echo(f"quaestor: {rest}", err=True)
+        if pending:
+            click.echo(f"quaestor: {_describe_other_hosts(order, pending[0])}", err=True)
         raise
-    except ConflictError as error:
+    except (ConflictError, NotRunningError, OperationError) as error:
+        if not pending:
+            raise
+        host, rest = pending[0], _describe_other_hosts(order, pending[0])
+        if not isinstance(error, ConflictError):
+            raise type(error)(f"{error}\n{rest}") from error
         # Exit code 5 says that nothing has changed.
-        kind = ConflictError if host == rollout.host_order[0] else OperationError
-        raise kind(f"{options.command_name} on {host} has failed: {error}\n{rest}") from error
-    except (NotRunningError, OperationError) as error:
-        raise type(error)(f"{error}\n{rest}") from error
-    if change.configuration is not None:
-        click.echo(f"{host}: configuration {change.configuration.number} is in force")
-    return change
+        kind = ConflictError if host == order[0] else OperationError
+        raise kind(f"{command} on {host} has failed: {error}\n{rest}") from error
 
 
 def _describe_other_hosts(order: tuple[str, ...], current: str) -> str:
@@ -177,14 +162,10 @@ def _describe_other_hosts(order: tuple[str, ...], current: str) -> str:
     return "; ".join(parts) or "there is no other host"
 
 
-def wait_for_local_config_change(change: RequestedChange, cluster: str, timeout_s: float | None) -> None:
-    """Wait for a change of this host's configuration, and print each member as it finishes.
-
-    If `timeout_s` is None, the default timeout applies.
-    """
-    wait_for_change(
-        change, cluster, DEFAULT_CONFIG_CHANGE_TIMEOUT_S if timeout_s is None else timeout_s, print_member_change
-    )
+def wait_for_config_change(change: RequestedChange, cluster: str, timeout_s: float | None) -> None:
+    """Wait for a change of one host's configuration. If it is about this host alone, print each member that is done."""
+    limit_s = DEFAULT_CONFIG_CHANGE_TIMEOUT_S if timeout_s is None else timeout_s
+    wait_for_change(change, cluster, limit_s, None if change.reconfigured_host else print_member_change)
 
 
 def ask_for_confirmation() -> None:

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from quaestor_actors.cli.options import SecondsParamType, cluster_option
 from quaestor_actors.errors import OperationError
-from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.exit_codes import TimedOutError
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION
-from quaestor_actors.operations.views.text import escape_unprintable
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.actions.host_maintenance import HostMaintenance
+    from quaestor_actors.operations.waiting.command_run import CommandRun
     from quaestor_actors.web.documents import MaintenanceResponseDocument
 
 
@@ -52,7 +53,7 @@ def drain(host: str, name: str | None, *, force: bool, timeout_s: float, by: str
     """
     from quaestor_actors.operations.actions.host_drain import drain_host
 
-    _run_maintenance(lambda run: drain_host(run, host, force=force, by=by), name, timeout_s, is_for_api=bool(by))
+    _run_maintenance(partial(drain_host, name=host, force=force, by=by), name, timeout_s, is_for_api=bool(by))
 
 
 @click.command()
@@ -67,7 +68,7 @@ def undrain(host: str, name: str | None, *, timeout_s: float, by: str) -> None:
     """
     from quaestor_actors.operations.actions.host_drain import undrain_host
 
-    _run_maintenance(lambda run: undrain_host(run, host, by=by), name, timeout_s, is_for_api=bool(by))
+    _run_maintenance(partial(undrain_host, name=host, by=by), name, timeout_s, is_for_api=bool(by))
 
 
 @click.command()
@@ -85,36 +86,26 @@ def rebalance(name: str | None, *, timeout_s: float, by: str) -> None:
 
 
 def _run_maintenance(
-    action: Callable[[HostMaintenance], None], name: str | None, timeout_s: float, *, is_for_api: bool
+    action: Callable[[Path, CommandRun], None], name: str | None, timeout_s: float, *, is_for_api: bool
 ) -> None:
-    from quaestor_actors.cli.terminal.following import create_stderr_progress
-    from quaestor_actors.operations.actions.host_maintenance import HostMaintenance, MaintenanceTimeoutError
+    from quaestor_actors.cli.terminal.following import run_with_progress
+    from quaestor_actors.operations.waiting.command_run import CommandRun
     from quaestor_actors.operations.waiting.goals import GoalProgress
 
-    directory, progress = find_running_cluster(name), create_stderr_progress()
-    if is_for_api:
-        document: MaintenanceResponseDocument = {
-            "schemaVersion": SCHEMA_VERSION,
-            "cluster": directory.name,
-            "progress": GoalProgress.REACHED.value,
-            "steps": [],
-        }
-        try:
-            action(HostMaintenance(directory=directory, timeout_s=timeout_s, report=document["steps"].append))
-        except OperationError as error:
-            outcome = GoalProgress.OPEN if isinstance(error, MaintenanceTimeoutError) else GoalProgress.FAILED
-            document["progress"], document["error"] = outcome.value, str(error)
-        click.echo(json.dumps(document))
+    directory = find_running_cluster(name)
+    if not is_for_api:
+        with run_with_progress(timeout_s) as run:
+            action(directory, run)
         return
-
-    def report(line: str, *, is_error: bool = False) -> None:
-        progress.clear()
-        click.echo(escape_unprintable(line), err=is_error)
-
+    document: MaintenanceResponseDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": directory.name,
+        "progress": GoalProgress.REACHED.value,
+        "steps": [],
+    }
     try:
-        action(HostMaintenance(directory=directory, timeout_s=timeout_s, report=report, show_blockers=progress.show))
-    except MaintenanceTimeoutError as error:
-        report(f"quaestor: {error}", is_error=True)
-        raise click.exceptions.Exit(ExitCode.TIMED_OUT) from error
-    finally:
-        progress.clear()
+        action(directory, CommandRun(timeout_s=timeout_s, report=document["steps"].append))
+    except OperationError as error:
+        outcome = GoalProgress.OPEN if isinstance(error, TimedOutError) else GoalProgress.FAILED
+        document["progress"], document["error"] = outcome.value, str(error)
+    click.echo(json.dumps(document))

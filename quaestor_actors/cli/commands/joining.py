@@ -5,9 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from ipaddress import IPv4Address
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,11 +14,10 @@ import click
 
 from quaestor_actors.cli.options import SecondsParamType, cluster_option, declare_config_directory_option
 from quaestor_actors.core.duration import format_duration
-from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.actions.host_list import CommandRun
+    from quaestor_actors.operations.waiting.command_run import CommandRun
 
 _timeout_option = click.option(
     "--timeout",
@@ -47,28 +44,12 @@ def _validate_address(_context: click.Context, _parameter: click.Parameter, text
         raise click.BadParameter(f"{text!r} is not an IPv4 address such as 10.0.0.7") from None
 
 
-@contextmanager
-def _run_with_progress(timeout_s: float, *, reports_to_stderr: bool = False) -> Iterator[CommandRun]:
-    from quaestor_actors.cli.terminal.following import create_stderr_progress
-    from quaestor_actors.operations.actions.host_list import CommandRun
-    from quaestor_actors.operations.actions.host_maintenance import MaintenanceTimeoutError
+def _run_with_progress(timeout_s: float, *, reports_to_stderr: bool = False) -> AbstractContextManager[CommandRun]:
+    from quaestor_actors.cli.terminal.following import run_with_progress
 
     # Otherwise gRPC prints a line for each attempt while etcd restarts with new certificates.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-    progress = create_stderr_progress()
-
-    def report(line: str) -> None:
-        progress.clear()
-        click.echo(line, err=reports_to_stderr)
-
-    try:
-        yield CommandRun(deadline=time.monotonic() + timeout_s, report=report, show_progress=progress.show)
-    except MaintenanceTimeoutError as error:
-        progress.clear()
-        click.echo(f"quaestor: {error}", err=True)
-        raise click.exceptions.Exit(ExitCode.TIMED_OUT) from error
-    finally:
-        progress.clear()
+    return run_with_progress(timeout_s, reports_to_stderr=reports_to_stderr)
 
 
 @click.command()

@@ -10,8 +10,6 @@ import click
 from quaestor_actors.cli.shell_completion import complete_group_names, complete_peer_names
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.peers import HandOverTimeoutError
 from quaestor_actors.operations.queries.peers import hand_over_leadership as ask_hand_over
 from quaestor_actors.operations.reports.peers import NO_GROUP_JOINED_REMARK, fetch_peers_listing
 from quaestor_actors.operations.views.listing import OutputFormat, OutputListing
@@ -32,11 +30,7 @@ def hand_over(group: str, member: str | None) -> None:
 
     Example: quaestor peers hand-over shop server_b
     """
-    try:
-        leader = ask_hand_over(group, member)
-    except HandOverTimeoutError as error:
-        click.echo(f"quaestor: {error}", err=True)
-        raise click.exceptions.Exit(ExitCode.TIMED_OUT) from error
+    leader = ask_hand_over(group, member)
     if leader is None:
         raise NotRunningError(f"{NO_GROUP_JOINED_REMARK}: run this on a machine with a member of {group}")
     click.echo(f"{leader} leads {group}")

@@ -8,9 +8,7 @@ import click
 
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.cli.options import SecondsParamType, cluster_option
-from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
-from quaestor_actors.operations.remarks import emit_remark
 
 
 @click.command("rotate-cookie")
@@ -43,8 +41,4 @@ def rotate_cookie(file: Path | None, timeout_s: float, name: str | None) -> None
 
     remedy = "write one with (umask 077; head -c 32 /dev/urandom > FILE)"
     supplied = None if file is None else read_cookie(file, remedy=remedy)
-    try:
-        cookie_rotation.rotate_cookie(find_running_cluster(name), supplied, timeout_s=timeout_s, report=click.echo)
-    except TimeoutError as error:
-        emit_remark(str(error))
-        raise click.exceptions.Exit(ExitCode.TIMED_OUT) from error
+    cookie_rotation.rotate_cookie(find_running_cluster(name), supplied, timeout_s=timeout_s, report=click.echo)

@@ -15,13 +15,13 @@ from quaestor_actors.core.states import (
     DisplayState,
     PlanActionKind,
 )
-from quaestor_actors.operations.actions.scaling import scale_agent
+from quaestor_actors.operations.actions.scaling import ScalingRefusedError, scale_agent
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.goals import GoalCheckResult, WantedState
-from quaestor_actors.operations.waiting.outcome import RequestedChange
 
 
 class _MemberCount(click.IntRange):
@@ -54,10 +54,11 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
     Example: quaestor scale Worker 6
     """
     directory = find_running_cluster(name)
-    scaled = scale_agent(directory, agent, count)
-    if scaled.refusal:
-        click.echo(f"quaestor: {scaled.refusal}", err=True)
-        raise click.exceptions.Exit(ExitCode.USAGE)
+    try:
+        scaled = scale_agent(directory, agent, count)
+    except ScalingRefusedError as error:
+        emit_remark(str(error))
+        raise click.exceptions.Exit(ExitCode.USAGE) from error
     if not scaled.actions:
         click.echo(f"{scaled.agent} has {_format_member_count(count)} already", err=True)
         return
@@ -71,13 +72,7 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
             click.echo(f"{action.verb} {append_host_to_member_name(action.subject, scaled.host)}: requested")
         return
     limit_s = DEFAULT_WAIT_TIMEOUT_S if timeout_s is None else timeout_s
-    title = f"scale {scaled.agent} {count}"
-    wait_for_change(
-        RequestedChange(display_name=title, goals=scaled.member_states_to_wait_for),
-        directory.name,
-        limit_s,
-        print_member_change,
-    )
+    wait_for_change(scaled.change, directory.name, limit_s, print_member_change)
 
 
 def print_member_change(state: GoalCheckResult) -> None:

@@ -7,7 +7,7 @@ import click
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.cli.commands.apply import yes_option
 from quaestor_actors.cli.commands.control import add_wait_options
-from quaestor_actors.cli.commands.host_by_host import ask_for_confirmation, wait_for_local_config_change
+from quaestor_actors.cli.commands.host_by_host import ask_for_confirmation, wait_for_config_change
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.operations.actions.trial import prepare_abort, prepare_promotion, submit_decision
@@ -39,7 +39,7 @@ def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | No
             click.echo(f"configuration {change.number} {action} {format_member_list(members)}")
     begun = submit_decision(directory, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
     if not no_wait:
-        wait_for_local_config_change(begun, directory.name, timeout_s)
+        wait_for_config_change(begun, directory.name, timeout_s)
 
 
 @click.command()
@@ -67,4 +67,4 @@ def abort(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None
     click.echo(f"configuration {change.former} replaces {change.number} for {whom}")
     begun = submit_decision(directory, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
     if not no_wait:
-        wait_for_local_config_change(begun, directory.name, timeout_s)
+        wait_for_config_change(begun, directory.name, timeout_s)

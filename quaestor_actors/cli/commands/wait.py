@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import os
 import time
-from pathlib import Path
+from functools import partial
 
 import click
 
 from quaestor_actors.cli.options import SecondsParamType, cluster_option
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, create_stderr_progress
-from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.hosts import fetch_host_views, find_running_cluster
+from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.selection import build_unknown_member_error
 from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blocker_line
-from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
+from quaestor_actors.operations.waiting.polling import watch_hosts
 from quaestor_actors.operations.waiting.waiting import find_wait_blockers, format_timeout_report
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 
@@ -54,60 +53,41 @@ def wait(selectors: tuple[str, ...], outcome: str, timeout_s: float, name: str |
 
     Example: quaestor wait Worker --timeout 30
     """
-    progress = create_stderr_progress()
+    wanted, deadline, progress = WantedState(outcome), time.monotonic() + timeout_s, create_stderr_progress()
+    cluster = ""
+    """The cluster's name, once it has answered."""
     try:
-        _wait_for_members(selectors, WantedState(outcome), name, timeout_s, progress)
+        for hosts, outage in watch_hosts(partial(find_running_cluster, name), deadline):
+            if outage is None:
+                cluster = next(host.tree.cluster for host in hosts.values() if host.tree is not None)
+                found = find_wait_blockers(hosts.values(), selectors, wanted, now=time.time())
+                if found.unknown_selectors:
+                    raise build_unknown_member_error(cluster, found.unknown_selectors, hosts)
+                blockers = found.blockers
+            else:
+                blockers = _list_outage_blockers(outage, cluster, wanted)
+            if not blockers:
+                return
+            if (left_s := deadline - time.monotonic()) > 0:
+                progress.show(format_blocker_line(blockers), left_s=left_s, next_step=blockers[0].next_step)
     finally:
         progress.clear()
+    if outage is not None and not cluster:
+        raise outage
+    click.echo(format_timeout_report(blockers, wanted, timeout_s), err=True)
+    raise click.exceptions.Exit(ExitCode.TIMED_OUT)
 
 
-def _wait_for_members(
-    selectors: tuple[str, ...], outcome: WantedState, name: str | None, timeout_s: float, progress: ProgressReporter
-) -> None:
-    deadline = time.monotonic() + timeout_s
-    cluster: str | None = None
-    """The cluster's name, or None while the cluster has never answered."""
-    while True:
-        left_s = deadline - time.monotonic()
-        try:
-            directory = find_running_cluster(name)
-            blockers = _poll_blockers(directory, selectors, outcome)
-            cluster = directory.name
-        except NotRunningError as error:
-            # A cluster that has just been launched answers in a moment. One that has answered before is waited for in
-            # any case, because its members keep running while its actors are replaced.
-            if cluster is None and (outcome is WantedState.STOPPED or left_s <= 0):
-                raise
-            left = (
-                find_orphans_of_cluster(os.environ, cluster)
-                if cluster is not None and outcome is WantedState.STOPPED
-                else None
-            )
-            if left:
-                # The error names the members that keep running.
-                raise
-            if left is not None:
-                return
-            blockers = (WaitBlocker(name="the cluster", state="away", reason=str(error)),)
-        if not blockers:
-            return
-        if left_s <= 0:
-            progress.clear()
-            click.echo(format_timeout_report(blockers, outcome, timeout_s), err=True)
-            raise click.exceptions.Exit(ExitCode.TIMED_OUT)
-        progress.show(format_blocker_line(blockers), left_s=left_s, next_step=blockers[0].next_step)
-        time.sleep(min(POLL_INTERVAL_S, left_s))
+def _list_outage_blockers(outage: NotRunningError, cluster: str, wanted: WantedState) -> tuple[WaitBlocker, ...]:
+    """Return the cluster as the blocker while it does not answer, or nothing if it has stopped as wanted.
 
-
-def _poll_blockers(directory: Path, selectors: tuple[str, ...], outcome: WantedState) -> tuple[WaitBlocker, ...]:
-    """Return the members and hosts for which the command still waits.
-
-    Raises:
-        ConflictError: a selector names no member.
-        NotRunningError: the cluster does not answer.
+    A cluster that has just been launched answers in a moment. One that has answered before is waited for in any case,
+    because its members keep running while its actors are replaced.
     """
-    hosts = fetch_host_views(directory)
-    result = find_wait_blockers(hosts.values(), selectors, outcome, now=time.time())
-    if result.unknown_selectors:
-        raise build_unknown_member_error(directory.name, result.unknown_selectors, hosts)
-    return result.blockers
+    if wanted is WantedState.STOPPED:
+        # The error names the members that keep running.
+        if not cluster or (left := find_orphans_of_cluster(os.environ, cluster)):
+            raise outage
+        if left is not None:
+            return ()
+    return (WaitBlocker(name="the cluster", state="away", reason=str(outage)),)

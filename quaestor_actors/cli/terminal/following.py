@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import os
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from functools import partial
 
 import click
 
@@ -14,13 +17,15 @@ from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.cli.terminal.screen import ColourChoice, inspect_screen
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.exit_codes import ExitCode, TimedOutError
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.views.changes import (
     CONFIG_OUTCOMES_DURING_TRIAL,
     describe_settle_time,
     describe_trial_progress,
 )
+from quaestor_actors.operations.views.text import escape_unprintable
+from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.goals import (
     GoalCheckResult,
     GoalProgress,
@@ -32,15 +37,9 @@ from quaestor_actors.operations.waiting.outcome import (
     ChangeEvaluation,
     RequestedChange,
     describe_timeout,
-    evaluate_requested_change,
 )
-from quaestor_actors.operations.waiting.polling import (
-    INITIAL_HOST_POLL_INTERVAL_S,
-    POLL_INTERVAL_S,
-    fetch_status_of_affected_hosts,
-)
+from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S, follow_change
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
-from quaestor_actors.util.backoff import grow_delay
 
 DEFAULT_WAIT_TIMEOUT_S = 60.0
 """The default number of seconds that a command waits for members to reach their desired states."""
@@ -53,6 +52,23 @@ def create_stderr_progress() -> ProgressReporter:
     return ProgressReporter(
         sys.stderr, updates_in_place=inspect_screen(sys.stderr, ColourChoice.NEVER, os.environ).is_terminal
     )
+
+
+@contextmanager
+def run_with_progress(timeout_s: float, *, reports_to_stderr: bool = False) -> Iterator[CommandRun]:
+    """Yield a run that prints its steps, and shows what it waits for on standard error."""
+    progress = create_stderr_progress()
+
+    def report(line: str) -> None:
+        progress.clear()
+        click.echo(escape_unprintable(line), err=reports_to_stderr)
+
+    try:
+        yield CommandRun(timeout_s=timeout_s, report=report, show_progress=progress.show)
+    except TimedOutError as error:
+        raise TimedOutError(escape_unprintable(str(error))) from error
+    finally:
+        progress.clear()
 
 
 def wait_for_change(
@@ -75,9 +91,26 @@ def wait_for_change(
         OperationError: the cluster will not reach some goals by itself.
         click.exceptions.Exit: the time is over, or Ctrl+C.
     """
-    progress = create_stderr_progress()
+    progress, reported = create_stderr_progress(), set()
+    answered_at, show_at = time.monotonic(), 0.0
+    deadline = math.inf if timeout_s is None else answered_at + timeout_s
     try:
-        _poll_until_change_is_complete(change, cluster, timeout_s, on_goal_reached, progress)
+        for outcome, look in follow_change(partial(find_running_cluster, cluster), change, deadline):
+            now = time.monotonic()
+            if look.outage is None:
+                answered_at = now
+            else:
+                progress.show(f"waiting for the cluster: {look.outage}")
+            if now > answered_at + CLUSTER_RESTART_GRACE_S and find_orphans_of_cluster(os.environ, cluster) is not None:
+                raise NotRunningError(f"the cluster {cluster!r} has stopped, and {change.display_name} with it")
+            for each in outcome.member_goal_results:
+                if on_goal_reached and each.progress is GoalProgress.REACHED and each.goal.name not in reported:
+                    reported.add(each.goal.name)
+                    progress.clear()
+                    on_goal_reached(each)
+            if look.hosts and outcome.progress is GoalProgress.OPEN and show_at <= now < deadline:
+                _show_blockers(look.hosts.values(), outcome, None if timeout_s is None else deadline - now, progress)
+                show_at = now + POLL_INTERVAL_S
     except KeyboardInterrupt:
         progress.clear()
         click.echo(
@@ -89,62 +122,16 @@ def wait_for_change(
         raise click.exceptions.Exit(ExitCode.INTERRUPTED) from None
     finally:
         progress.clear()
+    if outcome.progress is GoalProgress.FAILED:
+        # The command line puts its name only before a message of one line.
+        raise OperationError(f"quaestor: {outcome.error}" if "\n" in outcome.error else outcome.error)
+    if outcome.progress is GoalProgress.OPEN:
+        click.echo(f"quaestor: {describe_timeout(outcome, timeout_s or 0.0)}", err=True)
+        raise click.exceptions.Exit(ExitCode.TIMED_OUT)
 
 
-def _poll_until_change_is_complete(
-    change: RequestedChange,
-    cluster: str,
-    timeout_s: float | None,
-    on_goal_reached: Callable[[GoalCheckResult], None] | None,
-    progress: ProgressReporter,
-) -> None:
-    deadline = None if timeout_s is None else time.monotonic() + timeout_s
-    answered_at = time.monotonic()
-    reported: set[str] = set()
-    delay_s, show_at = INITIAL_HOST_POLL_INTERVAL_S, 0.0
-    while True:
-        if hosts := _try_fetch_hosts(change, cluster, progress):
-            answered_at = time.monotonic()
-        elif (
-            time.monotonic() > answered_at + CLUSTER_RESTART_GRACE_S
-            and find_orphans_of_cluster(os.environ, cluster) is not None
-        ):
-            raise NotRunningError(f"the cluster {cluster!r} has stopped, and {change.display_name} with it")
-        outcome = evaluate_requested_change(change, hosts)
-        for each in outcome.member_goal_results:
-            if on_goal_reached is not None and each.progress is GoalProgress.REACHED and each.goal.name not in reported:
-                reported.add(each.goal.name)
-                progress.clear()
-                on_goal_reached(each)
-        if outcome.progress is GoalProgress.FAILED:
-            # The command line puts its name only before a message of one line.
-            raise OperationError(f"quaestor: {outcome.error}" if "\n" in outcome.error else outcome.error)
-        if outcome.progress is GoalProgress.REACHED:
-            return
-        left_s = None if deadline is None else deadline - time.monotonic()
-        if left_s is not None and left_s <= 0:
-            progress.clear()
-            click.echo(f"quaestor: {describe_timeout(outcome, timeout_s or 0.0)}", err=True)
-            raise click.exceptions.Exit(ExitCode.TIMED_OUT)
-        if hosts and time.monotonic() >= show_at:
-            _show_what_change_waits_for(tuple(hosts.values()), outcome, left_s, progress)
-            show_at = time.monotonic() + POLL_INTERVAL_S
-        time.sleep(delay_s if left_s is None else min(delay_s, left_s))
-        delay_s = grow_delay(delay_s, max_s=POLL_INTERVAL_S)
-
-
-def _try_fetch_hosts(change: RequestedChange, cluster: str, progress: ProgressReporter) -> dict[str, HostView]:
-    """Return the hosts that a change affects, or an empty dictionary if the cluster does not answer now."""
-    try:
-        return fetch_status_of_affected_hosts(find_running_cluster(cluster), has_others=change.targets_named_hosts)
-    except NotRunningError as error:
-        # The members keep running while their cluster's actors are replaced.
-        progress.show(f"waiting for the cluster: {error}")
-        return {}
-
-
-def _show_what_change_waits_for(
-    hosts: Sequence[HostView], outcome: ChangeEvaluation, left_s: float | None, progress: ProgressReporter
+def _show_blockers(
+    hosts: Collection[HostView], outcome: ChangeEvaluation, left_s: float | None, progress: ProgressReporter
 ) -> None:
     now, host = time.time(), outcome.change.reconfigured_host
     if found := find_blockers(hosts, outcome.member_goal_results, now):

@@ -29,6 +29,7 @@ from quaestor_actors.operations.queries.backup import list_floating_members, lis
 from quaestor_actors.operations.queries.backup_etcd import EtcdToBackUpOrRestore, find_cluster_etcd, list_daemon_etcds
 from quaestor_actors.operations.queries.hosts import explain_unreachable_host, fetch_host_views, send_requests_to_hosts
 from quaestor_actors.operations.views.backup import RestorePlan
+from quaestor_actors.operations.waiting.polling import poll_until
 from quaestor_actors.util.data_classes import dataclass
 
 RESTORE_REQUESTER_NAME = "a restore"
@@ -209,8 +210,7 @@ def wait_for_restored_cluster(directory: Path, plan: RestorePlan, timeout_s: flo
     It has taken effect when each job is paused or resumed as in the backup, and each floating member has been
     restarted to get a new fencing token.
     """
-    give_up_at = time.monotonic() + timeout_s
-    while True:
+    for _ in poll_until(time.monotonic() + timeout_s):
         late = []
         hosts = {name: host for name, host in fetch_host_views(directory).items() if host.is_current}
         for name, each, floats in list_members(hosts):
@@ -220,6 +220,6 @@ def wait_for_restored_cluster(directory: Path, plan: RestorePlan, timeout_s: flo
             is_behind = record is not None and each.job is not None and each.job.paused != bool(record.paused)
             if is_behind or (each.pid is not None and plan.pids_of_members_to_restart.get(each.member) == each.pid):
                 late.append(str(name))
-        if not late or time.monotonic() > give_up_at:
-            return late
-        time.sleep(POLL_INTERVAL_S)
+        if not late:
+            break
+    return late

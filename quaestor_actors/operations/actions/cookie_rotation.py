@@ -29,6 +29,7 @@ from quaestor_actors.core.etcd.voters import EtcdVoter
 from quaestor_actors.core.states import HostConnectionState, MemberState
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.members import send_member_command_to_hosts
+from quaestor_actors.operations.exit_codes import TimedOutError
 from quaestor_actors.operations.queries.cookies import can_change_cookie
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
 from quaestor_actors.operations.queries.hosts import (
@@ -37,7 +38,7 @@ from quaestor_actors.operations.queries.hosts import (
     send_requests_to_hosts,
 )
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
+from quaestor_actors.operations.waiting.polling import poll_until
 from quaestor_actors.transport.cookie_exchange import encrypt_cookie
 
 LAUNCHER_REPLY_TIMEOUT_S = 10.0
@@ -71,7 +72,7 @@ def rotate_cookie(directory: Path, supplied: bytes | None, *, timeout_s: float, 
     Raises:
         ConflictError: the change is refused.
         OperationError: a host or etcd is not ready for it, or a host has failed to take a step.
-        TimeoutError: the time is up; the message says what the change waits for.
+        TimedOutError: the time is up; the message says what the change waits for.
     """
     if COOKIE_VARIABLE in os.environ:
         raise ConflictError(f"{COOKIE_VARIABLE} is set, and would keep the old cookie: unset it; nothing was changed")
@@ -126,23 +127,24 @@ class _Rotation:
         return True
 
     def _count_ready_voters(self) -> int:
-        give_up_at = time.monotonic() + SILENT_WAIT_S
-        while True:
+        for _ in poll_until(time.monotonic() + SILENT_WAIT_S):
             try:
                 return len(self._require_safe_restarts()[0])
             except OperationError as error:
-                if time.monotonic() >= give_up_at:
-                    raise OperationError(f"each member of etcd must restart, but {error}") from error
-            time.sleep(POLL_INTERVAL_S)
+                reason = str(error)
+        raise OperationError(f"each member of etcd must restart, but {reason}")
 
     def run(self, deadline: float) -> None:
         """Take steps until the change is finished."""
         reported, stepped_at = "", time.monotonic()
-        while True:
+        for _ in poll_until(deadline):
             try:
-                if not self._take_step():
+                while self._take_step():
+                    reason, stepped_at = "", time.monotonic()
+                    if stepped_at >= deadline:
+                        break
+                else:
                     return
-                reason, stepped_at = "", time.monotonic()
             except ConflictError as error:
                 raise OperationError(f"{error}; {_RESUME_ADVICE}") from error
             except (OperationError, NotRunningError) as error:
@@ -150,9 +152,7 @@ class _Rotation:
                 if reason != reported and time.monotonic() >= stepped_at + SILENT_WAIT_S:
                     self._report(f"waiting: {reason}")
                     reported = reason
-                time.sleep(POLL_INTERVAL_S)
-            if time.monotonic() >= deadline:
-                raise TimeoutError(f"the time is up{reason and f' ({reason})'}; {_RESUME_ADVICE}")
+        raise TimedOutError(f"the time is up{reason and f' ({reason})'}; {_RESUME_ADVICE}")
 
     def _take_step(self) -> bool:
         """Take the next step, and return whether there was one."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from pathlib import Path
 
 from quaestor_actors.actors.messages.host_drain import DrainRequest
 from quaestor_actors.actors.messages.offers import OffersRequest
@@ -14,10 +15,15 @@ from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.actions.host_maintenance import CLIENT_UPDATE_DELAY_S, HostMaintenance
+from quaestor_actors.operations.actions.host_maintenance import (
+    CLIENT_UPDATE_DELAY_S,
+    send_drain_request,
+    wait_for_hosts,
+)
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import read_own_host_name, send_requests_to_hosts
 from quaestor_actors.operations.views.text import format_state
+from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.host_drain import HostsSnapshot, explain_floating_trial, plan_rebalance_moves
 from quaestor_actors.util.data_classes import dataclass
 
@@ -40,9 +46,9 @@ class FloatingMemberMover:
     given up starts anew.
     """
 
-    def __init__(self, run: HostMaintenance, *, force: bool = False) -> None:
+    def __init__(self, directory: Path, run: CommandRun, *, force: bool = False) -> None:
         """Begin without moves. With `force`, a member that fails does not stop the others."""
-        self._run = run
+        self._directory, self._run = directory, run
         self._force = force
         self._moves: dict[Slot, _Move] = {}
         self._serving_since: dict[tuple[str, int], float] = {}
@@ -92,7 +98,7 @@ class FloatingMemberMover:
         if not questions:
             return ""
         request = OffersRequest(request_id="", questions=questions)
-        _, answers = send_requests_to_hosts(self._run.directory, dict.fromkeys(hosts.agents, request))
+        _, answers = send_requests_to_hosts(self._directory, dict.fromkeys(hosts.agents, request))
         found = {host: answers[host].objections if host in answers else ["does not answer"] for host in hosts.agents}
         return next((f"{host}: {each}" for host, objections in found.items() for each in objections if each), "")
 
@@ -104,7 +110,8 @@ class FloatingMemberMover:
         if place.host == move.source:
             if move.target not in hosts.list_eligible_hosts(slot):
                 return ""
-            silence = self._run.send(move.source, DrainRequest(request_id="", moves=((name, move.target),)))
+            request = DrainRequest(request_id="", moves=((name, move.target),))
+            silence = send_drain_request(self._directory, move.source, request)
             has_run = member is not None and member.job is not None and member.pid is not None
             return next(iter(silence), f"{name} {'finishes its run' if has_run else f'moves to {move.target}'}")
         if (blocker := self._check_arrival(hosts, slot)) or member is None:
@@ -136,15 +143,15 @@ class FloatingMemberMover:
         )
 
 
-def rebalance_hosts(run: HostMaintenance) -> None:
+def rebalance_hosts(directory: Path, run: CommandRun) -> None:
     """Spread the floating members by `spread` and `prefer`, one member at a time.
 
     Raises:
         ConflictError: a member would have to leave a host of version 0.2. Nothing was moved.
         OperationError: a member fails on its new host, or the time is over.
     """
-    own = read_own_host_name(run.directory)
-    hosts = run.wait(own, _list_unknown_places)
+    own = read_own_host_name(directory)
+    hosts = wait_for_hosts(directory, run, own, _list_unknown_places)
     moves = plan_rebalance_moves(hosts)
     if old := sorted({host for slot in moves if not hosts.trees[host := hosts.places[slot].host].protocol}):
         raise ConflictError(
@@ -154,7 +161,7 @@ def rebalance_hosts(run: HostMaintenance) -> None:
     for slot in moves:
         if trial := explain_floating_trial(hosts, hosts.places[slot].host):
             raise ConflictError(f"{trial}; nothing was moved")
-    mover = FloatingMemberMover(run)
+    mover = FloatingMemberMover(directory, run)
 
     def move_member(slot: Slot, target: str) -> None:
         def advance(now: HostsSnapshot) -> list[str]:
@@ -163,7 +170,7 @@ def rebalance_hosts(run: HostMaintenance) -> None:
                 return [f"{target} cannot take {slot.member_name} at the moment"]
             return mover.advance(now, {slot: target} if is_open else {})
 
-        run.wait(own, advance)
+        wait_for_hosts(directory, run, own, advance)
 
     for slot, target in moves.items():
         move_member(slot, target)

@@ -17,7 +17,6 @@ from quaestor_actors.core.spec import ADMIN_PORT
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.actions.host_list import (
-    CommandRun,
     HostListChange,
     ask_launcher,
     explain_unready_etcd,
@@ -28,6 +27,7 @@ from quaestor_actors.operations.actions.join_files import read_cluster_setting
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.cookies import require_no_cookie_change
 from quaestor_actors.operations.queries.hosts import read_own_host_name
+from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 from quaestor_actors.util.data_classes import dataclass

@@ -29,16 +29,17 @@ from quaestor_actors.core.hosts.cluster_keys import build_agreement_key
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import HostConnectionState, MemberState
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.actions.host_list import CommandRun, explain_unready_etcd
-from quaestor_actors.operations.actions.host_maintenance import MaintenanceTimeoutError
+from quaestor_actors.operations.actions.host_list import explain_unready_etcd
 from quaestor_actors.operations.actions.join_files import (
     JoinRecord,
     choose_unused_path,
     load_or_create_join_record,
     write_fetched_files,
 )
+from quaestor_actors.operations.exit_codes import TimedOutError
 from quaestor_actors.operations.queries.hosts import fetch_host_views, read_own_host_name
 from quaestor_actors.operations.queries.registry_store import query_first_available_store
+from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.transport.routing import open_routed_connection
 from quaestor_actors.transport.running_clusters import find_live_cluster
 from quaestor_actors.util import ports, running_code
@@ -219,9 +220,7 @@ def _start_cluster(arguments: list[str], run: CommandRun) -> None:
     try:
         code = subprocess.run(command, stdin=subprocess.DEVNULL, timeout=run.left_s, check=False).returncode
     except subprocess.TimeoutExpired as error:
-        raise MaintenanceTimeoutError(
-            "this host is still starting; `quaestor status` shows what it waits for"
-        ) from error
+        raise TimedOutError("this host is still starting; `quaestor status` shows what it waits for") from error
     if code:
         raise OperationError(f"the cluster has not started; fix the error above, {_AGAIN}")
 

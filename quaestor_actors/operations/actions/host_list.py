@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import field
 from functools import partial
 from pathlib import Path
@@ -15,8 +15,7 @@ from quaestor_actors.actors.messages.view import ConfigurationView, HostView
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.core.hosts.list_edit import HostListEdit
 from quaestor_actors.core.states import ConfigurationOutcome, HostConnectionState
-from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.actions.host_maintenance import MaintenanceTimeoutError
+from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters
 from quaestor_actors.operations.queries.hosts import (
     LOCAL_HOST_PLACEHOLDER,
@@ -24,47 +23,13 @@ from quaestor_actors.operations.queries.hosts import (
     read_own_host_name,
     send_requests_to_hosts,
 )
-from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
-from quaestor_actors.transport.running_clusters import is_cluster_alive
+from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.util.data_classes import dataclass
 
 REPLY_TIMEOUT_S = 30.0
 """The seconds within which a launcher answers a request that changes no configuration."""
 RETURN_TIMEOUT_S = 5.0
 """The seconds for which a silent host is waited for. Its tree, or that of this host, may just be restarting."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CommandRun:
-    """The deadline of a command, and its output."""
-
-    deadline: float
-    report: Callable[[str], None]
-    """Gets a line for each thing that was done."""
-    show_progress: Callable[[str], None]
-    """Gets what the command waits for."""
-
-    @property
-    def left_s(self) -> float:
-        """The seconds until the deadline, and at least the time for one request."""
-        return max(1.0, self.deadline - time.monotonic())
-
-    def wait(self, directory: Path, find_blocker: Callable[[], str]) -> None:
-        """Poll until a function returns nothing to wait for. The tree and etcd may restart meanwhile."""
-        while True:
-            try:
-                if not (blocker := find_blocker()):
-                    return
-            except (NotRunningError, OperationError) as error:
-                if not is_cluster_alive(directory):
-                    raise
-                blocker = (
-                    "the actors of this host do not answer yet" if isinstance(error, NotRunningError) else str(error)
-                )
-            if time.monotonic() >= self.deadline:
-                raise MaintenanceTimeoutError(f"not done in time: {blocker}; repeat it to continue")
-            self.show_progress(blocker)
-            time.sleep(POLL_INTERVAL_S)
 
 
 def is_reachable(host: HostView) -> bool:

@@ -1,10 +1,9 @@
-"""What the commands that drain and rebalance hosts share: one deadline, the polls, and the requests to a host."""
+"""What the commands that drain and rebalance hosts share: the polls, and the requests to a host."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import field
 from pathlib import Path
 
 from quaestor_actors.actors.messages.host_drain import DrainReply, DrainRequest
@@ -13,9 +12,8 @@ from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import fetch_host_views, send_requests_to_hosts
+from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.host_drain import HostsSnapshot
-from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
-from quaestor_actors.util.data_classes import dataclass
 
 SLOW_REPLY_TIMEOUT_S = 5.0
 """The time for a reply that waits for a disk, or for members."""
@@ -25,71 +23,58 @@ CLIENT_UPDATE_DELAY_S = 1.0
 """The time that clients get to follow a change in discovery."""
 
 
-class MaintenanceTimeoutError(OperationError):
-    """A drain or a rebalance has not finished in time. The same command continues it."""
+def wait_for_hosts(
+    directory: Path, run: CommandRun, host: str, list_blockers: Callable[[HostsSnapshot], Iterable[str]]
+) -> HostsSnapshot:
+    """Poll the hosts until there is no blocker, and return the last poll.
+
+    Raises:
+        NotRunningError: this host or `host` stays silent.
+        TimedOutError: the command's time is over.
+    """
+    hosts, answered_at = HostsSnapshot(host=host, views={}, agents={}), time.monotonic()
+
+    def find_blocker() -> str:
+        nonlocal hosts, answered_at
+        try:
+            hosts, answered_at = _fetch_snapshot(directory, host), time.monotonic()
+            return format_name_list(list(list_blockers(hosts)))
+        except NotRunningError as error:
+            if time.monotonic() > answered_at + SILENCE_TIMEOUT_S:
+                raise
+            return str(error)
+
+    run.poll(find_blocker, when=f"after {run.timeout_s:g} s")
+    return hosts
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostMaintenance:
-    """One run of a command."""
+def send_drain_request(directory: Path, host: str, request: DrainRequest) -> list[str]:
+    """Send a request to a host, and return a blocker if it does not confirm it.
 
-    directory: Path
-    timeout_s: float
-    report: Callable[[str], None]
-    """Gets a line for each finished step."""
-    show_blockers: Callable[[str], None] = lambda _: None
-    """Gets what the command waits for, after each poll."""
-    started_at: float = field(default_factory=time.monotonic)
+    Raises:
+        OperationError: it refuses.
+    """
+    views, answers = send_requests_to_hosts(directory, {host: request}, others_timeout_s=SLOW_REPLY_TIMEOUT_S)
+    if host not in answers:
+        return [f"{host}: {views[host].reason if host in views else 'is no longer listed'}"]
+    if answers[host].refusal:
+        raise OperationError(f"{host} {answers[host].refusal}")
+    return []
 
-    def wait(self, host: str, list_blockers: Callable[[HostsSnapshot], Iterable[str]]) -> HostsSnapshot:
-        """Poll the hosts until there is no blocker, and return the last poll.
 
-        Raises:
-            NotRunningError: this host or `host` stays silent.
-            MaintenanceTimeoutError: the command's time is over.
-        """
-        answered_at = time.monotonic()
-        while True:
-            try:
-                hosts = self._fetch_snapshot(host)
-                answered_at = time.monotonic()
-                if not (blockers := format_name_list(list(list_blockers(hosts)))):
-                    return hosts
-            except NotRunningError as error:
-                if time.monotonic() > answered_at + SILENCE_TIMEOUT_S:
-                    raise
-                blockers = str(error)
-            if time.monotonic() >= self.started_at + self.timeout_s:
-                raise MaintenanceTimeoutError(f"not done after {self.timeout_s:g} s: {blockers}; repeat it to continue")
-            self.show_blockers(blockers)
-            time.sleep(POLL_INTERVAL_S)
-
-    def send(self, host: str, request: DrainRequest) -> list[str]:
-        """Send a request to a host, and return a blocker if it does not confirm it.
-
-        Raises:
-            OperationError: it refuses.
-        """
-        views, answers = send_requests_to_hosts(self.directory, {host: request}, others_timeout_s=SLOW_REPLY_TIMEOUT_S)
-        if host not in answers:
-            return [f"{host}: {views[host].reason if host in views else 'is no longer listed'}"]
-        if answers[host].refusal:
-            raise OperationError(f"{host} {answers[host].refusal}")
-        return []
-
-    def _fetch_snapshot(self, host: str) -> HostsSnapshot:
-        asked, answers = send_requests_to_hosts(self.directory, DrainRequest(request_id=""))
-        views = fetch_host_views(self.directory)
-        if host not in views or host not in asked:
-            raise ConflictError(f"there is no host {host!r}; the hosts are {format_name_list(list(views))}")
-        view = views[host]
-        if view.is_current and view.tree is not None and not view.tree.protocol:
-            raise ConflictError(f"{host} runs quaestor 0.2 or older, which cannot be drained; upgrade it first")
-        if host not in answers or not view.is_current:
-            is_away = view.state in {HostConnectionState.LOST, HostConnectionState.AWAITED}
-            remedy = f"; start it, or run `{format_advised_command('hosts', 'remove', host)}`" if is_away else ""
-            raise NotRunningError(f"{host} is {view.state}: {view.reason or asked[host].reason}{remedy}")
-        replies = {name: each for name, each in answers.items() if isinstance(each, DrainReply)}
-        agents = {name: {agent.agent: agent for agent in each.agents} for name, each in replies.items()}
-        announced = frozenset(name for name, each in replies.items() if each.is_announced)
-        return HostsSnapshot(host=host, views=views, agents=agents, announced=announced)
+def _fetch_snapshot(directory: Path, host: str) -> HostsSnapshot:
+    asked, answers = send_requests_to_hosts(directory, DrainRequest(request_id=""))
+    views = fetch_host_views(directory)
+    if host not in views or host not in asked:
+        raise ConflictError(f"there is no host {host!r}; the hosts are {format_name_list(list(views))}")
+    view = views[host]
+    if view.is_current and view.tree is not None and not view.tree.protocol:
+        raise ConflictError(f"{host} runs quaestor 0.2 or older, which cannot be drained; upgrade it first")
+    if host not in answers or not view.is_current:
+        is_away = view.state in {HostConnectionState.LOST, HostConnectionState.AWAITED}
+        remedy = f"; start it, or run `{format_advised_command('hosts', 'remove', host)}`" if is_away else ""
+        raise NotRunningError(f"{host} is {view.state}: {view.reason or asked[host].reason}{remedy}")
+    replies = {name: each for name, each in answers.items() if isinstance(each, DrainReply)}
+    agents = {name: {agent.agent: agent for agent in each.agents} for name, each in replies.items()}
+    announced = frozenset(name for name, each in replies.items() if each.is_announced)
+    return HostsSnapshot(host=host, views=views, agents=agents, announced=announced)

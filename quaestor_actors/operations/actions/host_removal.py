@@ -18,7 +18,6 @@ from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.actions.host_drain import drain_host
 from quaestor_actors.operations.actions.host_list import (
-    CommandRun,
     HostListChange,
     ask_launcher,
     describe_operator,
@@ -26,10 +25,10 @@ from quaestor_actors.operations.actions.host_list import (
     fetch_settled_hosts,
     is_reachable,
 )
-from quaestor_actors.operations.actions.host_maintenance import HostMaintenance
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away, remove_etcd_member
 from quaestor_actors.operations.queries.hosts import fetch_host_views, read_own_host_name, send_requests_to_hosts
-from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
+from quaestor_actors.operations.waiting.command_run import CommandRun
+from quaestor_actors.operations.waiting.polling import poll_until
 
 ELECTION_TIMEOUT_S: Final = 6.0
 """The seconds for which etcd may have no majority before a removal is refused. It may be electing a leader."""
@@ -57,10 +56,7 @@ def remove_host(directory: Path, name: str, run: CommandRun, *, force: bool) -> 
     voters = _require_majority(directory, name)
     if is_running := _is_running(directory, name):
         if not _has_left_etcd(host, voters):
-            drain = HostMaintenance(
-                directory=directory, timeout_s=run.left_s, report=run.report, show_blockers=run.show_progress
-            )
-            drain_host(drain, name, force=force, is_removal=True)
+            drain_host(directory, run, name, force=force, is_removal=True)
             _require_majority(directory, name)
         ask_launcher(directory, name, LeaveRequest(request_id="", by=by))
     run.wait(directory, lambda: _remove_from_etcd(directory, name, run))
@@ -113,15 +109,15 @@ def _check_etcd(directory: Path, name: str) -> tuple[tuple[EtcdVoter, ...], str]
 
 
 def _require_majority(directory: Path, name: str) -> tuple[EtcdVoter, ...]:
-    refuse_at = time.monotonic() + ELECTION_TIMEOUT_S
-    while True:
-        is_last_try = time.monotonic() >= refuse_at
+    for _ in poll_until(time.monotonic() + ELECTION_TIMEOUT_S):
         voters, refusal = _check_etcd(directory, name)
         if not refusal:
             return voters
-        if is_last_try:
-            raise ConflictError(f"{name} is not removed: {refusal}")
-        time.sleep(POLL_INTERVAL_S)
+    # The last check may have begun during an election, and have waited for a silent member since.
+    voters, refusal = _check_etcd(directory, name)
+    if refusal:
+        raise ConflictError(f"{name} is not removed: {refusal}")
+    return voters
 
 
 def _remove_from_etcd(directory: Path, name: str, run: CommandRun) -> str:

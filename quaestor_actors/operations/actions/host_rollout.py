@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -138,6 +138,24 @@ def check_confirmed_plan_digest(rollout: HostRollout, plans: Mapping[str, Change
     for (host, plan), confirmed in zip(plans.items(), digests, strict=True):
         if reason := explain_digest_mismatch(plan, confirmed):
             raise OutdatedPlanError(plans, host, reason)
+
+
+def roll_out(rollout: HostRollout, begin: Callable[[str], RequestedChange]) -> Iterator[RequestedChange]:
+    """Begin the change on one host after the other, and yield what to wait for. The caller stops at the first failure.
+
+    Raises:
+        OperationError: a host was left out.
+    """
+    changes = []
+    for host in rollout.host_order:
+        changes.append(begin(host))
+        yield changes[-1]
+    # A later host may be the coordinator, and have placed new floating members on an earlier one.
+    yield from changes[:-1]
+    if rollout.skipped_hosts:
+        raise OperationError(
+            "not all hosts have the configuration; repeat this for the skipped hosts when they are back"
+        )
 
 
 def request_host_config_change(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from quaestor_actors.actors.messages.agent import MemberCommand
@@ -20,7 +20,7 @@ from quaestor_actors.operations.queries.hosts import (
 from quaestor_actors.operations.queries.selection import build_unknown_member_error
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
-from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.operations.waiting.outcome import RequestedChange
 
 WANTED_STATE_BY_COMMAND = {
     MemberCommand.START: WantedState.SERVING,
@@ -32,25 +32,13 @@ WANTED_STATE_BY_COMMAND = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CommandOutcome:
-    """The outcome of sending a command to members."""
-
-    member_states_to_wait_for: tuple[MemberGoal, ...]
-    """The states to wait for, one for each member whose host has received the command."""
-    has_failed: bool = False
-    """Whether some host has failed to carry out the command.
-
-    A remark says which host, and why.
-    """
-
-
 def run_member_command(
-    directory: Path, command: MemberCommand, selectors: Iterable[str], *, by: str = ""
-) -> CommandOutcome:
-    """Send a command to the selected members on their hosts, and return the states to wait for.
+    directory: Path, command: MemberCommand, selectors: Sequence[str], *, by: str = ""
+) -> RequestedChange:
+    """Send a command to the selected members on their hosts, and return the change to wait for.
 
-    Nothing is done unless every selector names a member.
+    Nothing is done unless every selector names a member. If a host fails to carry the command out, a remark says why,
+    and the change has an error.
 
     Args:
         directory: the cluster's runtime directory.
@@ -70,18 +58,25 @@ def run_member_command(
     for host in chosen.skipped_hosts:
         emit_remark(f"left out: {explain_unreachable_host(hosts[host])}")
     goals: list[MemberGoal] = []
-    has_failed = False
+    error = ""
     for host in chosen.members_by_host:
         failure, tree = _explain_failure(answers.get(host)), hosts[host].tree
         if failure:
-            has_failed = True
+            error = "not every host has obeyed"
             emit_remark(f"{host or 'the cluster'} {failure}")
         elif tree is not None:
             is_rolling = command is MemberCommand.RESTART_ROLLING
             goals += build_goals(
                 tree, answers[host].members, WANTED_STATE_BY_COMMAND[command], host=host, is_rolling=is_rolling
             )
-    return CommandOutcome(member_states_to_wait_for=tuple(goals), has_failed=has_failed)
+    return RequestedChange(
+        display_name=f"{name_command(command)} {' '.join(selectors)}", goals=tuple(goals), error=error
+    )
+
+
+def name_command(command: MemberCommand) -> str:
+    """Return the word that a user types for a command."""
+    return "restart" if command is MemberCommand.RESTART_ROLLING else command.value.replace("_", "-")
 
 
 def _require_only_jobs(hosts: Mapping[str, HostView], chosen: MultiHostMemberSelection) -> None:

@@ -19,26 +19,26 @@ from quaestor_actors.operations.queries.hosts import (
     read_own_host_name,
     send_requests_to_hosts,
 )
-from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_plan_goals
+from quaestor_actors.operations.waiting.goals import WantedState, build_plan_goals
+from quaestor_actors.operations.waiting.outcome import RequestedChange
 from quaestor_actors.util.data_classes import dataclass
+
+
+class ScalingRefusedError(ConflictError):
+    """An agent cannot have the requested number of members."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScaleOutcome:
-    """The outcome of scaling an agent: the actions and goals, or the reason for the refusal."""
+    """What the scaling of an agent does."""
 
     agent: str
     """The agent's name, with its host if there are several: `Worker@a3`."""
-    host: str = ""
+    host: str
     """The name of the agent's host, or an empty string for this host."""
-    actions: tuple[PlanAction, ...] = ()
-    """The planned actions on members, such as starting or stopping one, that the scaling causes.
-
-    The tuple is empty if the agent already has the requested number of members, or if the scaling was refused.
-    """
-    member_states_to_wait_for: tuple[MemberGoal, ...] = ()
-    refusal: str = ""
-    """The message that says why the agent was not scaled, or an empty string."""
+    actions: tuple[PlanAction, ...]
+    """The members that start or stop. There are none if the agent has the requested number already."""
+    change: RequestedChange
 
 
 def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> ScaleOutcome:
@@ -52,6 +52,7 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
 
     Raises:
         ConflictError: there is no such agent or host.
+        ScalingRefusedError: the agent cannot have that many members.
         OperationError: the host cannot be reached, or does not answer.
     """
     here = read_own_host_name(directory)
@@ -61,7 +62,6 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
     agents = [each.agent for each in before.agents]
     agent = match_name_ignoring_case(agent, agents)
     reply = _send_scale_request(directory, other_host, ScaleRequest(request_id="", agent=agent, count=count, by=by))
-    scaled = ScaleOutcome(agent=append_host_to_member_name(agent, host), host=other_host)
     if (refused := reply.refused) is not None:
         if refused.is_unknown:
             # Only a wrong name needs this.
@@ -69,14 +69,16 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
 
             what = f"{refused.reason} in the cluster {directory.name!r}; nothing was done"
             raise ConflictError(f"{what}. {suggest_names(agent, (), agents)}")
-        return replace(scaled, refusal=f"{refused.reason}; nothing was done")
+        raise ScalingRefusedError(f"{refused.reason}; nothing was done")
     # The plan names each new member, so no specification is needed.
     found = build_plan_goals(reply.plan, ClusterSpec(name=directory.name), replace(before, agents=()), host=other_host)
     # A change that is under way may replace the members later. This command does not wait for that.
     goals = tuple(
         each if each.outcome is WantedState.GONE else replace(each, outcome=WantedState.SERVING) for each in found
     )
-    return replace(scaled, actions=reply.plan.actions, member_states_to_wait_for=goals)
+    name = append_host_to_member_name(agent, host)
+    change = RequestedChange(display_name=f"scale {name} {count}", goals=goals)
+    return ScaleOutcome(agent=name, host=other_host, actions=reply.plan.actions, change=change)
 
 
 def _split_agent_and_host(text: str, here: str) -> tuple[str, str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import replace
@@ -16,15 +15,15 @@ from quaestor_actors.core.states import (
     ConfigurationOutcome,
     MemberState,
 )
-from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, ask_root, fetch_local_status
 from quaestor_actors.operations.views.changes import CONFIG_OUTCOMES_DURING_TRIAL
 from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
 from quaestor_actors.operations.waiting.outcome import AwaitedConfiguration, RequestedChange
-from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S
+from quaestor_actors.operations.waiting.polling import watch_hosts
 from quaestor_actors.transport.running_clusters import format_launch_command
 from quaestor_actors.util.data_classes import dataclass
 
@@ -188,13 +187,9 @@ def wait_until_launcher_has_reloaded(directory: Path, is_done: Callable[[TreeVie
     Raises:
         OperationError: the launcher has not done it in time.
     """
-    deadline = time.monotonic() + LAUNCHER_RELOAD_TIMEOUT_S
-    while time.monotonic() < deadline:
-        # The root may be replaced meanwhile; its successor answers.
-        with contextlib.suppress(NotRunningError):
-            if is_done(tree := fetch_local_status(directory).tree):
-                return tree
-        time.sleep(POLL_INTERVAL_S)
+    for look in watch_hosts(lambda: directory, time.monotonic() + LAUNCHER_RELOAD_TIMEOUT_S, only_here=True):
+        if look.hosts and (tree := look.hosts[LOCAL_HOST_PLACEHOLDER].tree) is not None and is_done(tree):
+            return tree
     raise OperationError(
         f"the launcher of {directory.name!r} has not taken the new configuration: its own output says why"
     )

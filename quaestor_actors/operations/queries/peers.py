@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.operations.exit_codes import TimedOutError
 from quaestor_actors.util.peers_directory import CONTROL_SOCKET_NAME, find_peers_directory
 
 if TYPE_CHECKING:
@@ -23,12 +24,8 @@ The peers daemon itself gives up earlier.
 """
 
 
-class HandOverTimeoutError(OperationError):
-    """A group's leader has not finished its work in time, and will hand over the leadership later."""
-
-
 _HAND_OVER_ERRORS_BY_FAILURE_KIND: dict[FailureKind, type[OperationError]] = {
-    "timeout": HandOverTimeoutError,
+    "timeout": TimedOutError,
     "etcd": OperationError,
 }
 """The exception class for each kind of failed leadership hand-over, other than a conflict."""
@@ -77,7 +74,7 @@ def hand_over_leadership(group: str, to: str | None) -> str | None:
 
     Raises:
         ConflictError: the group has no leader, or no such member that may lead.
-        HandOverTimeoutError: the leader has not ended its work in time.
+        TimedOutError: the leader has not ended its work in time.
         NotRunningError: the daemon does not answer.
         OperationError: etcd does not answer.
     """

@@ -1,20 +1,95 @@
-"""Polls the hosts that a change affects while a command waits for its outcome."""
+"""How commands and the API wait: for anything, for the next status of the hosts, and for a change."""
 
 from __future__ import annotations
 
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
 from pathlib import Path
+from typing import NamedTuple
 
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_host_views, send_requests_to_hosts
+from quaestor_actors.operations.waiting.goals import GoalProgress
+from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, RequestedChange, evaluate_requested_change
+from quaestor_actors.util.backoff import grow_delay
 
 POLL_INTERVAL_S = 0.25
-INITIAL_HOST_POLL_INTERVAL_S = 0.01
-"""The seconds between the first and the second poll of the hosts while a command waits.
+FIRST_STATUS_PAUSE_S = 0.01
+"""The seconds before the second look at the status. Many changes are complete after some milliseconds."""
 
-The interval is short because many commands finish almost immediately. It doubles after each poll, up to
-`POLL_INTERVAL_S`.
-"""
+
+def poll_until(deadline: float, *, pause_s: float = POLL_INTERVAL_S) -> Iterator[None]:
+    """Yield at once, and again after each pause, until a monotonic time. A short pause grows to the usual one."""
+    yield
+    while (left_s := deadline - time.monotonic()) > 0:
+        time.sleep(min(pause_s, left_s))
+        pause_s = grow_delay(pause_s, max_s=POLL_INTERVAL_S)
+        yield
+
+
+class Look(NamedTuple):
+    """The hosts at one moment, or else why the cluster does not answer."""
+
+    hosts: Mapping[str, HostView]
+    outage: NotRunningError | None = None
+
+
+def watch_hosts(find: Callable[[], Path], deadline: float, *, only_here: bool = False) -> Iterator[Look]:
+    """Yield the current status, and each next one until a monotonic time. Whoever waits for a status gets it here.
+
+    An outage does not end this, because the members keep running while their cluster's actors are replaced.
+
+    Args:
+        find: returns the cluster, which may start or stop meanwhile.
+        deadline: `math.inf` for none.
+        only_here: leave out the other hosts, and give this one the name `LOCAL_HOST_PLACEHOLDER`.
+    """
+    asked_at = time.perf_counter()
+    for _ in poll_until(deadline, pause_s=FIRST_STATUS_PAUSE_S):
+        try:
+            look = _get_shared_looks(find(), only_here=only_here).fetch(not_before=asked_at)
+        except NotRunningError as error:
+            look = Look({}, error)
+        yield look
+        asked_at = time.perf_counter()
+
+
+class _SharedLooks:
+    """Lets all threads that wait at the same time, such as those of the API's clients, share each request."""
+
+    def __init__(self, directory: Path, *, only_here: bool) -> None:
+        self._directory, self._only_here = directory, only_here
+        self._lock = threading.RLock()
+        self._last, self._begun_at = Look({}), 0.0
+
+    def fetch(self, *, not_before: float) -> Look:
+        with self._lock:
+            if self._begun_at <= not_before:
+                begun_at = time.perf_counter()
+                try:
+                    self._last = Look(fetch_status_of_affected_hosts(self._directory, has_others=not self._only_here))
+                except NotRunningError as error:
+                    self._last = Look({}, error)
+                self._begun_at = begun_at
+            return self._last
+
+
+_get_shared_looks = cache(_SharedLooks)
+
+
+def follow_change(
+    find: Callable[[], Path], change: RequestedChange, deadline: float
+) -> Iterator[tuple[ChangeEvaluation, Look]]:
+    """Yield how far a change is, until it is complete or has failed. If the last one is open, the time is over."""
+    for look in watch_hosts(find, deadline, only_here=not change.targets_named_hosts):
+        outcome = evaluate_requested_change(change, look.hosts)
+        yield outcome, look
+        if outcome.progress is not GoalProgress.OPEN:
+            return
 
 
 def fetch_status_of_affected_hosts(directory: Path, *, has_others: bool) -> dict[str, HostView]:

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -19,7 +21,6 @@ from starlette.responses import Response
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
-from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.access.api_access import ApiPermission
 from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.verdict import parse_canary
@@ -32,6 +33,7 @@ from quaestor_actors.operations.actions.host_rollout import (
     check_confirmed_plan_digest,
     fetch_plans,
     request_host_config_change,
+    roll_out,
 )
 from quaestor_actors.operations.actions.members import run_member_command
 from quaestor_actors.operations.actions.scaling import scale_agent
@@ -59,14 +61,8 @@ from quaestor_actors.operations.waiting.outcome import (
     ChangeEvaluation,
     RequestedChange,
     describe_timeout,
-    evaluate_requested_change,
 )
-from quaestor_actors.operations.waiting.polling import (
-    INITIAL_HOST_POLL_INTERVAL_S,
-    POLL_INTERVAL_S,
-    fetch_status_of_affected_hosts,
-)
-from quaestor_actors.util.backoff import grow_delay
+from quaestor_actors.operations.waiting.polling import follow_change
 from quaestor_actors.util.signal_names import parse_signal_name
 from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
 from quaestor_actors.web.api.responses import build_json_response
@@ -100,77 +96,48 @@ MAX_WAIT_PARAMETER_S = 86_400.0
 # Waiting
 
 
-async def _run_change_and_respond(api_request: ApiRequest, begin_change: Callable[[], RequestedChange]) -> Response:
-    """Start a change, and respond when it is complete, has failed, or the client's wait has ended."""
+async def _run_change(api_request: ApiRequest, begin: Callable[[], RequestedChange]) -> Response:
+    """Begin a change, and respond when it is complete, has failed, or the client's wait has ended."""
+
+    def iter_changes() -> Iterator[RequestedChange]:
+        yield begin()
+
     with collect_remarks() as remarks:
-        return _build_change_response(api_request, [await _start_change_and_wait(api_request, begin_change)], remarks)
+        return _build_change_response(api_request, await _wait_for_changes(api_request, iter_changes()), remarks)
 
 
-async def _start_change_and_wait(
-    api_request: ApiRequest, begin_change: Callable[[], RequestedChange]
-) -> ChangeEvaluation:
-    """Begin a change, and wait for its outcome."""
+async def _wait_for_changes(api_request: ApiRequest, changes: Iterable[RequestedChange]) -> list[ChangeEvaluation]:
+    """Wait for changes in turn, until one fails, its time is over, or the client disconnects.
+
+    Return the last outcome on each host. The cluster continues its change in any case.
+    """
+
+    def follow() -> Iterator[ChangeEvaluation]:
+        for change in changes:
+            deadline = time.monotonic() + api_request.values["wait"]
+            for outcome, _ in follow_change(lambda: api_request.directory, change, deadline):
+                yield outcome
+            if outcome.progress is not GoalProgress.REACHED:
+                return
+
+    outcomes: dict[str, ChangeEvaluation] = {}
+    # Waiting clients must not use up the pool of threads that answers all others.
+    take_step, thread = partial(copy_context().run, next, follow(), None), ThreadPoolExecutor(1)
     try:
-        change = await run_in_threadpool(begin_change)
+        while (outcome := await asyncio.wrap_future(thread.submit(take_step))) is not None:
+            outcomes[outcome.change.reconfigured_host] = outcome
+            if outcome.progress is GoalProgress.OPEN and await api_request.is_disconnected():
+                break
     except (NotRunningError, OperationError) as error:
         # The cluster may have got it or not, so no client must repeat it by itself.
-        return ChangeEvaluation(
-            change=RequestedChange(display_name=""),
-            progress=GoalProgress.FAILED,
-            member_goal_results=(),
-            error=str(error),
+        unknown = RequestedChange(display_name="")
+        failed = ChangeEvaluation(
+            change=unknown, progress=GoalProgress.FAILED, member_goal_results=(), error=str(error)
         )
-    return await _wait_for_change(api_request, change)
-
-
-async def _wait_for_change(api_request: ApiRequest, change: RequestedChange) -> ChangeEvaluation:
-    """Wait until a change is complete or has failed, the wait times out, or the client disconnects.
-
-    The cluster continues the change in any case.
-    """
-    deadline, delay_s = time.monotonic() + api_request.values["wait"], INITIAL_HOST_POLL_INTERVAL_S
-    has_others = change.targets_named_hosts
-    hosts = await run_in_threadpool(_try_fetch_affected_hosts, api_request.directory, has_others)
-    while True:
-        outcome = evaluate_requested_change(change, hosts)
-        left_s = deadline - time.monotonic()
-        if outcome.progress is not GoalProgress.OPEN or left_s <= 0 or await api_request.is_disconnected():
-            return outcome
-        if delay_s < POLL_INTERVAL_S:
-            # Many changes are complete after some milliseconds.
-            await asyncio.sleep(min(delay_s, left_s))
-            delay_s = grow_delay(delay_s)
-            hosts = await run_in_threadpool(_try_fetch_affected_hosts, api_request.directory, has_others)
-        else:
-            hosts = await _wait_for_next_host_status_poll(api_request.directory, has_others=has_others)
-
-
-_scheduled_host_status_polls: dict[tuple[Path, bool], asyncio.Task[Mapping[str, HostView]]] = {}
-"""The scheduled poll of each cluster's hosts, shared by all clients that wait for a change."""
-
-
-async def _wait_for_next_host_status_poll(directory: Path, *, has_others: bool) -> Mapping[str, HostView]:
-    """Wait for the next poll of the hosts' status, and return its result.
-
-    Clients that wait at the same time share the poll.
-    """
-
-    async def poll_hosts() -> Mapping[str, HostView]:
-        await asyncio.sleep(POLL_INTERVAL_S)
-        del _scheduled_host_status_polls[directory, has_others]
-        return await run_in_threadpool(_try_fetch_affected_hosts, directory, has_others)
-
-    if (directory, has_others) not in _scheduled_host_status_polls:
-        _scheduled_host_status_polls[directory, has_others] = asyncio.create_task(poll_hosts())
-    return await asyncio.shield(_scheduled_host_status_polls[directory, has_others])
-
-
-def _try_fetch_affected_hosts(directory: Path, has_others: bool) -> Mapping[str, HostView]:  # noqa: FBT001 - threads get arguments by place
-    try:
-        return fetch_status_of_affected_hosts(directory, has_others=has_others)
-    except NotRunningError:
-        # The members keep running while their cluster's actors are replaced.
-        return {}
+        return [*outcomes.values(), failed]
+    finally:
+        thread.shutdown(wait=False)
+    return list(outcomes.values())
 
 
 # The documents
@@ -182,7 +149,8 @@ def _build_change_response(
     remarks: Sequence[str],
     actions: Sequence[PlanActionDocument] | None = None,
 ) -> Response:
-    last, own, wait_s = outcomes[-1], read_own_host_name(api_request.directory), api_request.values["wait"]
+    own, wait_s = read_own_host_name(api_request.directory), api_request.values["wait"]
+    last = next((each for each in outcomes if each.progress is not GoalProgress.REACHED), outcomes[-1])
     status, problem = {
         GoalProgress.REACHED: (HTTP_STATUS_CHANGE_DONE, ""),
         GoalProgress.FAILED: (HTTP_STATUS_CHANGE_FAILED, last.error),
@@ -229,19 +197,11 @@ def _build_optional_host_name_field(host: str, own: str) -> OptionalHostNameFiel
 # Members
 
 
-def _build_member_command_handler(command: MemberCommand) -> Callable[[ApiRequest], Awaitable[Response]]:
-    async def handle_member_command(api_request: ApiRequest) -> Response:
-        chosen = MemberCommand.RESTART_ROLLING if api_request.values.get("rolling") else command
-
-        def send_member_command() -> RequestedChange:
-            sent = run_member_command(api_request.directory, chosen, api_request.selectors, by=api_request.token.name)
-            title = f"{command.value.replace('_', '-')} {' '.join(api_request.selectors)}"
-            problem = "not every host has obeyed" if sent.has_failed else ""
-            return RequestedChange(display_name=title, goals=sent.member_states_to_wait_for, error=problem)
-
-        return await _run_change_and_respond(api_request, send_member_command)
-
-    return handle_member_command
+async def handle_member_command(command: MemberCommand, api_request: ApiRequest) -> Response:
+    """Start, stop, restart, drain or run members."""
+    chosen = MemberCommand.RESTART_ROLLING if api_request.values.get("rolling") else command
+    begin = partial(run_member_command, api_request.directory, chosen, api_request.selectors, by=api_request.token.name)
+    return await _run_change(api_request, begin)
 
 
 def handle_signal(api_request: ApiRequest) -> Response:
@@ -278,15 +238,10 @@ def handle_signal(api_request: ApiRequest) -> Response:
 
 async def handle_scale(api_request: ApiRequest) -> Response:
     """Change the number of members of an agent."""
-    agent, count = api_request.values["agent"], api_request.values["count"]
-
-    def send_scale_request() -> RequestedChange:
-        scaled = scale_agent(api_request.directory, agent, count, by=api_request.token.name)
-        if scaled.refusal:
-            raise ConflictError(scaled.refusal)
-        return RequestedChange(display_name=f"scale {scaled.agent} {count}", goals=scaled.member_states_to_wait_for)
-
-    return await _run_change_and_respond(api_request, send_scale_request)
+    directory, agent, count = api_request.directory, api_request.values["agent"], api_request.values["count"]
+    return await _run_change(
+        api_request, lambda: scale_agent(directory, agent, count, by=api_request.token.name).change
+    )
 
 
 # Configurations
@@ -358,31 +313,22 @@ async def _change_configuration(api_request: ApiRequest, command: str, request: 
     with collect_remarks() as remarks:
         rollout = await run_in_threadpool(_build_config_rollout, api_request, request)
         plans = await run_in_threadpool(fetch_plans, rollout)
-        outcomes: list[ChangeEvaluation] = []
+        begin = partial(_begin_change_on_host, rollout, plans, command, is_binding=bool(digest))
         try:
             if digest:
                 await run_in_threadpool(check_confirmed_plan_digest, rollout, plans, digest)
-            for host in rollout.host_order:
-                send = partial(
-                    _start_config_change_on_host, rollout, host, plans[host], command, is_binding=bool(digest)
-                )
-                outcomes.append(await _start_change_and_wait(api_request, send))
-                if outcomes[-1].progress is not GoalProgress.REACHED:
-                    break
+            outcomes = await _wait_for_changes(api_request, roll_out(rollout, begin))
         except OutdatedPlanError as error:
             refusal: ErrorDocument = {"error": f"{error}; nothing was done", "is_outdated": True}
             return build_json_response(refusal, 409, remarks=remarks)
-        if rollout.skipped_hosts and outcomes[-1].progress is GoalProgress.REACHED:
-            problem = "not all hosts have the configuration; repeat this for the skipped hosts when they are back"
-            outcomes[-1] = replace(outcomes[-1], progress=GoalProgress.FAILED, error=problem)
         return _build_change_response(api_request, outcomes, remarks, build_action_documents(plans))
 
 
-def _start_config_change_on_host(
-    rollout: HostRollout, host: str, plan: ChangePlan, command: str, *, is_binding: bool
+def _begin_change_on_host(
+    rollout: HostRollout, plans: Mapping[str, ChangePlan], command: str, host: str, *, is_binding: bool
 ) -> RequestedChange:
     try:
-        return request_host_config_change(rollout, host, plan, command, is_binding=is_binding)
+        return request_host_config_change(rollout, host, plans[host], command, is_binding=is_binding)
     except ConflictError as error:
         # 409 says that nothing has changed. That is not known of a host that has not answered.
         if host == rollout.host_order[0] and not isinstance(error, ConfigurationRefusedError):
@@ -392,21 +338,16 @@ def _start_config_change_on_host(
         )
 
 
-def _build_trial_decision_handler(
-    find: Callable[[Path], PromoteOrAbortDecision],
-) -> Callable[[ApiRequest], Awaitable[Response]]:
-    async def handle_promote_or_abort(api_request: ApiRequest) -> Response:
-        def submit_trial_decision() -> RequestedChange:
-            decision, number = find(api_request.directory), api_request.values["number"]
-            if number not in {None, decision.change.number}:
-                raise ConflictError(
-                    f"configuration {decision.change.number} is on trial, not {number}; nothing was done"
-                )
-            return submit_decision(api_request.directory, decision, by=api_request.token.name)
+async def handle_decision(prepare: Callable[[Path], PromoteOrAbortDecision], api_request: ApiRequest) -> Response:
+    """Promote or abort the configuration on trial."""
 
-        return await _run_change_and_respond(api_request, submit_trial_decision)
+    def submit() -> RequestedChange:
+        decision, number = prepare(api_request.directory), api_request.values["number"]
+        if number not in {None, decision.change.number}:
+            raise ConflictError(f"configuration {decision.change.number} is on trial, not {number}; nothing was done")
+        return submit_decision(api_request.directory, decision, by=api_request.token.name)
 
-    return handle_promote_or_abort
+    return await _run_change(api_request, submit)
 
 
 # The table of operations
@@ -512,7 +453,7 @@ def _build_member_command_operation(
     path: str, summary: str, command: MemberCommand, *parameters: ApiParameter
 ) -> ApiOperation:
     return _build_cluster_change_operation(
-        path, summary, _build_member_command_handler(command), *parameters, is_for_members=True
+        path, summary, partial(handle_member_command, command), *parameters, is_for_members=True
     )
 
 
@@ -634,13 +575,13 @@ OPERATIONS = (
     _build_cluster_change_operation(
         "/v1/promote",
         "Give the canaries' configuration to all members.",
-        _build_trial_decision_handler(prepare_promotion),
+        partial(handle_decision, prepare_promotion),
         _CONFIG_ON_TRIAL_NUMBER_PARAMETER,
     ),
     _build_cluster_change_operation(
         "/v1/abort",
         "Abort the trial of a configuration, and roll back to the last good one.",
-        _build_trial_decision_handler(prepare_abort),
+        partial(handle_decision, prepare_abort),
         _CONFIG_ON_TRIAL_NUMBER_PARAMETER,
     ),
 )

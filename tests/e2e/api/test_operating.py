@@ -18,6 +18,7 @@ from testbed.api_cluster import Answer, ApiClient, running_api
 from testbed.cluster import ROOT, Cluster
 
 from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.waiting import polling
 from quaestor_actors.operations.waiting.goals import GoalProgress
 from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, RequestedChange
 from quaestor_actors.web.api import write_operations
@@ -276,14 +277,15 @@ def test__clients_that_wait__share_each_look_until_they_go(monkeypatch: pytest.M
         outcomes.append(len(looks))
         return len(looks) >= 30
 
-    monkeypatch.setattr(write_operations, "_try_fetch_affected_hosts", lambda *about: looks.append(about) or {})
-    monkeypatch.setattr(write_operations, "POLL_INTERVAL_S", 0.02)
+    monkeypatch.setattr(polling, "fetch_status_of_affected_hosts", lambda *about, **_: looks.append(about) or {})
+    monkeypatch.setattr(polling, "POLL_INTERVAL_S", 0.02)
     asked: Any = SimpleNamespace(values={"wait": 5.0}, is_disconnected=is_gone, directory=Path("test"))
 
-    async def wait() -> list[ChangeEvaluation]:
+    async def wait() -> list[list[ChangeEvaluation]]:
         return await asyncio.gather(
-            *(write_operations._wait_for_change(asked, RequestedChange(display_name="stop all")) for _ in range(5))
+            *(write_operations._wait_for_changes(asked, [RequestedChange(display_name="stop all")]) for _ in range(5))
         )
 
-    assert [each.progress for each in asyncio.run(wait())] == 5 * [GoalProgress.OPEN]
-    assert (len(looks), len(outcomes) > 3 * len(looks)) == (30, True)
+    assert [each.progress for (each,) in asyncio.run(wait())] == 5 * [GoalProgress.OPEN]
+    # A client that was still there just before the last look takes one more.
+    assert (30 <= len(looks) < 35, len(outcomes) > 3 * len(looks)) == (True, True)

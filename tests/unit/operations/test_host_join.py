@@ -23,7 +23,7 @@ from quaestor_actors.core.hosts.admission import TOKEN_ID_BYTES, Admission, Join
 from quaestor_actors.core.hosts.removal import explain_refused_removal
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
 from quaestor_actors.operations.actions.host_join import join_cluster
-from quaestor_actors.operations.actions.host_list import CommandRun
+from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.transport.routing import ROUTED, format_request, open_routed_connection
 
 
@@ -82,7 +82,7 @@ class AdmittingHost:
 
     def join(self, token: JoinToken | None = None) -> list[str]:
         lines: list[str] = []
-        run = CommandRun(deadline=time.monotonic() + 60, report=lines.append, show_progress=lines.append)
+        run = CommandRun(timeout_s=60, report=lines.append, show_progress=lines.append)
         join_cluster(token or self.token, self.target, run, should_start=False)
         return lines
 
