@@ -144,3 +144,8 @@ def _judge_member(  # noqa: C901, PLR0911 - a table
     is_wanted = one.will_restart or one.state in {MemberState.PENDING, MemberState.STARTING}
     is_late = is_wanted and should_serve and not is_agent_serving
     return (ProblemKind.LATE, since, f"{one.state}: {one.check or one.reason}") if is_late else None
+
+
+def find_last_failed_member(members: Iterable[MemberView]) -> MemberView | None:
+    """Return the member whose process failed most recently, or None if none has failed."""
+    return max((one for one in members if one.failed_at), key=lambda one: one.failed_at or 0.0, default=None)

@@ -5,6 +5,7 @@ The source keeps nothing about its readers. A reader names the version that it h
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Mapping
 from dataclasses import fields, replace
@@ -23,6 +24,8 @@ from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.hosts import HostsReply
+
+FOLLOWER_REQUEST_ID = "follower"
 
 _NAME_GETTERS = {"actors": attrgetter("name"), "agents": attrgetter("agent"), "members": attrgetter("member")}
 """The tables of a `TreeView`, whose entries change one by one, each with the function that returns an entry's name."""
@@ -67,20 +70,25 @@ class VersionedTree:
         self.source = os.urandom(8).hex()
         self.number = 0
         """The number of the last change, or 0 before the first tree."""
-        self.tree: TreeView | None = None
+        self.tree = _EMPTY_TREE
         self._tables = {name: _VersionedTable() for name in _NAME_GETTERS}
         self._numbers_by_field: dict[str, int] = {}
+
+    @property
+    def version(self) -> tuple[str, int]:
+        """The version of a reader that is up to date."""
+        return self.source, self.number
 
     def update(self, tree: TreeView) -> None:
         """Store the tree. If it differs from the last one, it gets the next number."""
         before, self.tree, number = self.tree, tree, self.number + 1
         for name in _OTHER_FIELDS:
             # A tuple compares its items by identity first.
-            if before is None or (getattr(tree, name),) != (getattr(before, name),):
+            if before is _EMPTY_TREE or (getattr(tree, name),) != (getattr(before, name),):
                 self._numbers_by_field[name] = self.number = number
         for name, table in self._tables.items():
             views = getattr(tree, name)
-            if before is None or views is not getattr(before, name):
+            if views is not getattr(before, name):
                 table.update(tuple(map(_NAME_GETTERS[name], views)), views, number)
                 self.number = max(self.number, table.number)
 
@@ -104,11 +112,10 @@ class VersionedTree:
             **{name: table.list_changed(since) for name, table in self._tables.items()},
         )
 
-    def answer(self, request: StatusRequest, tree: TreeView) -> StatusReply | StatusDifferenceReply:
-        """Return the reply to a request for the current tree: a difference, if the requester takes one."""
+    def answer(self, request: StatusRequest) -> StatusReply | StatusDifferenceReply:
+        """Return the reply to a request: a difference, if the requester takes one."""
         if request.known_version is None:
-            return StatusReply(request_id=request.request_id, tree=tree)
-        self.update(tree)
+            return StatusReply(request_id=request.request_id, tree=self.tree)
         return StatusDifferenceReply(
             request_id=request.request_id, difference=self.build_difference(request.known_version)
         )
@@ -120,6 +127,10 @@ class TreeCopy:
 
     tree: TreeView | None = None
     version: tuple[str, int] = NO_TREE_VERSION
+
+    def request_next(self) -> StatusRequest:
+        """Return the request with which an actor follows its own root, for as long as it takes."""
+        return StatusRequest(request_id=FOLLOWER_REQUEST_ID, known_version=self.version, wait_s=math.inf)
 
     def apply_reply(self, reply: StatusReply | StatusDifferenceReply) -> TreeCopy:
         """Return the copy after a root's reply. A root of version 0.2 or older always sends its whole tree."""

@@ -69,7 +69,7 @@ class ApiActor(ProcessActor):
         if key == port_listener.LISTEN_RETRY_WAKE_KEY:
             self._retrying_port_listener.listen()
         else:
-            self._observer.handle_timer(key)
+            self._observer.handle_timer()
 
     def _start_server(self) -> None:
         self._server_loop_thread.call(self._server.start()).result(HTTP_SERVER_START_TIMEOUT_S)

@@ -14,7 +14,7 @@ from quaestor_actors.actors.messages.observer import (
     UsageReply,
     UsageRequest,
 )
-from quaestor_actors.actors.messages.status import StatusRequest
+from quaestor_actors.actors.messages.status import StatusRequest, TreeDifference
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.actors.tree_versions import TreeCopy
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
@@ -27,7 +27,6 @@ from quaestor_actors.operations.views.changes import format_config_error_lines
 from quaestor_actors.operations.views.peers import GroupView, explain_missing_leader, has_elections, sort_peers
 from quaestor_actors.operations.views.status import format_launcher_killed_warning
 from quaestor_actors.transport.running_clusters import format_launch_command
-from quaestor_actors.web.observed_host import apply_host_update
 from quaestor_actors.web.observer import BALANCER_LOADS_TIMEOUT_S, MEASURE_INTERVAL_S
 from quaestor_actors.web.overview import HostStatusSnapshot
 
@@ -75,8 +74,8 @@ class HostUpdatePoller:
             others_timeout_s=HOST_UPDATE_TIMEOUT_S,
         )
         view, reply = hosts[self._polled_host_name], answers.get(self._polled_host_name)
-        if isinstance(reply, ObservationReply) and reply.observer:
-            return self._apply_update(view, reply)
+        if isinstance(reply, ObservationReply) and reply.difference is not None:
+            return self._apply_update(view, reply, reply.difference)
         if (
             view.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
             or self._latest_host_snapshot.view.tree is None
@@ -87,9 +86,9 @@ class HostUpdatePoller:
             )[0][self._polled_host_name]
         return self._switch_to_periodic_status_polls(view)
 
-    def _apply_update(self, view: HostView, reply: ObservationReply) -> HostStatusSnapshot:
+    def _apply_update(self, view: HostView, reply: ObservationReply, difference: TreeDifference) -> HostStatusSnapshot:
         previous, self._uses_periodic_status_polls = self._latest_host_snapshot, False
-        self._observed_tree = apply_host_update(self._observed_tree, reply)
+        self._observed_tree = self._observed_tree.apply(difference)
         return HostStatusSnapshot(
             view=replace(view, name=previous.view.name, tree=self._observed_tree.tree, tree_at=time.time()),
             usage_measurement=reply.measurement or previous.usage_measurement,

@@ -16,7 +16,6 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
-from quaestor_actors.actors.messages.launcher import ClusterEnding, TreeChanged
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.observer import (
     HostFacts,
@@ -25,9 +24,9 @@ from quaestor_actors.actors.messages.observer import (
     UsageReply,
     UsageRequest,
 )
-from quaestor_actors.actors.messages.status import StatusDifferenceReply, StatusReply, StatusRequest, SubscribeToTree
-from quaestor_actors.actors.messages.view import LoadView, map_loads_to_members
-from quaestor_actors.actors.tree_versions import TreeCopy
+from quaestor_actors.actors.messages.status import StatusDifferenceReply
+from quaestor_actors.actors.messages.view import LoadView, MemberView, map_loads_to_members
+from quaestor_actors.actors.tree_versions import FOLLOWER_REQUEST_ID, TreeCopy
 from quaestor_actors.adapters.machine.host_usage import HostUsage, measure_host_usage
 from quaestor_actors.adapters.members.usage import UsageMeter
 from quaestor_actors.adapters.records.usage_ring import SAMPLE_INTERVAL_S, UsageSample, read_samples, write_samples
@@ -42,25 +41,15 @@ BALANCER_LOADS_TIMEOUT_S = 0.5
 """The seconds that a measurement waits for the balancer's loads before it continues without them."""
 SUBSCRIBER_IDLE_TIMEOUT_S = 10.0
 """The seconds after the last update request for which the observer assumes it still has subscribers."""
-TREE_REQUEST_INTERVAL_S = 10.0
-"""The seconds between two requests for the differences of the supervision tree.
-
-The root does not report all changes, such as a new coordinator.
-"""
-MIN_TREE_REQUEST_INTERVAL_S = 0.25
-"""The minimum seconds between two requests for the differences of the supervision tree.
-
-It matters when hundreds of agents change.
-"""
 
 _REQUEST_ID_FOR_ROOT_QUERIES = "observer"
 
 
 class HostObserver:
-    """The monitor that keeps this host's `VersionedHostState` up to date and answers requests for updates."""
+    """The monitor that follows this host's tree, measures its members, and answers requests for updates."""
 
     def __init__(self, owner: TreeActor, logs: Path, collect_host_facts: Callable[[], None]) -> None:
-        """Subscribe to changes of the supervision tree, and schedule the first measurement.
+        """Begin to follow the supervision tree, and schedule the first measurement.
 
         Args:
             owner: the actor, which has reported that it is ready. It calls `handle_message` and `handle_timer`.
@@ -70,11 +59,8 @@ class HostObserver:
         self._api_actor, self._log_directory, self._start_collecting_host_facts = owner, logs, collect_host_facts
         self._versioned_host_state = VersionedHostState()
         self._root_tree = TreeCopy()
-        """The tree as of the root's last reply."""
         self._pending_long_poll_requests: list[tuple[ObservationRequest, ActorAddress]] = []
-        self._subscribers_count_as_gone_at = self._tree_last_requested_at = -math.inf
-        self._is_tree_outdated = True
-        """Whether the stored supervision tree may be stale because there were no subscribers for a while."""
+        self._subscribers_count_as_gone_at = -math.inf
         self._is_waiting_for_balancer_loads = False
         self._usage_meter = UsageMeter()
         self._last_timed_host_usage: tuple[float, HostUsage] | None = None
@@ -82,7 +68,7 @@ class HostObserver:
         self._last_written_usage_interval: float | None = None
         """The number of the last sampling interval for which usage samples were written to disk."""
         self._last_usage_file_write_error = ""
-        owner.send(owner.parent, SubscribeToTree(name=owner.identity.name))
+        owner.send(owner.parent, self._root_tree.request_next())
         owner.wake_at("measure", self._now + MEASURE_INTERVAL_S)
 
     def handle_message(self, message: Any) -> bool:
@@ -92,42 +78,21 @@ class HostObserver:
                 self._add_subscriber_request(request, message.reply_to)
             case ForwardedRequest(request=UsageRequest() as request):
                 self._api_actor.send(message.reply_to, self._read_usage_history(request))
-            case StatusReply() | StatusDifferenceReply() if message.request_id in {"", _REQUEST_ID_FOR_ROOT_QUERIES}:
-                self._root_tree = self._root_tree.apply_reply(message)
-                if self._root_tree.tree is not None:
-                    self._versioned_host_state.update_tree(self._root_tree.tree)
-                    self._is_tree_outdated = False
-            case TreeChanged():
-                self._versioned_host_state.update_members(message.members, removed_names=message.gone)
-                is_more = (
-                    message.agents
-                    or message.removed_agents
-                    or message.actors
-                    or message.registry
-                    or message.configuration
-                )
-                if (is_more or message.silences is not None) and self._has_recent_subscribers:
-                    self._api_actor.wake_at("refresh", self._tree_last_requested_at + MIN_TREE_REQUEST_INTERVAL_S)
+            case StatusDifferenceReply() if message.request_id == FOLLOWER_REQUEST_ID:
+                self._root_tree = self._root_tree.apply(message.difference)
+                self._api_actor.send(self._api_actor.parent, self._root_tree.request_next())
             case LoadsReply() if message.request_id == _REQUEST_ID_FOR_ROOT_QUERIES:
                 self._finish_usage_measurement(message.loads, message.queues)
             case HostFacts():
                 self._versioned_host_state.update_host_facts(message)
             case _:
-                return isinstance(message, ClusterEnding)
+                return False
         self._answer_subscribers()
         return True
 
-    def handle_timer(self, key: str) -> None:
-        """Handle one of the observer's two timers.
-
-        The timer `refresh` requests the supervision tree again. The other timer starts a usage measurement, or finishes
-        a
-
-        measurement for which the balancer's loads have not arrived in time.
-        """
-        if key == "refresh":
-            self._refresh_tree()
-        elif self._is_waiting_for_balancer_loads:
+    def handle_timer(self) -> None:
+        """Start a measurement, or finish one for which the balancer's loads have not arrived in time."""
+        if self._is_waiting_for_balancer_loads:
             self._finish_usage_measurement((), ())
             self._answer_subscribers()
         else:
@@ -136,6 +101,10 @@ class HostObserver:
     @property
     def _now(self) -> float:
         return self._api_actor.env.clock()
+
+    @property
+    def _members(self) -> tuple[MemberView, ...]:
+        return () if self._root_tree.tree is None else self._root_tree.tree.members
 
     @property
     def _has_recent_subscribers(self) -> bool:
@@ -148,20 +117,12 @@ class HostObserver:
         self._subscribers_count_as_gone_at = self._now + SUBSCRIBER_IDLE_TIMEOUT_S
         self._pending_long_poll_requests.append((request, reply_to))
         if is_first:
-            self._is_tree_outdated = True
             self._begin_usage_measurement()
-            self._refresh_tree()
-
-    def _refresh_tree(self) -> None:
-        if self._has_recent_subscribers:
-            self._tree_last_requested_at = self._now
-            request = StatusRequest(request_id=_REQUEST_ID_FOR_ROOT_QUERIES, known_version=self._root_tree.version)
-            self._api_actor.send(self._api_actor.parent, request)
-            self._api_actor.wake_at("refresh", self._now + TREE_REQUEST_INTERVAL_S)
 
     def _answer_subscribers(self) -> None:
-        if self._is_tree_outdated:
+        if self._root_tree.tree is None or not self._pending_long_poll_requests:
             return
+        self._versioned_host_state.update_tree(self._root_tree.tree)
         waiting, self._pending_long_poll_requests = self._pending_long_poll_requests, []
         for request, reply_to in waiting:
             if (reply := self._versioned_host_state.build_update_for_subscriber(request)) is None:
@@ -182,9 +143,7 @@ class HostObserver:
         if not self._is_waiting_for_balancer_loads:
             return
         self._is_waiting_for_balancer_loads = False
-        names = {
-            each.pid: name for name, each in self._versioned_host_state.members_by_name.items() if each.pid is not None
-        }
+        names = {each.pid: each.member for each in self._members if each.pid is not None}
         members = tuple(
             (names[pid], None if each.cpu_percent is None else round(each.cpu_percent, 1), each.memory_bytes)
             for pid, each in self._usage_meter.measure(names).items()
@@ -213,7 +172,7 @@ class HostObserver:
     # Usage history of the last hour
 
     def _write_usage_samples(self, at: float, measurement: HostMeasurement) -> None:
-        loads = map_loads_to_members(self._versioned_host_state.members_by_name.values(), measurement.loads)
+        loads = map_loads_to_members(self._members, measurement.loads)
         samples: dict[str, UsageSample] = {
             name: (cpu, size, loads.get(name)) for name, cpu, size in measurement.members
         }
@@ -229,12 +188,14 @@ class HostObserver:
             self._last_usage_file_write_error = ""
 
     def _read_usage_history(self, request: UsageRequest) -> UsageReply:
-        member = match_name_ignoring_case(request.member, self._versioned_host_state.members_by_name)
+        names = [each.member for each in self._members]
+        member = match_name_ignoring_case(request.member, names)
         now = self._api_actor.env.wall_clock()
         try:
             samples = tuple((now - at, *sample) for at, sample in read_samples(self._log_directory, member, now))
         except UnresponsiveError as error:
             return UsageReply(request_id=request.request_id, refusal=str(error))
-        is_known = samples or member in self._versioned_host_state.members_by_name
-        refusal = "" if is_known else f"there is no member {request.member!r}; name one, such as Worker/2"
+        refusal = (
+            "" if samples or member in names else f"there is no member {request.member!r}; name one, such as Worker/2"
+        )
         return UsageReply(request_id=request.request_id, samples=samples, refusal=refusal)

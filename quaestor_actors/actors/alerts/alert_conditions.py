@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
 
-from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.loads import LoadsReply
 from quaestor_actors.actors.messages.view import (
     ActorView,
@@ -21,7 +20,13 @@ from quaestor_actors.actors.messages.view import (
     add_error_rates,
     describe_error_rate,
 )
-from quaestor_actors.actors.problems import Problem, ProblemKind, find_absent_members, find_problems
+from quaestor_actors.actors.problems import (
+    Problem,
+    ProblemKind,
+    find_absent_members,
+    find_last_failed_member,
+    find_problems,
+)
 from quaestor_actors.core.alerts.crashes import CrashSeries, describe_crash_loop, update_crash_series
 from quaestor_actors.core.alerts.incidents import CRASH_LOOP_STAGE, AlertCondition
 from quaestor_actors.core.alerts.message import WHOLE_CLUSTER_SUBJECT
@@ -111,29 +116,13 @@ class LatestClusterViews:
         others = (self.list_floating_members_on(host) for host in self.joined_hosts.values())
         return {name: one for members in (*others, self.members) for name, one in members.items()}
 
-    def replace_from_snapshot(self, tree: TreeView) -> None:
-        """Replace the stored views with a full snapshot of the supervision tree."""
+    def set_tree(self, tree: TreeView) -> None:
+        """Take over the latest status of this host."""
         self.members = {each.member: each for each in tree.members}
         self.agents = {each.agent: each for each in tree.agents}
         self.actors = {each.name: each for each in tree.actors}
         self.registry, self.configuration = tree.registry, tree.change
         self.silences, self.floating = tree.silences, tree.floating
-
-    def apply_change(self, change: TreeChanged) -> None:
-        """Update the stored views with an incremental change of the supervision tree."""
-        self.members.update({each.member: each for each in change.members})
-        for name in change.gone:
-            self.members.pop(name, None)
-        self.agents.update({each.agent: each for each in change.agents})
-        self.actors.update({each.name: each for each in change.actors})
-        for name in change.removed_agents:
-            self.agents.pop(name, None)
-            self.actors.pop(f"agent/{name}", None)
-        self.registry = change.registry or self.registry
-        self.configuration = change.configuration or self.configuration
-        self.silences = self.silences if change.silences is None else change.silences
-        # The first update about the hosts may come before the list of all hosts.
-        self.hosts.update({each.name: each for each in change.hosts if each.name in self.hosts})
 
     def update_crashes(self, *, at: float) -> None:
         """Add the latest crash of each member and actor to its series, and drop the series that are over."""
@@ -365,11 +354,6 @@ def list_observed_subjects(views: LatestClusterViews, *, host: str) -> frozenset
         for name, one in views.members.items()
         if (one.state == MemberState.STOPPED if one.job is None else one.job.verdict is not None)
     )
-
-
-def find_last_failed_member(members: Iterable[MemberView]) -> MemberView | None:
-    """Return the member whose process failed most recently, or None if none has failed."""
-    return max((one for one in members if one.failed_at), key=lambda one: one.failed_at or 0.0, default=None)
 
 
 def _find_member_conditions(

@@ -23,11 +23,15 @@ from quaestor_actors.actors.alerts import alert_conditions
 from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.event_ring import EventRecorder
-from quaestor_actors.actors.messages.hosts import ALL_HOSTS_WILDCARD, HostsReply, HostsRequest
-from quaestor_actors.actors.messages.launcher import ClusterEnding, TreeChanged
+from quaestor_actors.actors.messages.hosts import ALL_HOSTS_WILDCARD, HostsChanged, HostsReply, HostsRequest
+from quaestor_actors.actors.messages.launcher import ClusterEnding
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.notifier import StartNotifier
-from quaestor_actors.actors.messages.status import StatusReply, StatusRequest, SubscribeToTree
+from quaestor_actors.actors.messages.status import (
+    StatusDifferenceReply,
+    StatusRequest,
+    TreeDifference,
+)
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.tree_versions import TreeCopy, apply_hosts_reply, list_versions
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
@@ -92,8 +96,7 @@ class NotifierActor(ProcessActor):
         self._views = LatestClusterViews()
         self._trees_by_host: dict[str, TreeCopy] = {}
         """The trees of all hosts, while they are requested."""
-        self._has_tree_snapshot = False
-        """Whether a full snapshot of the supervision tree has been received."""
+        self._own_tree = TreeCopy()
         self._expected_hosts: frozenset[str] = frozenset()
         """The names of the hosts that are expected to be up."""
         self._certificate_conditions: tuple[AlertCondition, ...] = ()
@@ -113,7 +116,7 @@ class NotifierActor(ProcessActor):
         match message:
             case StartNotifier():
                 self._start_notifier(message, sender)
-            case StatusReply() | TreeChanged() | HostsReply() | LoadsReply():
+            case StatusDifferenceReply() | HostsChanged() | HostsReply() | LoadsReply():
                 self._handle_update(message)
             case ClusterEnding():
                 self._on_cluster_ending(message)
@@ -164,36 +167,41 @@ class NotifierActor(ProcessActor):
                 ),
             )
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
-        self.send(sender, SubscribeToTree(name=self.identity.name))
+        self.send(sender, self._own_tree.request_next())
         self._send_due_notifications()
 
     # Alert conditions
 
-    def _handle_update(self, update: StatusReply | TreeChanged | HostsReply | LoadsReply) -> None:
+    def _handle_update(self, update: StatusDifferenceReply | HostsChanged | HostsReply | LoadsReply) -> None:
         # Updates that arrive after the cluster has begun to stop do not count.
         if self._is_cluster_ending:
             return
         match update:
-            case StatusReply(tree=tree):
-                self._views.replace_from_snapshot(tree)
-                self._has_tree_snapshot = True
-                new_names = alert_conditions.map_old_subjects(self._views, host=self._start_message.host)
-                for receiver in self._receivers.values():
-                    receiver.incident_state = incidents.rename_subjects(receiver.incident_state, new_names)
-                self._request_host_states()
-                self._request_ejected_members()
+            case StatusDifferenceReply():
+                self._follow_tree(update.difference)
             case LoadsReply():
                 self._views.update_ejections(update, at=self.env.wall_clock())
             case HostsReply():
                 self._trees_by_host, hosts = apply_hosts_reply(self._trees_by_host, update)
                 # The list is empty while the hosts actor is being replaced.
                 self._views.hosts = {host.name: host for host in hosts} or self._views.hosts
-            case TreeChanged(configuration=configuration):
-                self._views.apply_change(update)
-                if configuration is not None:
-                    # Nobody reports the floating members of a new configuration, nor the actors that it has removed.
-                    self.send(self.parent, SubscribeToTree(name=self.identity.name))
+            case HostsChanged():
+                # The first word of a host may come before the list of all hosts.
+                self._views.hosts.update({each.name: each for each in update.hosts if each.name in self._views.hosts})
         self._check_alert_conditions()
+
+    def _follow_tree(self, difference: TreeDifference) -> None:
+        before, self._own_tree = self._own_tree.tree, self._own_tree.apply(difference)
+        self.send(self.parent, self._own_tree.request_next())
+        if (tree := self._own_tree.tree) is None:
+            return
+        self._views.set_tree(tree)
+        if before is None or before.floating != tree.floating:
+            new_names = alert_conditions.map_old_subjects(self._views, host=self._start_message.host)
+            for receiver in self._receivers.values():
+                receiver.incident_state = incidents.rename_subjects(receiver.incident_state, new_names)
+            self._request_host_states()
+            self._request_ejected_members()
 
     def _request_host_states(self) -> None:
         if not self._start_message.host:
@@ -220,7 +228,7 @@ class NotifierActor(ProcessActor):
 
     def _check_alert_conditions(self) -> None:
         """Collect the current alert conditions, and notify the receivers of new and resolved incidents."""
-        if self._is_cluster_ending or not self._has_tree_snapshot:
+        if self._is_cluster_ending or self._own_tree.tree is None:
             return
         at, host = self.env.wall_clock(), self._start_message.host
         self._expected_hosts = alert_conditions.compute_expected_hosts(self._views.hosts, self._expected_hosts)
@@ -300,13 +308,12 @@ class NotifierActor(ProcessActor):
         if ending.has_failed:
             self._has_cluster_failed = True
             at = self.env.wall_clock()
-            last = alert_conditions.find_last_failed_member(self._views.members.values())
             condition = AlertCondition(
                 subject=WHOLE_CLUSTER_SUBJECT,
                 kind=IncidentKind.GIVEN_UP,
                 since=at,
                 reason=ending.reason,
-                member="" if last is None else last.member,
+                member=ending.last_failed_member,
                 is_per_host=True,
             )
             self._notify_receivers(

@@ -20,7 +20,6 @@ if TYPE_CHECKING:
         LocationUpdateView,
         MemberView,
         RegistryView,
-        SilenceView,
     )
     from quaestor_actors.core.changes.plan import ChangePlan
     from quaestor_actors.core.changes.verdict import Canary, ChangeVerdict, ConfigurationChange
@@ -49,10 +48,7 @@ class StartRoot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TreeChanged:
-    """The root's report of the members, agents and actors that have changed, for the launcher and others.
-
-    The others are the actors that have sent `SubscribeToTree`.
-    """
+    """One step of the tree, as the launcher logs it. A user's `Narrator` gets it, so its fields stay."""
 
     members: tuple[MemberView, ...] = ()
     gone: tuple[str, ...] = ()
@@ -71,15 +67,13 @@ class TreeChanged:
     hosts: tuple[HostView, ...] = ()
     configuration: ConfigurationView | None = None
     """The new view of the configuration, or None if it is unchanged."""
-    silences: tuple[SilenceView, ...] | None = None
-    """All silences in force, or None if they are unchanged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterEnding:
     """The root's notice that the cluster has begun to stop, by itself or on request.
 
-    The launcher and the subscribers to the tree get it. `ActorStopped` follows.
+    The launcher and the notifier get it. `ActorStopped` follows.
     """
 
     reason: str
@@ -88,6 +82,8 @@ class ClusterEnding:
     """Whether every member stops with the cluster, whatever `clusterShutdownAction` says."""
     force: bool = False
     """Whether members are killed at once, without time to shut down."""
+    last_failed_member: str = ""
+    """The member whose output explains a failure best, or empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

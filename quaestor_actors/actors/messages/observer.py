@@ -6,7 +6,7 @@ The root passes the requests on to the actor of the API.
 from __future__ import annotations
 
 from quaestor_actors.actors.messages.status import TreeDifference
-from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import LoadView
 from quaestor_actors.core.location import QueueLength
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
@@ -75,7 +75,7 @@ class ObservationRequest(WireMessage):
     A first request leaves this field and `observer` unset, and gets the complete state at once.
     """
     takes_differences: bool = False
-    """Whether the reply may have a `difference`. An observer of 0.2.0 ignores this."""
+    """Always set. Without it, an observer of 0.3.0 answers in a form that is no longer read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,14 +86,10 @@ class ObservationReply(WireMessage):
     observer: str = ""
     """The unique id of the observer process that replies, or empty if this host has no observer."""
     number: int = 0
-    tree: TreeView | None = None
-    """The complete status of the host, for a requester that takes no differences. 0.2.0 sends only the user actors."""
-    members: tuple[MemberView, ...] = ()
-    """The members that have changed since the tree of an earlier reply."""
     measurement: HostMeasurement | None = None
     surroundings: HostFacts | None = None
     difference: TreeDifference | None = None
-    """The changes of the status, in place of `tree` and `members`."""
+    """The changes of the status, or None if this host has no observer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -31,6 +31,8 @@ class StatusRequest(WireMessage):
 
     Hosts of version 0.2 and older ignore it, and send a `StatusReply`.
     """
+    wait_s: float = 0.0
+    """The seconds for which the root may hold the request while its tree has that version. 0.3.0 answers at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,14 +69,3 @@ class StatusDifferenceReply(WireMessage):
 
     request_id: str
     difference: TreeDifference
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SubscribeToTree:
-    """A child actor's request that the root send it the tree's state, and then every change.
-
-    The root answers with a `StatusReply`, and then sends each `TreeChanged` and `ClusterEnding`.
-    """
-
-    name: str
-    """The name of the child actor that subscribes to the tree's changes."""

@@ -22,7 +22,7 @@ from quaestor_actors.actors.messages.launcher import (
     SpecReloaded,
     TreeChanged,
 )
-from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped
+from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, MessageBatch
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree.readiness import RootMessageReceived, TreeLost
 from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
@@ -222,6 +222,9 @@ class LauncherLoop:
         for source in self._event_sources:
             source.handle_message(message)
         match message:
+            case MessageBatch(messages=changes):
+                for change in changes:
+                    self._handle_message(change)
             case TreeChanged():
                 ended = map(parse_supervisor_name, message.removed_actors)
                 self._deploys.forget_removed_agents(

@@ -17,21 +17,21 @@ from quaestor_actors.core.spec import LOAD_BALANCER, Condition
 from quaestor_actors.core.states import AgentPhase, StoreConnectionState
 from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, StoreReported
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
-from quaestor_actors.daemon.root.child_plans import parse_supervisor_name
+from quaestor_actors.daemon.root.child_plans import NOTIFIER_ACTOR_NAME, parse_supervisor_name
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
+from quaestor_actors.daemon.root.launcher_link import LauncherLink
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
-from quaestor_actors.daemon.root.updates import TreeSubscribers
 from quaestor_actors.daemon.root.view import TreeViewBuilder
 
 
 class ChildReportDispatcher:
-    """Applies the child actors' reports to the root's state, and notifies subscribers of the changes."""
+    """Applies the child actors' reports to the root's state."""
 
     def __init__(
         self,
         children: ChildActors,
         view: TreeViewBuilder,
-        followers: TreeSubscribers,
+        launcher: LauncherLink,
         order: AgentStartOrder,
         floating_agents: FloatingAgentManager,
         commands: PendingCommands,
@@ -40,7 +40,7 @@ class ChildReportDispatcher:
     ) -> None:
         self._child_actors = children
         self._root_status_view = view
-        self._tree_subscribers = followers
+        self._launcher = launcher
         self._agent_start_order = order
         self._floating_agents = floating_agents
         self._pending_commands = commands
@@ -54,7 +54,7 @@ class ChildReportDispatcher:
         self._child_actors.record_sign_of_life(child.carrier_name)
         self._pending_commands.acknowledge(message.agent, message.last_command_number)
         self._floating_agents.on_agent_report(message)
-        self._tree_subscribers.notify(self._root_status_view.apply_agent_report(message))
+        self._root_status_view.apply_agent_report(message)
         self._agent_start_order.apply_event(
             AgentReported(
                 agent=parse_supervisor_name(message.agent), report=message.report, member_restart_times=message.restarts
@@ -73,19 +73,20 @@ class ChildReportDispatcher:
         """Apply a report from a child actor other than an agent's supervisor, such as a balancer."""
         match message:
             case BalancerChanged():
-                self._tree_subscribers.notify(self._root_status_view.apply_balancer_report(message))
+                self._root_status_view.apply_balancer_report(message)
                 reached = frozenset({Condition.STARTED, Condition.SERVING})
                 report = AgentReport(phase=AgentPhase.RUNNING, met_conditions=reached)
                 self._agent_start_order.apply_event(AgentReported(agent=LOAD_BALANCER, report=report))
             case RegistryStatusReported():
-                self._tree_subscribers.notify(self._root_status_view.apply_registry_report(message.view))
+                self._root_status_view.apply_registry_report(message.view)
                 is_away = message.view.state in {StoreConnectionState.FALLBACK, StoreConnectionState.DEGRADED}
                 self._agent_start_order.apply_event(StoreReported(is_away=is_away))
             case ListenStatusReported():
-                self._tree_subscribers.notify(self._root_status_view.apply_port_report(message))
+                self._root_status_view.apply_port_report(message)
             case HostsChanged():
-                self._tree_subscribers.notify(TreeChanged(hosts=message.hosts))
+                self._launcher.report(TreeChanged(hosts=message.hosts))
+                self._child_actors.send(NOTIFIER_ACTOR_NAME, message)
             case EtcdUnavailabilityReported():
-                self._tree_subscribers.notify(self._root_status_view.set_etcd_unavailable_reason(message.reason))
+                self._root_status_view.set_etcd_unavailable_reason(message.reason)
             case _:
                 assert_never(message)

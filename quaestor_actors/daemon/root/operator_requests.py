@@ -54,9 +54,9 @@ from quaestor_actors.daemon.root.child_plans import (
     ChildActorPlanner,
     format_supervisor_name,
 )
+from quaestor_actors.daemon.root.launcher_link import LauncherLink
 from quaestor_actors.daemon.root.member_commands import MemberCommandSender
 from quaestor_actors.daemon.root.member_settings import answer_member_settings_request
-from quaestor_actors.daemon.root.updates import TreeChangeSender
 
 
 class OperatorRequestRouter:
@@ -68,7 +68,7 @@ class OperatorRequestRouter:
         plans: ChildActorPlanner,
         children: ChildActors,
         members: Mapping[str, MemberView],
-        launcher: TreeChangeSender,
+        launcher: LauncherLink,
         commands: MemberCommandSender,
         directory: Path,
     ) -> None:

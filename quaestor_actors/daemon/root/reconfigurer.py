@@ -24,9 +24,9 @@ from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import ChildActorPlanner
 from quaestor_actors.daemon.root.events import RootEventRecorder
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
+from quaestor_actors.daemon.root.launcher_link import LauncherLink
 from quaestor_actors.daemon.root.running_members import describe_members
 from quaestor_actors.daemon.root.spec_applier import ClusterSpecApplier
-from quaestor_actors.daemon.root.updates import TreeSubscribers
 from quaestor_actors.daemon.root.view import TreeViewBuilder
 
 
@@ -42,7 +42,7 @@ class Reconfigurer:
         plans: ChildActorPlanner,
         children: ChildActors,
         view: TreeViewBuilder,
-        followers: TreeSubscribers,
+        launcher: LauncherLink,
         events: RootEventRecorder,
         order: AgentStartOrder,
         floating_agents: FloatingAgentManager,
@@ -52,7 +52,7 @@ class Reconfigurer:
         self._config_change_tracker = plans.changes
         self._child_actors = children
         self._tree_view_builder = view
-        self._tree_subscribers = followers
+        self._launcher = launcher
         self._event_recorder = events
         self._agent_start_order = order
         self._floating_agent_manager = floating_agents
@@ -85,7 +85,7 @@ class Reconfigurer:
             self._tree_view_builder.configuration_reload_count += 1
             found = message.plan or build_plan(self._child_actor_planner.spec, message.spec)
             self._event_recorder.record_reload(found)
-            self._tree_subscribers.launcher.send(SpecReloaded(plan=found))
+            self._launcher.send(SpecReloaded(plan=found))
             if found.refusal is not None:
                 return
             if not found.actions:
@@ -113,7 +113,7 @@ class Reconfigurer:
                 received_config_count=self._reload_message_count,
                 scaled_by=request.by,
             )
-            self._tree_subscribers.launcher.send(message)
+            self._launcher.send(message)
             self._cluster_spec_applier.apply(scaled.desired_spec, scaled.change, by=request.by)
         return ScaleReply(request_id=request.request_id, plan=scaled.plan)
 
@@ -137,7 +137,7 @@ class Reconfigurer:
             sorted(names | self._cluster_spec_applier.update_agent_wait_reasons())
         )
         if verdict is not None:
-            self._tree_subscribers.launcher.send(ConfigurationTrialEnded(verdict=verdict))
+            self._launcher.send(ConfigurationTrialEnded(verdict=verdict))
         current = self._tree_view_builder.configuration
         if current is not None and self._config_change_tracker.describe_step(current.number) not in {
             None,
@@ -146,6 +146,6 @@ class Reconfigurer:
             self.publish_configuration(current)
 
     def publish_configuration(self, configuration: ConfigurationView) -> None:
-        """Tell the subscribers the status of the latest configuration, and which step its change is in."""
+        """Show the status of the latest configuration, and which step its change is in."""
         step = self._config_change_tracker.describe_step(configuration.number) or ""
-        self._tree_subscribers.notify(self._tree_view_builder.set_configuration(replace(configuration, step=step)))
+        self._tree_view_builder.set_configuration(replace(configuration, step=step))

@@ -41,30 +41,30 @@ from quaestor_actors.actors.messages.registry import RegistryStatusReported
 from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
 from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
-from quaestor_actors.actors.messages.status import StatusRequest, SubscribeToTree
+from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorReady, ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
 from quaestor_actors.adapters.records.counter_file import remove_counter_files
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobHistoriesReadFromEtcd, OneOffRunAnswersReceived
 from quaestor_actors.core.hosts.membership import ROOT_ADDRESS_CAPABILITY
-from quaestor_actors.daemon.root import host_drain, offer_inquiries, signal_requests, silences
+from quaestor_actors.daemon.root import host_drain, launcher_link, offer_inquiries, signal_requests, silences
 from quaestor_actors.daemon.root import view as root_view
 from quaestor_actors.daemon.root.agent_order import AgentStartOrder
 from quaestor_actors.daemon.root.child_plans import ChildActorPlanner
 from quaestor_actors.daemon.root.child_reports import ChildReportDispatcher
 from quaestor_actors.daemon.root.cluster_stop import ClusterStopper
 from quaestor_actors.daemon.root.events import RootEventRecorder
+from quaestor_actors.daemon.root.feed import FEED_WAKE_KEY, StatusFeed
 from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
 from quaestor_actors.daemon.root.introductions import ChildActorConnector
+from quaestor_actors.daemon.root.launcher_link import LauncherLink
 from quaestor_actors.daemon.root.member_commands import MemberCommandSender
 from quaestor_actors.daemon.root.offer_inquiries import OfferRequestAggregator
 from quaestor_actors.daemon.root.operator_requests import OperatorRequestRouter
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
-from quaestor_actors.daemon.root.publisher import TreePublisher
 from quaestor_actors.daemon.root.reconfigurer import Reconfigurer
 from quaestor_actors.daemon.root.spec_applier import ClusterSpecApplier
-from quaestor_actors.daemon.root.updates import TreeSubscribers
 from quaestor_actors.daemon.root.user_actors import UserActorManager
 from quaestor_actors.daemon.root.view import TreeViewBuilder
 
@@ -103,7 +103,7 @@ class RootSupervisor(ProcessActor):
                 self._stop.stop_children("as commanded", force=message.force)
             # From operators
             case StatusRequest():
-                self._tree_change_publisher.queue_status_request(message, sender)
+                self._feed.add(message, sender)
             case PlanRequest():
                 self.send(sender, self._reconfigurer.plan(message, self.env))
             case ScaleRequest():
@@ -146,8 +146,6 @@ class RootSupervisor(ProcessActor):
                 self._child_report_dispatcher.on_actor_report(message)
             case RestartEtcd():
                 self._operator_request_router.restart_etcd(message.reason)
-            case SubscribeToTree():
-                self._tree_change_publisher.add_subscriber(message.name, sender)
             case FloatingMemberGrant() | JobHistoriesReadFromEtcd() | OneOffRunAnswersReceived():
                 self._floating_agent_manager.handle_coordinator_message(message)
             case CoordinationReported():
@@ -176,7 +174,9 @@ class RootSupervisor(ProcessActor):
                 self._silence_keeper.update()
             case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
                 self._event_recorder.retry_pending_writes()
-            case _ if not self._tree_subscribers.retry_sending_on_wakeup(key):
+            case launcher_link.DELIVERY_CHECK_WAKE_KEY:
+                self._launcher.send_changes()
+            case _ if key != FEED_WAKE_KEY:
                 self._child_actors.check_deadlines()
 
     def on_messages_handled(self) -> None:
@@ -188,12 +188,14 @@ class RootSupervisor(ProcessActor):
             return
         while self._has_unpublished_changes:
             self._has_unpublished_changes = False
-            self._tree_subscribers.remove_ended_children()
             self._reconfigurer.advance_change()
             self._command_sender.advance()
             self._agent_start_order.apply_user_actor_states()
-            self._tree_change_publisher.publish_changes()
-        self._tree_change_publisher.answer_status_requests()
+            self._tree_view_builder.detect_silent_actors()
+            self._floating_agent_manager.notify_coordinator(self._tree_view_builder.members)
+            self._tree_view_builder.report_actors_and_agents(self._agent_start_order.cluster_agents_state)
+        if not self._tree_view_builder.is_liveness_ping_pending:
+            self._feed.answer()
 
     def on_crash(self, _reason: str) -> None:
         """Publish the last changes before the root exits, because they may explain the crash."""
@@ -208,7 +210,7 @@ class RootSupervisor(ProcessActor):
 
     def _forget_child(self, name: str) -> None:
         self._child_actor_connector.deregister_removed_agent(name)
-        self._tree_subscribers.notify(self._tree_view_builder.remove_supervisor(name))
+        self._tree_view_builder.remove_supervisor(name)
         self._floating_agent_manager.forget_supervisor(name)
         self._child_actor_planner.sent_agent_plans.pop(name, None)
 
@@ -237,8 +239,8 @@ class RootSupervisor(ProcessActor):
             on_removed=self._forget_child,
             on_stopped=lambda: self._stop.on_all_stopped(),
         )
-        self._tree_subscribers = followers = TreeSubscribers(self, children)
-        self._tree_view_builder = view = TreeViewBuilder(self, plans, children, events, start.configuration)
+        self._launcher = launcher = LauncherLink(self)
+        self._tree_view_builder = view = TreeViewBuilder(self, plans, children, events, launcher, start.configuration)
         self._floating_agent_manager = floating = FloatingAgentManager(
             self, plans, children, LeaseTermFile(start.state_directory), events
         )
@@ -249,7 +251,8 @@ class RootSupervisor(ProcessActor):
             self,
             plans,
             children,
-            followers,
+            launcher,
+            view.members,
             events,
             floating,
             end_all_members=lambda: applier.set_all_members_to_stop_on_shutdown(),
@@ -260,19 +263,19 @@ class RootSupervisor(ProcessActor):
         applier: ClusterSpecApplier = ClusterSpecApplier(
             self, plans, children, view, order, floating, user_actors, commands
         )
-        self._reconfigurer = Reconfigurer(plans, children, view, followers, events, order, floating, applier)
+        self._reconfigurer = Reconfigurer(plans, children, view, launcher, events, order, floating, applier)
         self._child_report_dispatcher = ChildReportDispatcher(
-            children, view, followers, order, floating, commands, on_change=self._set_has_unpublished_changes
+            children, view, launcher, order, floating, commands, on_change=self._set_has_unpublished_changes
         )
         self._child_actor_connector: ChildActorConnector = ChildActorConnector(
             self, plans, children, view.members, order, floating, commands
         )
         self._command_sender = MemberCommandSender(plans, children, view.members, order, floating, commands)
         self._operator_request_router = OperatorRequestRouter(
-            self, plans, children, view.members, followers.launcher, self._command_sender, start.state_directory.parent
+            self, plans, children, view.members, launcher, self._command_sender, start.state_directory.parent
         )
-        self._tree_change_publisher = TreePublisher(self, children, view, followers, order, floating)
+        self._feed = StatusFeed(self, children, lambda: view.build_tree_view(order.cluster_agents_state, floating.view))
         self._host_drain = host_drain.HostDrainKeeper(self, start, plans, children, view.members, floating, events)
-        self._silence_keeper = silences.SilenceKeeper(self, start.log_directory, view, followers, events)
+        self._silence_keeper = silences.SilenceKeeper(self, start.log_directory, view, events)
         self._is_initialized = True
         return plans

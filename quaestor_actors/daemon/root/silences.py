@@ -11,7 +11,6 @@ from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.adapters.records.silence_file import SILENCE_FILE_NAME, load_silences, save_silences
 from quaestor_actors.core.alerts.silences import SilenceView, merge_silences
 from quaestor_actors.daemon.root.events import RootEventRecorder
-from quaestor_actors.daemon.root.updates import TreeSubscribers
 from quaestor_actors.daemon.root.view import TreeViewBuilder
 
 SILENCES_WAKE_KEY = "silences of alerts"
@@ -19,21 +18,19 @@ FILE_RETRY_INTERVAL_S = 5.0
 
 
 class SilenceKeeper:
-    """Merges the silences from operators, other hosts and the file, stores them, and publishes each change."""
+    """Merges the silences from operators, other hosts and the file, and stores them."""
 
     def __init__(
         self,
         owner: TreeActor,
         log_directory: Path,
         view: TreeViewBuilder,
-        subscribers: TreeSubscribers,
         events: RootEventRecorder,
     ) -> None:
         """Read the stored silences. This comes before the notifier starts."""
         self._root_actor = owner
         self._log_directory = log_directory
         self._view = view
-        self._subscribers = subscribers
         self._events = events
         self._versions: tuple[SilenceView, ...] = ()
         self._stored: tuple[SilenceView, ...] | None = None
@@ -51,14 +48,14 @@ class SilenceKeeper:
         return MaintenanceReply(request_id=request.request_id)
 
     def update(self, learned: Iterable[SilenceView] = ()) -> None:
-        """Add versions, drop the expired ones, and bring the file and the subscribers up to date."""
+        """Add versions, drop the expired ones, and bring the file and the status up to date."""
         env = self._root_actor.env
         self._versions = merge_silences((*self._versions, *learned), at=env.wall_clock())
         error = self._store(())
         if error and not self._last_error:
             self._root_actor.log.error("%s; it is tried again", error)
         self._last_error, at = error, env.wall_clock()
-        self._subscribers.notify(self._view.set_silences(self._versions, at=at))
+        self._view.set_silences(self._versions, at=at)
         delays = [end - at for each in self._versions for end in (each.until, each.kept_until) if end > at]
         delays += [FILE_RETRY_INTERVAL_S] if error else []
         self._root_actor.wake_at(SILENCES_WAKE_KEY, env.clock() + min(delays) if delays else None)

@@ -1,4 +1,4 @@
-"""Builds the status of the supervision tree from actors' reports, and finds what changed since it was sent."""
+"""Builds the status of the supervision tree from actors' reports, and reports each step to the launcher."""
 
 from __future__ import annotations
 
@@ -42,6 +42,7 @@ from quaestor_actors.daemon.root.child_plans import (
     parse_supervisor_name,
 )
 from quaestor_actors.daemon.root.events import RootEventRecorder
+from quaestor_actors.daemon.root.launcher_link import LauncherLink
 from quaestor_actors.daemon.root.member_views import MemberViews
 from quaestor_actors.util.data_classes import dataclass
 
@@ -81,6 +82,7 @@ class TreeViewBuilder:
         plans: ChildActorPlanner,
         children: ChildActors,
         events: RootEventRecorder,
+        launcher: LauncherLink,
         configuration: ConfigurationView | None,
     ) -> None:
         """Create a builder that has no reports from child actors yet, only the latest configuration's status."""
@@ -88,10 +90,11 @@ class TreeViewBuilder:
         self._child_actor_planner = plans
         self._child_actors = children
         self._event_recorder = events
+        self._launcher = launcher
         self.members = MemberViews()
         """The state of each member as its supervisor last reported it, by member name.
 
-        For status output use `build_tree_view` or `detect_silent_actors`, which allow for unresponsive supervisors.
+        For status output use `build_tree_view`, which allows for unresponsive supervisors.
         """
         self._incarnations_by_supervisor: dict[str, int] = {}
         """The incarnation of each supervisor at the time of its last report."""
@@ -115,17 +118,15 @@ class TreeViewBuilder:
         self._package_version = get_package_version()
         self._started_at = root.env.wall_clock()
 
-    def apply_agent_report(self, message: AgentChanged) -> TreeChanged | None:
-        """Apply a report of an agent's current supervisor; return the changes of its members."""
+    def apply_agent_report(self, message: AgentChanged) -> None:
+        """Apply a report of an agent's current supervisor."""
         self._incarnations_by_supervisor[message.agent] = message.incarnation
         self._reporters_since_last_check.add(message.agent)
         gone = self._list_members_removed_by_report(message)
         self.members.update_agent(parse_supervisor_name(message.agent), message.members, gone)
-        return (
-            TreeChanged(members=tuple(map(self._with_health_check_status, message.members)), gone=gone)
-            if message.members or gone
-            else None
-        )
+        if message.members or gone:
+            members = tuple(map(self._with_health_check_status, message.members))
+            self._launcher.report(TreeChanged(members=members, gone=gone))
 
     def _list_members_removed_by_report(self, message: AgentChanged) -> tuple[str, ...]:
         if not message.has_all_members:
@@ -135,43 +136,38 @@ class TreeViewBuilder:
         known = self.members.get_agent_members(parse_supervisor_name(message.agent))
         return tuple(name for name in known if name not in there)
 
-    def set_silences(self, versions: tuple[SilenceView, ...], *, at: float) -> TreeChanged | None:
-        """Store the latest versions of the silences; return a change if others are in force than before."""
-        before, self._silences = self._silences, tuple(each for each in versions if each.until > at)
+    def set_silences(self, versions: tuple[SilenceView, ...], *, at: float) -> None:
+        """Store the latest versions of the silences."""
+        self._silences = tuple(each for each in versions if each.until > at)
         self._ended_silences = tuple(each for each in versions if each.until <= at)
-        return None if before == self._silences else TreeChanged(silences=self._silences)
 
-    def apply_balancer_report(self, message: BalancerChanged) -> TreeChanged:
-        """Apply a report of a balancer; return the changes of its locations."""
+    def apply_balancer_report(self, message: BalancerChanged) -> None:
+        """Apply a balancer's report of its locations."""
         self._balancer_address = message.address
         self._event_recorder.record_location_changes(message.locations)
-        return TreeChanged(locations=message.locations)
+        self._launcher.report(TreeChanged(locations=message.locations))
 
-    def apply_registry_report(self, registry: RegistryView) -> TreeChanged | None:
-        """Store the registry's status report, and return a tree change for it unless only its counters changed.
-
-        The counters change all the time, so they alone are not published.
-        """
+    def apply_registry_report(self, registry: RegistryView) -> None:
+        """Store the registry's status. Its counters change all the time, so they alone are no step."""
         before, self._last_registry_report = self._last_registry_report, registry
-        if before is not None and _summarize_registry(before) == _summarize_registry(registry):
-            return None
-        self._event_recorder.record_registry_state(before, registry)
-        return TreeChanged(registry=registry)
+        if before is None or _summarize_registry(before) != _summarize_registry(registry):
+            self._event_recorder.record_registry_state(before, registry)
+            self._launcher.report(TreeChanged(registry=registry))
 
-    def apply_port_report(self, message: ListenStatusReported) -> TreeChanged:
-        """Return a tree change with a message on the address that an actor listens on, or why it cannot."""
+    def apply_port_report(self, message: ListenStatusReported) -> None:
+        """Report the address that an actor listens on, or why it cannot."""
         if message.error:
             self._event_recorder.record_listen_error(message.name, message.error)
-        return TreeChanged(said=(message.error or f"{message.name} on {message.address}",))
+        self._launcher.report(TreeChanged(said=(message.error or f"{message.name} on {message.address}",)))
 
-    def set_configuration(self, configuration: ConfigurationView) -> TreeChanged:
-        """Store the status of the latest configuration, and return the `TreeChanged` message that announces it."""
+    def set_configuration(self, configuration: ConfigurationView) -> None:
+        """Store the status of the latest configuration."""
         self._event_recorder.record_configuration_result(self.configuration, configuration)
         self.configuration = configuration
-        return TreeChanged(configuration=configuration)
+        self._launcher.report(TreeChanged(configuration=configuration))
 
-    def detect_silent_actors(self) -> TreeChanged | None:
-        """Check whether the supervisors and the prober respond, and return the resulting changes of members.
+    def detect_silent_actors(self) -> None:
+        """Check whether the supervisors and the prober respond.
 
         A member's state is unknown while its supervisor, or the prober that checks its health, does not respond.
 
@@ -205,11 +201,12 @@ class TreeViewBuilder:
                 for name, each in self.members.items()
                 if self._is_health_checked_by_prober(each)
             }
-        if not names:
-            return None
-        agents = map(parse_supervisor_name, sorted(names))
-        members = (each for agent in agents for each in self.members.get_agent_members(agent).values())
-        return TreeChanged(members=tuple(map(self._with_unknown_state_if_silent, members)))
+        if names:
+            agents = map(parse_supervisor_name, sorted(names))
+            self._report_members(each for agent in agents for each in self.members.get_agent_members(agent).values())
+
+    def _report_members(self, members: Iterable[MemberView]) -> None:
+        self._launcher.report(TreeChanged(members=tuple(map(self._with_unknown_state_if_silent, members))))
 
     def _find_silent_supervisors(
         self,
@@ -259,28 +256,26 @@ class TreeViewBuilder:
             return replace(member, reason=self._etcd_unavailable_reason)
         return member
 
-    def set_etcd_unavailable_reason(self, reason: str) -> TreeChanged | None:
-        """Store why this host's etcd does not serve, and return the etcd member's update as a tree change."""
+    def set_etcd_unavailable_reason(self, reason: str) -> None:
+        """Store why this host's etcd does not serve, which its member shows."""
         self._etcd_unavailable_reason = reason
-        member = self.members.get(ETCD_MEMBER_NAME)
-        return None if member is None else TreeChanged(members=(self._with_unknown_state_if_silent(member),))
+        if (member := self.members.get(ETCD_MEMBER_NAME)) is not None:
+            self._report_members([member])
 
-    def remove_supervisor(self, name: str) -> TreeChanged | None:
-        """Forget a removed supervisor and its members, and return the change that announces that, or None."""
+    def remove_supervisor(self, name: str) -> None:
+        """Forget a removed supervisor and its members."""
         if self._incarnations_by_supervisor.pop(name, None) is None:
-            return None
+            return
         agent = parse_supervisor_name(name)
         gone = tuple(self.members.get_agent_members(agent))
         self.members.update_agent(agent, (), gone)
-        return TreeChanged(gone=gone) if gone else None
+        if gone:
+            self._launcher.report(TreeChanged(gone=gone))
 
-    def collect_actor_and_agent_changes(self, agents: ClusterAgents) -> TreeChanged | None:
-        """Return the changes of actors and agents since the last call, and record the events of actors.
-
-        Args:
-            agents: the current state of the agents.
-        """
-        return self._update_views(agents).take_changes()
+    def report_actors_and_agents(self, agents: ClusterAgents) -> None:
+        """Report the changes of actors and agents since the last call, and record the events of actors."""
+        if (change := self._update_views(agents).take_changes()) is not None:
+            self._launcher.report(change)
 
     def _update_views(self, agents: ClusterAgents) -> ActorAndAgentViews:
         views = self._actor_and_agent_views
@@ -374,5 +369,5 @@ def _get_supervisor_name(member: str) -> str:
 
 
 def _summarize_registry(registry: RegistryView) -> tuple[str, bool, str]:
-    """Return the fields of the registry's status whose changes are published to the launcher and the notifier."""
+    """Return the fields of the registry's status whose changes are reported to the launcher."""
     return registry.state, registry.size_bytes is None, registry.space_warning

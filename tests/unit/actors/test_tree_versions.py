@@ -76,8 +76,8 @@ def test__unchanged_parts__stay_the_same_objects() -> None:
     assert (after.agents is copy.tree.agents, after.members[0] is copy.tree.members[1]) == (True, True)
 
 
-def test__request_of_an_earlier_release__gets_the_whole_tree() -> None:
-    assert VersionedTree().answer(StatusRequest(request_id="7"), SMALL) == StatusReply(request_id="7", tree=SMALL)
+def test__request_without_a_version__gets_the_whole_tree() -> None:
+    assert follow(SMALL)[0].answer(StatusRequest(request_id="7")) == StatusReply(request_id="7", tree=SMALL)
 
 
 def test__whole_tree__fits_into_a_frame_with_twenty_thousand_agents() -> None:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, ObservationReply, ObservationRequest
 from quaestor_actors.actors.messages.view import ActorView, MemberView, TreeView
 from quaestor_actors.actors.tree_versions import TreeCopy
-from quaestor_actors.web.observed_host import VersionedHostState, apply_host_update
+from quaestor_actors.web.observed_host import VersionedHostState
 
 FIRST = ObservationRequest(request_id="")
 
@@ -45,42 +45,25 @@ def observed(*members: MemberView) -> tuple[VersionedHostState, ObservationReque
     return host, after(host.build_update_for_subscriber(FIRST))
 
 
-def test__request_before_the_first_tree__waits() -> None:
-    assert VersionedHostState().build_update_for_subscriber(FIRST) is None
-
-
 def test__the_same_again__is_no_news() -> None:
     host, request = observed(member(1))
     supervisor = ActorView(name="agent/Worker", parent="root", state="running", reason="", since=1, pid=2, restarts=0)
     host.update_tree(tree(member(1), actors=(supervisor,)))
     request = after(host.build_update_for_subscriber(request))
     host.update_tree(tree(member(1), actors=(replace(supervisor),)))
-    host.update_members([member(1)], removed_names=["Worker/7"])
     host.update_host_facts(HostFacts())
     assert host.build_update_for_subscriber(request) is None
 
 
 def test__reply__has_only_the_parts_that_have_changed() -> None:
     host, request = observed(member(1), member(2))
-    host.update_members([member(2, pid=9)])
+    host.update_tree(tree(member(1), member(2, pid=9)))
     reply = host.build_update_for_subscriber(request)
-    assert reply == ObservationReply(
-        request_id="", observer=request.observer, number=request.number + 1, members=(member(2, 9),)
-    )
+    assert (reply.difference.members, reply.measurement, reply.surroundings) == ((member(2, 9),), None, None)
     measurement = HostMeasurement(at=1, members=(), loads=(), cpu_percent=None, memory_percent=1)
     host.update_measurement(measurement)
-    assert host.build_update_for_subscriber(after(reply)) == replace(
-        reply, number=reply.number + 1, members=(), measurement=measurement
-    )
-
-
-def test__changed_actor__is_sent_alone__but_with_the_whole_tree_to_version_0_2() -> None:
-    host, request = observed(member(1))
-    supervisor = ActorView(name="agent/Worker", parent="root", state="running", reason="", since=1, pid=2, restarts=0)
-    host.update_tree(changed := tree(member(1), actors=(supervisor,)))
-    assert host.build_update_for_subscriber(request).tree == changed
-    reply = host.build_update_for_subscriber(replace(request, takes_differences=True))
-    assert (reply.tree, reply.difference.actors, reply.difference.members) == (None, (supervisor,), ())
+    reply = host.build_update_for_subscriber(after(reply))
+    assert (reply.difference.members, reply.measurement) == ((), measurement)
 
 
 def test__follower_of_an_earlier_observer__gets_everything() -> None:
@@ -95,27 +78,14 @@ MEMBERS = st.lists(
 )
 
 
-@given(
-    steps=st.lists(st.tuples(st.sampled_from(["tree", "changed", "gone", "ask", "lost"]), MEMBERS), max_size=30),
-    takes_differences=st.booleans(),
-)
-def test__follower__ends_with_the_members_of_the_host(
-    steps: list[tuple[str, list[MemberView]]], *, takes_differences: bool
-) -> None:
+@given(steps=st.lists(st.tuples(st.sampled_from(["tree", "ask", "lost"]), MEMBERS), max_size=30))
+def test__follower__ends_with_the_members_of_the_host(steps: list[tuple[str, list[MemberView]]]) -> None:
     host, _ = observed()
-    known, expected, request = TreeCopy(), {}, FIRST
+    known, expected, request = TreeCopy(), [], FIRST
     for step, members in [*steps, ("ask", [])]:
-        request = replace(request, takes_differences=takes_differences)
-        named = {each.member: each for each in members}
         if step == "tree":
             host.update_tree(tree(*members, reloads=len(members) // 3))
-            expected = named
-        elif step == "changed":
-            host.update_members(members)
-            expected |= named
-        elif step == "gone":
-            host.update_members((), removed_names=named)
-            expected = {name: each for name, each in expected.items() if name not in named}
+            expected = members
         elif (reply := host.build_update_for_subscriber(request)) is not None and step == "ask":
-            known, request = apply_host_update(known, reply), after(reply)
-    assert {each.member: each for each in known.tree.members} == expected
+            known, request = known.apply(reply.difference), after(reply)
+    assert list(known.tree.members) == expected

@@ -17,7 +17,6 @@ from quaestor_actors.actors.alerts.alert_conditions import (
     find_lost_host_conditions,
     suppress_duplicate_conditions,
 )
-from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.view import HostView, RegistryView, TreeView
 from quaestor_actors.core.alerts.incidents import AlertCondition
 from quaestor_actors.core.hosts.membership import HOST_LEFT_REASON
@@ -49,8 +48,8 @@ def test__lost_hosts__are_reported_by_the_first_that_is_there() -> None:
 
 def test__removed_agents_and_hosts__nothing_of_them_stays() -> None:
     views, tree = LatestClusterViews(), build_large_tree(1)
-    views.replace_from_snapshot(tree)
-    views.apply_change(TreeChanged(gone=("Sleeper0/1",), removed_agents=("Sleeper0",)))
+    views.set_tree(tree)
+    views.set_tree(replace(tree, members=(), agents=(), actors=()))
     assert find_mentions(views, "Sleeper0") == []
     assert compute_expected_hosts(hosts("here", "joined", "joined"), frozenset({"a2", "gone"})) == {"a2", "a3"}
 

@@ -81,7 +81,7 @@ class Hosts:
 
     def _observe(self, own: str) -> ConditionsObserved:
         views, at = self.views[own], self.now
-        views.replace_from_snapshot(self.trees[own])
+        views.set_tree(self.trees[own])
         views.hosts = {name: self._see(name, own) for name in NAMES}
         views.update_floating_members(own=own, at=at)
         of_cluster = alert_conditions.find_cluster_conditions(None, views.configuration, None, at=at)

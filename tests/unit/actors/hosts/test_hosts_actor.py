@@ -70,7 +70,8 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
             return
         match message:
             case StatusRequest() if self.name in Root.trees:
-                Root.sent.append(self.versions.answer(message, Root.trees[self.name]))
+                self.versions.update(Root.trees[self.name])
+                Root.sent.append(self.versions.answer(message))
                 self.send(sender, Root.sent[-1])
             case StatusRequest():
                 tree = TreeView(cluster=self.name, actors=(), agents=(), members=(), balancer_address=None)
