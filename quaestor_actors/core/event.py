@@ -5,11 +5,10 @@ The log, `quaestor events`, `quaestor explain` and the counters use these events
 
 from __future__ import annotations
 
-from dataclasses import fields, replace
 from enum import StrEnum
-from typing import TYPE_CHECKING, Required, TypedDict, cast
 
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 
@@ -64,57 +63,12 @@ class Event(WireMessage):
     """The duration of a job's run."""
 
 
-if TYPE_CHECKING:
-
-    class EventJson(TypedDict, total=False):
-        """The JSON form of an `Event`, as it is written to the event log.
-
-        Its keys are the field names of `Event`. Those must not be renamed, because messages between hosts use them,
-        too.
-        """
-
-        at: Required[float]
-        kind: Required[EventKind]
-        subject: Required[str]
-        before: str
-        after: Required[str]
-        reason: Required[str]
-        pid: int
-        incarnation: int
-        failed: bool
-        restarts: int
-        run: int
-        exit_code: int
-        duration_s: float
-
-
-_FIELD_NAMES = tuple(field.name for field in fields(Event))
-
-
-def encode_event(event: Event) -> EventJson:
+def encode_event(event: Event) -> dict[str, object]:
     """Convert an event to a JSON dictionary, leaving out the fields that are None."""
-    # `asdict` would copy each value, and hundreds of members may change at once.
-    document = {name: value for name in _FIELD_NAMES if (value := getattr(event, name)) is not None}
-    return cast("EventJson", document)
+    return {name: value for name, value in records.encode(event).items() if value is not None}
 
 
-def decode_event(document: object) -> Event:
-    """Build an event from its JSON dictionary, ignoring fields that later versions have added.
-
-    Raises:
-        KeyError: a field is missing.
-        TypeError: a field has the wrong type.
-        ValueError: the kind is unknown.
-    """
-    if not isinstance(document, dict):
-        raise TypeError("an event must be a mapping")
-    known = cast("EventJson", {name: document.get(name) for name in _FIELD_NAMES})
-    known["at"], known["kind"] = float(document["at"]), EventKind(document["kind"])
-    event = Event(**known)
-    texts = (event.subject, event.after, event.reason)
-    numbers = (event.pid, event.incarnation, event.restarts, event.run, event.exit_code)
-    if not all(isinstance(text, str) for text in (*texts, event.before or "")):
-        raise TypeError("a field must be a text")
-    if not all(isinstance(number, int | None) for number in numbers) or not isinstance(event.duration_s, float | None):
-        raise TypeError("a field must be a number")
-    return event if isinstance(event.failed, bool | None) else replace(event, failed=None)
+def decode_event(document: dict[str, object]) -> Event:
+    """Build an event from its JSON dictionary, or raise one of `records.DAMAGED`."""
+    failed = document.get("failed")
+    return records.decode(Event, {"before": None, **document, "failed": failed if isinstance(failed, bool) else None})

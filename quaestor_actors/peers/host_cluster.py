@@ -15,7 +15,7 @@ from quaestor_actors.adapters.etcd.members import EtcdAdminClient
 from quaestor_actors.adapters.keeper.admission import EtcdMemberAdmitter, explain_refused_admission
 from quaestor_actors.adapters.keeper.maintenance import defragment
 from quaestor_actors.adapters.keeper.member_repair import MembershipMaintainer
-from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, has_etcd_data, serialize_host_report
+from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, has_etcd_data
 from quaestor_actors.core.etcd.membership import CannotJoinError, find_better_etcd_leader
 from quaestor_actors.core.location import join_address, split_address
 from quaestor_actors.core.peers.hosts import build_etcd_host, derive_etcd_port, describe_unreachable_etcds
@@ -29,6 +29,7 @@ from quaestor_actors.peers.linked_hosts import LinkedEtcdHosts, build_local_etcd
 from quaestor_actors.peers.links import PeersDaemonLink
 from quaestor_actors.peers.own_etcd import ETCD_MAINTENANCE_RULES, DaemonManagedEtcd
 from quaestor_actors.peers.stores import build_multi_host_etcd_spec
+from quaestor_actors.util import records
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import EmptyFields
@@ -144,7 +145,7 @@ class MultiHostEtcd:
         except StoreError:
             members = None
         invited = frozenset(self._etcd_files.tickets_of_admitted_hosts.values())
-        return serialize_host_report(
+        report: Mapping[str, object] = records.encode(
             EtcdHostReport(
                 disk=self._etcd_files.read_disk_state(),
                 hosts=self.hosts,
@@ -152,6 +153,7 @@ class MultiHostEtcd:
                 bootstrap_ids_of_admitted_hosts=invited,
             )
         )
+        return report
 
     async def handle_admission_request(self, question: EtcdAdmissionRequest) -> EtcdAdmissionResponse:
         """Admit a host that has no data as a member of etcd."""

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 from quaestor_actors.adapters.keeper.data import EtcdFiles
 from quaestor_actors.adapters.keeper.hosts import EtcdJoinParameters, LocalEtcd
 from quaestor_actors.adapters.keeper.peer_port import EtcdPeerTlsFiles
-from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, MissingReportReason, parse_host_report
+from quaestor_actors.core.etcd.founding import EtcdHostReport, EtcdMemberHost, MissingReportReason
 from quaestor_actors.core.etcd.membership import CannotJoinError, ListedEtcdMember
 from quaestor_actors.core.peers.hosts import build_etcd_host
 from quaestor_actors.peers.links import PeersDaemonLink
 from quaestor_actors.peers.streams import ForeignCookieError, HostUnreachableError
+from quaestor_actors.util import records
 
 if TYPE_CHECKING:
     from quaestor_actors.peers.link_protocol import EtcdAdmissionRequest
@@ -59,7 +60,9 @@ class LinkedEtcdHosts:
     async def fetch_report(self, host: EtcdMemberHost) -> EtcdHostReport | MissingReportReason:
         """Return the state of a host's etcd, or the reason why the host does not answer."""
         try:
-            return parse_host_report(await self._link.ask(host.address, "Hello", {}, timeout_s=HOST_RESPONSE_TIMEOUT_S))
+            return records.decode(
+                EtcdHostReport, await self._link.ask(host.address, "Hello", {}, timeout_s=HOST_RESPONSE_TIMEOUT_S)
+            )
         except ForeignCookieError:
             return MissingReportReason.FOREIGN
         except HostUnreachableError:

@@ -156,14 +156,13 @@ class NotifierActor(ProcessActor):
         self._expected_hosts = self._saved_state.hosts
         self._views.crashes = dict(self._saved_state.crashes)
         for spec in start.receivers:
-            known = self._saved_state.incidents.get(spec.name, ())
-            notifications = self._saved_state.pending_notifications.get(spec.name, ())
+            saved = self._saved_state.get_receiver(spec.name)
             self._receivers[spec.name] = ReceiverState(
                 spec=spec,
-                incident_state=IncidentState(incidents=known, loaded_from_file_at=now),
+                incident_state=IncidentState(incidents=saved.incidents, loaded_from_file_at=now),
                 outbox=NotificationOutbox(
-                    notifications=notifications,
-                    last_sequence_number=max((each.sequence_number for each in notifications), default=0),
+                    notifications=saved.notifications,
+                    last_sequence_number=max((each.sequence_number for each in saved.notifications), default=0),
                 ),
             )
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
@@ -375,8 +374,12 @@ class NotifierActor(ProcessActor):
 
     def _save_state(self) -> None:
         remembered = alert_file.SavedAlerts(
-            incidents={name: each.incident_state.incidents for name, each in self._receivers.items()},
-            pending_notifications={name: each.outbox.notifications for name, each in self._receivers.items()},
+            receivers={
+                name: alert_file.SavedReceiver(
+                    incidents=each.incident_state.incidents, notifications=each.outbox.notifications
+                )
+                for name, each in self._receivers.items()
+            },
             hosts=self._expected_hosts,
             crashes=self._views.crashes,
         )

@@ -48,6 +48,7 @@ from quaestor_actors.core.store_requests import (
     WatchKeys,
     WriteKeys,
 )
+from quaestor_actors.util import records
 
 
 class StoreThread:
@@ -119,7 +120,7 @@ class StoreRequestExecutor:
         self._candidate_stores = list(stores)
         self._has_store_answered = False
         self._prefix = prefix
-        self._encoded_lease_owner = None if owner is None else owner_record.encode_owner(owner)
+        self._encoded_lease_owner = None if owner is None else records.dumps(owner)
         self._send_event = on_event
         self._watch_tasks: list[asyncio.Task[None]] = []
         """The task that lists or watches the keys, and the latest task that lists them again to verify the watch."""

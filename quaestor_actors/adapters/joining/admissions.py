@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-import json
 from contextlib import suppress
-from dataclasses import asdict
 from pathlib import Path
 
 from quaestor_actors.core.hosts.admission import Admission
+from quaestor_actors.util import records
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically, write_temporary_replacement
 
 
@@ -23,15 +22,15 @@ class AdmissionStore:
         """Return all records. A damaged one admits nobody, and is left out."""
         found = []
         for file in self.directory.glob("*.json"):
-            with suppress(FileNotFoundError, ValueError, TypeError):
-                found.append(Admission(**json.loads(file.read_bytes())))
+            with suppress(FileNotFoundError, *records.DAMAGED):
+                found.append(records.loads(Admission, file.read_bytes()))
         return found
 
     def add(self, admission: Admission) -> None:
         """Store a record in place of the earlier ones of its host."""
         self.revoke(admission.host)
         self.directory.mkdir(mode=0o700, exist_ok=True)
-        write_atomically(self.directory / f"{admission.nonce}.json", json.dumps(asdict(admission)), is_synced=True)
+        write_atomically(self.directory / f"{admission.nonce}.json", records.dumps(admission), is_synced=True)
         sync_directory(self.directory)
 
     def revoke(self, host: str) -> None:

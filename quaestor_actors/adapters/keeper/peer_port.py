@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NotRequired, TypedDict, cas
 from urllib.parse import urlsplit
 
 from quaestor_actors.core.etcd.damage import HashAndCompactedRevision
-from quaestor_actors.core.etcd.founding import EtcdHostReport, MissingReportReason, parse_host_report
+from quaestor_actors.core.etcd.founding import EtcdHostReport, MissingReportReason
 from quaestor_actors.core.etcd.known_bugs import Version, parse_version
 from quaestor_actors.core.etcd.membership import ListedEtcdMember
+from quaestor_actors.util import records
 
 if TYPE_CHECKING:
     import ssl
@@ -95,7 +96,7 @@ async def fetch_members(url: str, tls: EtcdPeerTlsFiles) -> EtcdClusterView | Et
     found, cluster_id = answer
     try:
         return (
-            parse_host_report(found)
+            records.decode(EtcdHostReport, found)
             if isinstance(found, dict)
             else EtcdClusterView(cluster_id, tuple(map(_parse_member, cast("list[_EtcdMemberJson]", found))))
         )

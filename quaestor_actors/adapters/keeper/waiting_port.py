@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import socket
 import threading
 from contextlib import suppress
@@ -13,7 +12,8 @@ from typing import Any
 from quaestor_actors.adapters.keeper.hosts import LocalEtcd
 from quaestor_actors.adapters.keeper.peer_port import MEMBERS_URL_PATH, PEER_PORT_TIMEOUT_S
 from quaestor_actors.core.etcd.exposure import EtcdUrl
-from quaestor_actors.core.etcd.founding import EtcdHostReport, serialize_host_report
+from quaestor_actors.core.etcd.founding import EtcdHostReport
+from quaestor_actors.util import records
 
 MAX_CONNECTIONS = 32
 
@@ -34,7 +34,7 @@ def serve_host_report(url: EtcdUrl, local_etcd: LocalEtcd) -> None:
     class HostReportHandler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             report = EtcdHostReport(disk=local_etcd.files.read_disk_state(), hosts=local_etcd.addresses)
-            body = json.dumps(serialize_host_report(report)).encode() if self.path == MEMBERS_URL_PATH else b""
+            body = records.dumps(report).encode() if self.path == MEMBERS_URL_PATH else b""
             # The etcds of other hosts ask here, too. They try again after this status, and would end after some others.
             self.send_response(HTTPStatus.SERVICE_UNAVAILABLE)
             self.end_headers()

@@ -19,12 +19,12 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Any
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock, read_boot_id
 from quaestor_actors.core.event import Event, decode_event, encode_event
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util import paths
+from quaestor_actors.util import paths, records
 
 MAX_EVENT_FILE_BYTES = 1_000_000
 _MAX_EVENT_BYTES = 16_384
@@ -44,20 +44,13 @@ _HEAD_BYTES = 64
 """The bytes by which a reader recognises a file. They include the time of its first event."""
 _TIME_PREFIX = b'{"at":'
 _STAMP_PREFIX = b'"boot":'
-"""The beginning of a line's last part, its *stamp*. The stamp changes with each boot, and each step of the clock."""
+"""The beginning of a line's last part, its *stamp*, which changes with each boot, and each step of the clock.
+
+It has the beginning of the boot's id in `boot`, and the boot's time in `booted`.
+"""
 
 FileRange = tuple[int, int, int]
 """The inode of a file, and two offsets in it."""
-
-
-if TYPE_CHECKING:
-    from quaestor_actors.core.event import EventJson
-
-    class _EventLineJson(EventJson):
-        boot: str
-        """The beginning of the boot's id."""
-        booted: float
-        """The time of the boot, in seconds since the epoch."""
 
 
 class EventLog:
@@ -76,9 +69,7 @@ class EventLog:
             OSError: the events could not be written.
         """
         boot, booted_at = _read_short_boot_id(), round(_compute_boot_time(), 1)
-        documents: Iterator[_EventLineJson] = (
-            {**encode_event(event), "boot": boot, "booted": booted_at} for event in events
-        )
+        documents = ({**encode_event(event), "boot": boot, "booted": booted_at} for event in events)
         data = "".join(json.dumps(document, separators=(",", ":")) + "\n" for document in documents).encode()
         if not data:
             return
@@ -223,11 +214,11 @@ class EventClock:
     def parse_event(self, line: bytes) -> Event | None:
         """Parse a line of an event log, or return None if it holds no valid event."""
         try:
-            document: _EventLineJson = json.loads(line)
+            document = json.loads(line)
             if correction_s := _compute_correction_s(document, self._booted_at):
                 document["at"] += correction_s
             return decode_event(document)
-        except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
+        except records.DAMAGED:
             return None
 
     def read_time(self, line: bytes) -> float:
@@ -288,7 +279,7 @@ def _find_first_line_end(data: bytes, stamp: bytes, last_end: int) -> int:
     return end
 
 
-def _compute_correction_s(document: _EventLineJson, booted_at: float) -> int:
+def _compute_correction_s(document: dict[str, Any], booted_at: float) -> int:
     """Return by how much the clock was set since a line of this boot was written.
 
     These are whole seconds, so that an event has the same time at each reading.

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from quaestor_actors.core.hosts.list_edit import ListedHost
 from quaestor_actors.core.hosts.list_versions import HostVersion, HostVersions
-from quaestor_actors.util import bounded, paths
+from quaestor_actors.util import bounded, paths, records
 from quaestor_actors.util.atomic_file import write_atomically
 
 HOST_VERSIONS_FILE_NAME: Final = "host-list.json"
@@ -30,15 +28,7 @@ def load_host_versions(path: Path) -> HostVersions | None:
         document = json.loads(bounded.read_with_timeout(path, paths.read_regular_file, path))
         if document["format"] != _FORMAT:
             raise ValueError(f"it has format {document['format']}")
-        return {
-            each["name"]: HostVersion(
-                name=str(each["name"]),
-                host=None if each["host"] is None else ListedHost(**each["host"]),
-                number=int(each["number"]),
-                is_for_all_hosts=bool(each["is_for_all_hosts"]),
-            )
-            for each in document["hosts"]
-        }
+        return {each.name: each for each in records.decode(tuple[HostVersion, ...], document["hosts"])}
     except FileNotFoundError:
         return None
     except (KeyError, TypeError) as error:
@@ -51,5 +41,5 @@ def save_host_versions(path: Path, versions: HostVersions) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    document = {"format": _FORMAT, "hosts": [asdict(each) for each in versions.values()]}
-    bounded.write_with_timeout(path, _write_synced, path, json.dumps(document))
+    document = {"format": _FORMAT, "hosts": versions.values()}
+    bounded.write_with_timeout(path, _write_synced, path, records.dumps(document))

@@ -6,24 +6,17 @@ of the actor, neither etcd nor the balancers see any change.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from dataclasses import field
 from pathlib import Path
-from typing import TYPE_CHECKING, NotRequired, TypedDict
+from typing import Annotated
 
+from quaestor_actors.util import records
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 
 LEASE_FILE_NAME = "registry.lease"
-
-
-if TYPE_CHECKING:
-
-    class _LeaseJson(TypedDict):
-        lease: int
-        ttl_s: float
-        carried: NotRequired[dict[str, tuple[int, int]]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +26,7 @@ class SavedLease:
     lease: int
     ttl_s: float
     """The lease's time to live, in seconds."""
-    kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
+    kept_incarnations: Annotated[Mapping[str, tuple[int, int]], Key("carried")] = field(default_factory=dict)
     """The incarnation numbers that this registry has given out for locations registered by other clusters.
 
     They are saved so that a restart does not change them; see `core.registry.registrar_state.RegistrarState`.
@@ -50,11 +43,8 @@ class LeaseFile:
     def load(self) -> SavedLease | None:
         """Return the lease of the previous registry actor, or None."""
         try:
-            document: _LeaseJson = json.loads(self._path.read_text(encoding="utf-8"))
-            pairs = document.get("carried", {}).items()
-            kept = {str(key): (int(created), int(incarnation)) for key, (created, incarnation) in pairs}
-            return SavedLease(lease=int(document["lease"]), ttl_s=float(document["ttl_s"]), kept_incarnations=kept)
-        except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
+            return records.loads(SavedLease, self._path.read_bytes())
+        except (FileNotFoundError, *records.DAMAGED):
             return None
 
     def save(self, saved_lease: SavedLease) -> None:
@@ -63,12 +53,7 @@ class LeaseFile:
         Raises:
             OSError: the file could not be written.
         """
-        document: _LeaseJson = {
-            "lease": saved_lease.lease,
-            "ttl_s": saved_lease.ttl_s,
-            "carried": dict(saved_lease.kept_incarnations),
-        }
-        write_atomically(self._path, json.dumps(document))
+        write_atomically(self._path, records.dumps(saved_lease))
 
     def exists(self) -> bool:
         """Return whether the lease file still exists."""

@@ -19,7 +19,7 @@ import tempfile
 from collections.abc import Mapping
 from dataclasses import field
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Required, TypedDict
+from typing import IO, Annotated
 
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
@@ -27,7 +27,9 @@ from quaestor_actors.adapters.records import process_locks
 from quaestor_actors.adapters.records.process_locks import ProcessLock, ProcessRole
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 from quaestor_actors.util.running_code import QuaestorInstallation
 
 LOCK_FILE_NAME = "launcher.lock"
@@ -65,37 +67,17 @@ class ActorSystemRecord:
     """The path of the cookie, or None if it is in the cluster's runtime directory."""
     host: str = ""
     """The name of this host in a cluster of several hosts, or empty if there is only one."""
-    configured_host_name: str = ""
+    configured_host_name: Annotated[str, Key("configured_as")] = ""
     """The name of this host in the configuration, or empty if it has none.
 
     It is set even if the configuration has only one host.
     """
-    log_directory: str | None = None
+    log_directory: Annotated[str | None, Key("logs")] = None
     """The cluster's log directory, or None if an earlier version wrote this record."""
     boot: str | None = field(default_factory=read_boot_id)
     """The id of the boot in which the actor system runs, or None in a record of an earlier version."""
-    quaestor_installation: QuaestorInstallation | None = None
+    quaestor_installation: Annotated[QuaestorInstallation | None, Key("code")] = None
     """The installation of quaestor that the actor system runs, or None if it is unknown."""
-
-
-if TYPE_CHECKING:
-
-    class _SystemJson(TypedDict, total=False):
-        """The JSON form of a `ActorSystemRecord`.
-
-        Other versions write fewer or more keys.
-        """
-
-        admin_port: Required[int]
-        root_address: Required[str]
-        configuration: str | None
-        address: str
-        cookie_file: str | None
-        host: str
-        configured_as: str
-        logs: str | None
-        boot: str | None
-        code: tuple[str, int, int] | None
 
 
 def find_runtime_base_directory(environ: Mapping[str, str]) -> Path:
@@ -341,36 +323,13 @@ def is_cluster_running(directory: Path) -> bool:
 
 def serialize_system_record(record: ActorSystemRecord) -> bytes:
     """Return the JSON content of the file that tells commands how to reach the actor system."""
-    document: _SystemJson = {
-        "admin_port": record.admin_port,
-        "root_address": record.root_address,
-        "configuration": record.configuration,
-        "address": record.address,
-        "cookie_file": record.cookie_file,
-        "host": record.host,
-        "configured_as": record.configured_host_name,
-        "logs": record.log_directory,
-        "boot": record.boot,
-        "code": record.quaestor_installation,
-    }
-    return json.dumps(document).encode()
+    return records.dumps(record).encode()
 
 
 def read_system_record(directory: Path) -> ActorSystemRecord | None:
     """Return the published record of the actor system, or None if there is no usable one."""
     try:
-        document: _SystemJson = json.loads((directory / ACTOR_SYSTEM_FILE_NAME).read_text(encoding="utf-8"))
-        return ActorSystemRecord(
-            admin_port=document["admin_port"],
-            root_address=document["root_address"],
-            configuration=document.get("configuration"),
-            address=document.get("address", _DEFAULT_ADDRESS),
-            cookie_file=document.get("cookie_file"),
-            host=document.get("host", ""),
-            configured_host_name=document.get("configured_as", ""),
-            log_directory=document.get("logs"),
-            boot=document.get("boot"),
-            quaestor_installation=QuaestorInstallation(*code) if (code := document.get("code")) else None,
-        )
-    except (OSError, ValueError, KeyError, TypeError):
+        document = json.loads((directory / ACTOR_SYSTEM_FILE_NAME).read_bytes())
+        return records.decode(ActorSystemRecord, {"boot": None, **document})
+    except (OSError, *records.DAMAGED):
         return None

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from dataclasses import asdict
 from pathlib import Path
 
 from quaestor_actors.core.alerts.silences import SilenceView
-from quaestor_actors.util import bounded, paths
+from quaestor_actors.util import bounded, paths, records
 from quaestor_actors.util.atomic_file import write_atomically
 
 SILENCE_FILE_NAME = "silences.json"
@@ -23,21 +22,11 @@ def load_silences(directory: Path) -> tuple[SilenceView, ...]:
     """
     path = directory / SILENCE_FILE_NAME
     try:
-        return tuple(
-            SilenceView(
-                agent=str(each["agent"]),
-                host=str(each["host"]),
-                until=float(each["until"]),
-                by=str(each["by"]),
-                comment=str(each["comment"]),
-                changed_at=float(each["changed_at"]),
-                replaced_until=float(each["replaced_until"]),
-            )
-            for each in json.loads(bounded.read_with_timeout(path, paths.read_regular_file, path))["silences"]
-        )
+        document = json.loads(bounded.read_with_timeout(path, paths.read_regular_file, path))
+        return records.decode(tuple[SilenceView, ...], document["silences"])
     except (FileNotFoundError, NotADirectoryError):
         return ()
-    except (ValueError, KeyError, TypeError) as error:
+    except records.DAMAGED as error:
         raise ValueError(f"{path} is damaged ({error!r})") from error
 
 
@@ -48,7 +37,7 @@ def save_silences(directory: Path, silences: Iterable[SilenceView]) -> None:
         OSError: it cannot be written.
     """
     path = directory / SILENCE_FILE_NAME
-    bounded.write_with_timeout(path, _write_file, path, json.dumps({"silences": list(map(asdict, silences))}))
+    bounded.write_with_timeout(path, _write_file, path, records.dumps({"silences": silences}))
 
 
 def _write_file(path: Path, text: str) -> None:

@@ -2,23 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import logging
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict
 
 from quaestor_actors.core.restart import Takeovers
+from quaestor_actors.util import records
 from quaestor_actors.util.atomic_file import write_atomically
 
 log = logging.getLogger(__name__)
-
-
-if TYPE_CHECKING:
-
-    class _LeaseAdoptionCountJson(TypedDict):
-        count: int
-        first_at: float
-        last_at: float
 
 
 def may_reuse_lease_after_restart(path: Path, *, now: float, ttl_s: float) -> bool:
@@ -32,14 +23,12 @@ def may_reuse_lease_after_restart(path: Path, *, now: float, ttl_s: float) -> bo
         ttl_s: how long the lease lasts.
     """
     try:
-        document: _LeaseAdoptionCountJson = json.loads(path.read_text(encoding="utf-8"))
-        before = Takeovers(int(document["count"]), float(document["first_at"]), float(document["last_at"]))
-    except (OSError, ValueError, KeyError, TypeError):
+        before = records.loads(Takeovers, path.read_bytes())
+    except (OSError, *records.DAMAGED):
         before = Takeovers()
     after = before.count_lease_holder_restart(now, ttl_s)
-    document = {"count": after.count, "first_at": after.first_at, "last_at": after.last_at}
     try:
-        write_atomically(path, json.dumps(document))
+        write_atomically(path, records.dumps(after))
     except OSError as error:
         log.error("cannot write %s: %s", path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
     if not after.is_lease_holder_in_crash_loop(ttl_s):

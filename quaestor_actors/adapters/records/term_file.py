@@ -9,48 +9,34 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict
+from typing import Annotated
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_id
 from quaestor_actors.core.hosts.grants import HostLease
 from quaestor_actors.core.spec import Slot
+from quaestor_actors.util import records
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import NOT_STORED, Key
 
 TERM_FILE_NAME = "floating.term"
 
 FORMAT_VERSION = 1
 
 
-if TYPE_CHECKING:
-
-    class _TermFileJson(TypedDict):
-        version: int
-        boot: str
-        term: _TermJson | None
-        margin_s: float
-        agents: list[str]
-        granted: list[tuple[str, int, int]]
-        """The floating members that this host may run, each as its agent, number and fencing token."""
-
-    class _TermJson(TypedDict):
-        lease: int
-        ends_at: float
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SavedLeaseTerm:
     """The saved term of a host's lease, with the floating members that the host may run during it."""
 
-    lease_and_expiry: HostLease | None
-    kill_margin_s: float
+    lease_and_expiry: Annotated[HostLease | None, Key("term")]
+    kill_margin_s: Annotated[float, Key("margin_s")]
     """The seconds before the end of the lease's term at which floating members are killed."""
     agents: frozenset[str] = frozenset()
     """The floating agents, including previous ones whose members may still run."""
-    fencing_tokens_by_slot: Mapping[Slot, int] = field(default_factory=dict)
-    """The members that may run, each with its fencing token."""
+    fencing_tokens_by_slot: Annotated[Mapping[Slot, int], NOT_STORED] = field(default_factory=dict)
+    """The members that may run, each with its fencing token. The file has them as rows, in `granted`."""
 
     @property
     def floating_members_must_stop_at(self) -> float:
@@ -71,21 +57,13 @@ class LeaseTermFile:
     def load(self) -> SavedLeaseTerm | None:
         """Return the saved term of the host's lease, or None if there is no usable file."""
         try:
-            document: _TermFileJson = json.loads(self._path.read_text(encoding="utf-8"))
+            document = json.loads(self._path.read_text(encoding="utf-8"))
             if (document["version"], document["boot"]) != (FORMAT_VERSION, read_boot_id()):
                 return None
-            term = document["term"]
-            return SavedLeaseTerm(
-                lease_and_expiry=None
-                if term is None
-                else HostLease(lease=int(term["lease"]), expires_at=float(term["ends_at"])),
-                kill_margin_s=float(document["margin_s"]),
-                agents=frozenset(map(str, document["agents"])),
-                fencing_tokens_by_slot={
-                    Slot(str(agent), int(number)): int(token) for agent, number, token in document["granted"]
-                },
-            )
-        except (FileNotFoundError, ValueError, KeyError, TypeError):
+            rows = records.decode(tuple[tuple[str, int, int], ...], document["granted"])
+            tokens = {Slot(agent, number): token for agent, number, token in rows}
+            return replace(records.decode(SavedLeaseTerm, document), fencing_tokens_by_slot=tokens)
+        except (FileNotFoundError, *records.DAMAGED):
             return None
 
     def save(self, saved_term: SavedLeaseTerm) -> None:
@@ -94,17 +72,8 @@ class LeaseTermFile:
         Raises:
             OSError: the file could not be written.
         """
-        term = saved_term.lease_and_expiry
-        document: _TermFileJson = {
-            "version": FORMAT_VERSION,
-            "boot": read_boot_id(),
-            "term": None if term is None else {"lease": term.lease, "ends_at": term.expires_at},
-            "margin_s": saved_term.kill_margin_s,
-            "agents": sorted(saved_term.agents),
-            "granted": [
-                (slot.agent, slot.number, token) for slot, token in sorted(saved_term.fencing_tokens_by_slot.items())
-            ],
-        }
+        rows = [(slot.agent, slot.number, token) for slot, token in sorted(saved_term.fencing_tokens_by_slot.items())]
+        document = {"version": FORMAT_VERSION, "boot": read_boot_id(), **records.encode(saved_term), "granted": rows}
         write_atomically(self._path, json.dumps(document))
 
     def remove(self) -> None:

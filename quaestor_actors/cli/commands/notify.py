@@ -127,13 +127,13 @@ def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: boo
 
 def _describe_unlisted_receivers(spec: ClusterSpec, known: alert_file.SavedAlerts) -> Iterator[str]:
     """Yield the open incidents of receivers that the files lack, as happens before `apply`."""
-    for name in sorted(known.incidents.keys() - {receiver.name for receiver in spec.notify}):
+    for name in sorted(known.receivers.keys() - {receiver.name for receiver in spec.notify}):
         if subjects := _list_open_subjects(known, name):
             yield f"{name} is not in the files, and has open incidents: {format_member_list(subjects)}"
 
 
 def _list_open_subjects(known: alert_file.SavedAlerts, receiver: str) -> tuple[str, ...]:
-    return tuple(each for one in known.incidents.get(receiver, ()) for each in one.reported_stages)
+    return tuple(each for one in known.get_receiver(receiver).incidents for each in one.reported_stages)
 
 
 def _read_silences(logs: Path) -> tuple[SilenceView, ...]:
@@ -149,7 +149,7 @@ def _read_silences(logs: Path) -> tuple[SilenceView, ...]:
 def _build_row(
     receiver: ReceiverSpec, known: alert_file.SavedAlerts, test_outcome: DeliveryOutcome | None
 ) -> NotifyRow:
-    pending = known.pending_notifications.get(receiver.name, ())
+    pending = known.get_receiver(receiver.name).notifications
     return NotifyRow(
         name=receiver.name,
         channel=_get_channel(receiver),

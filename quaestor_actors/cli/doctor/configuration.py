@@ -297,9 +297,7 @@ def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     """Yield a finding for each alert receiver that does not get its messages."""
     remedy = "fix that, and test it: quaestor notify --test"
     try:
-        pending_notifications = alert_file.load_alerts(
-            runtime_directory.find_log_directory(os.environ, directory)
-        ).pending_notifications
+        saved = alert_file.load_alerts(runtime_directory.find_log_directory(os.environ, directory))
     except OperationError as error:
         yield Finding(
             check="alerts",
@@ -310,7 +308,7 @@ def _check_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         )
         return
     for receiver in spec.notify:
-        if unsent := [each for each in pending_notifications.get(receiver.name, ()) if each.last_error]:
+        if unsent := [each for each in saved.get_receiver(receiver.name).notifications if each.last_error]:
             what = f"{receiver.name} does not get its messages ({len(unsent)} wait): {unsent[-1].last_error}"
             where = f"clusterConfig.notify.{receiver.name}"
             yield Finding(

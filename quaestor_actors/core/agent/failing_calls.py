@@ -20,7 +20,7 @@ from dataclasses import field, replace
 from enum import Enum, auto
 from functools import reduce
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.balancing.ejection import (
@@ -40,6 +40,7 @@ from quaestor_actors.core.offer_question import (
 )
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 
 CALL_COUNT_POLL_INTERVAL_S = 0.5
 
@@ -161,7 +162,9 @@ class _ErrorRateComparison:
 class CallMonitorState:
     """The state of the comparison of old and new error rates during one configuration change."""
 
-    call_counts_of_stopped_old_version: Mapping[str, CallCounts] = field(default_factory=lambda: MappingProxyType({}))
+    call_counts_of_stopped_old_version: Annotated[Mapping[str, CallCounts], Key("former_calls")] = field(
+        default_factory=lambda: MappingProxyType({})
+    )
     """The old version's last call counts by service, kept for comparison after all old members have stopped.
 
     Every service of the old version has an entry, which is zero while old members still serve.

@@ -12,10 +12,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field, replace
 from types import MappingProxyType
+from typing import Annotated
 
 from quaestor_actors.core.member.state import TERMINAL_STATES, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 
 MIN_OFFER_TIMEOUT_S = 10.0
 """The minimum time that a rollout waits for the balancers to offer a new process to clients.
@@ -60,7 +62,7 @@ class NotOfferedStatus:
 class PendingOffers:
     """The new processes of an agent that the balancers have not yet confirmed they offer to clients."""
 
-    members_not_yet_offered: frozenset[str] = frozenset()
+    members_not_yet_offered: Annotated[frozenset[str], Key("unconfirmed")] = frozenset()
     """The replaced members for which the balancers have not yet confirmed that they offer the new process."""
     process_ids_for_balancer_query: tuple[str, ...] = ()
     """The ids of the members and successors about which the supervisor must query the balancers now."""

@@ -16,11 +16,13 @@ from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import field, replace
 from types import MappingProxyType
+from typing import Annotated
 
 from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 
 CONFIGURATION_CHANGED_REASON = "its configuration changed"
 MANUAL_RESTART_REASON = "restarted by hand, one after the other"
@@ -170,13 +172,15 @@ class Rollout:
 
     reason: str = MANUAL_RESTART_REASON
     """The human-readable reason why the members restart."""
-    remaining_members: tuple[str, ...] = ()
+    remaining_members: Annotated[tuple[str, ...], Key("left")] = ()
     """The members that have yet to restart."""
-    restarting_members: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    restarting_members: Annotated[Mapping[str, int], Key("under_way")] = field(
+        default_factory=lambda: MappingProxyType({})
+    )
     """Members that are restarting, each with its incarnation before the restart."""
-    abort_reason: str = ""
+    abort_reason: Annotated[str, Key("aborted")] = ""
     """The reason why the rolling restart was aborted, or an empty string if it was not."""
-    rolling_restart_count: int = 0
+    rolling_restart_count: Annotated[int, Key("number")] = 0
     """The number of rolling restarts that the agent has had so far, including this one."""
 
     @property

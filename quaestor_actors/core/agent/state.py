@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import field
 from itertools import chain
 from types import MappingProxyType
+from typing import Annotated
 
 from quaestor_actors.core.agent.failing_calls import CallCountSnapshot, CallMonitorState
 from quaestor_actors.core.agent.member_map import MemberMap, MemberPredicate, index_members
@@ -15,6 +16,7 @@ from quaestor_actors.core.agent.trial import Trial, TrialStage
 from quaestor_actors.core.member.state import MemberEvent, RetryRequested, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.states import AgentPhase
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import INLINE, NOT_STORED, Key
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,7 +25,7 @@ class Dependencies:
 
     are_met: bool = True
     """Whether the conditions of `dependsOn` have been met once, so that the members may start."""
-    away: tuple[str, ...] = ()
+    away: Annotated[tuple[str, ...], Key("dependencies_away")] = ()
     """The dependencies that do not serve now, and for each dependency the nearest such agent that it needs itself."""
     is_awaited: bool = False
     """Whether another agent cannot start until this one has completed."""
@@ -38,27 +40,33 @@ class AgentState:
     The members are kept by id, in the order of the specification.
     """
 
-    members: Mapping[str, SupervisedMember] = field(default_factory=MemberMap)
-    configured_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    members: Annotated[Mapping[str, SupervisedMember], NOT_STORED] = field(default_factory=MemberMap)
+    configured_fingerprints: Annotated[Mapping[str, str], NOT_STORED] = field(
+        default_factory=lambda: MappingProxyType({})
+    )
     """The configured members, each with the fingerprint of its `LaunchSpec`."""
     phase: AgentPhase = AgentPhase.WAITING
     reason: str = ""
     """A readable explanation of why the agent is in its current phase."""
-    can_start_members: bool = True
+    can_start_members: Annotated[bool, NOT_STORED] = True
     """Whether members may start: the agent's dependencies have been met since its start."""
-    dependencies: Dependencies = field(default_factory=Dependencies)
-    retired_incarnations: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    dependencies: Annotated[Dependencies, INLINE] = field(default_factory=Dependencies)
+    retired_incarnations: Annotated[Mapping[str, int], Key("retired")] = field(
+        default_factory=lambda: MappingProxyType({})
+    )
     """The last incarnation of each removed member. A member that comes back continues from that number."""
-    restart_times: tuple[float, ...] = ()
+    restart_times: Annotated[tuple[float, ...], Key("restarts")] = ()
     """The times of recent restarts."""
-    held_members: frozenset[str] = frozenset()
+    held_members: Annotated[frozenset[str], Key("held")] = frozenset()
     """The members that are held back because the restart strategy restarts them together.
 
     None of them starts again until all of them have ended and the backoff is over.
     """
     rollout: Rollout = field(default_factory=Rollout)
     """The last rolling restart."""
-    successors: Mapping[str, SupervisedMember] = field(default_factory=lambda: MappingProxyType({}))
+    successors: Annotated[Mapping[str, SupervisedMember], NOT_STORED] = field(
+        default_factory=lambda: MappingProxyType({})
+    )
     """The second process of each member that is being replaced, by member id.
 
     It is the successor until that replaces the old process, and then the old process until that ends. Its `member_id`
@@ -66,29 +74,31 @@ class AgentState:
     """
     trial: Trial = field(default_factory=Trial)
     """The trial of the last change to the agent's specification."""
-    ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    ports: Annotated[Mapping[str, int], NOT_STORED] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member in the newest specification."""
-    previous_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    previous_ports: Annotated[Mapping[str, int], NOT_STORED] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member in the last good specification, during a trial."""
-    pending_balancer_offers: PendingOffers = field(default_factory=PendingOffers)
+    pending_balancer_offers: Annotated[PendingOffers, INLINE] = field(default_factory=PendingOffers)
     """The new processes that the balancers do not offer yet."""
-    error_rate_monitor: CallMonitorState = field(default_factory=CallMonitorState)
+    error_rate_monitor: Annotated[CallMonitorState, INLINE] = field(default_factory=CallMonitorState)
     """The results of the calls to the old and the new version during the last change."""
-    must_stop_old_processes_first: bool = False
+    must_stop_old_processes_first: Annotated[bool, NOT_STORED] = False
     """Whether old processes must end before new ones start, because they hold a port that those need."""
     has_completed: bool = False
     """Whether all members of a one-off step have completed once since the cluster's start."""
-    successful_runs: frozenset[str] = frozenset()
+    successful_runs: Annotated[frozenset[str], NOT_STORED] = frozenset()
     """The runs of a one-off step that have ever succeeded, by `one_off.identify_run`. They outlive a boot."""
-    fingerprints_without_secrets: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    fingerprints_without_secrets: Annotated[Mapping[str, str], NOT_STORED] = field(
+        default_factory=lambda: MappingProxyType({})
+    )
     """For each fingerprint of a one-off step, what it would be without the values from `envFile`."""
-    has_run_blocked_config_change: bool = False
+    has_run_blocked_config_change: Annotated[bool, Key("has_time_limit")] = False
     """Whether the current run of a one-off step has blocked a configuration change."""
-    settles_at: float | None = None
+    settles_at: Annotated[float | None, NOT_STORED] = None
     """The time at which a new process will have served for the settle time, or None if none is awaited."""
-    rollout_delay_ends_at: float | None = None
+    rollout_delay_ends_at: Annotated[float | None, NOT_STORED] = None
     """The next time at which a member will have served for the rollout's delay, or None if all have."""
-    is_supervised: bool = False
+    is_supervised: Annotated[bool, Key("kept")] = False
     """Whether a supervisor is managing these members.
 
     A supervisor that stops normally with its cluster clears this flag. So if a state file has it set, the last

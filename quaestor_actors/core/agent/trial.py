@@ -13,12 +13,14 @@ from collections.abc import Set as AbstractSet
 from dataclasses import field, replace
 from enum import IntEnum
 from types import MappingProxyType
+from typing import Annotated
 
 from quaestor_actors.core.agent.member_map import index_members
 from quaestor_actors.core.agent.rolling import CONFIGURATION_CHANGED_REASON
 from quaestor_actors.core.member.state import HEALTHY_STATES, LIVE_STATES, SupervisedMember, strip_successor_suffix
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import NOT_STORED, Key
 
 
 class TrialStage(IntEnum):
@@ -37,41 +39,45 @@ class TrialStage(IntEnum):
 class Trial:
     """The state of an agent's trial: which members have the new configuration, and whether it works."""
 
-    change_number: int = 0
+    change_number: Annotated[int, Key("number")] = 0
     """The number of the configuration change, or 0 if there is none."""
-    new_fingerprints: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    new_fingerprints: Annotated[Mapping[str, str], NOT_STORED] = field(default_factory=lambda: MappingProxyType({}))
     """The fingerprint of each member in the new specification."""
-    last_good_fingerprints: Mapping[str, str] | None = None
+    last_good_fingerprints: Annotated[Mapping[str, str] | None, NOT_STORED] = None
     """The fingerprint of each member in the last good specification, which is empty for a new agent.
 
     None means that no rollback is possible, so all members change.
     """
     stage: TrialStage = TrialStage.REPLACE
-    members_stopped_for_conflict: frozenset[str] = frozenset()
+    members_stopped_for_conflict: Annotated[frozenset[str], Key("released")] = frozenset()
     """The members that were stopped before the commit, because others need their ports or their data."""
-    max_members: int | None = None
+    max_members: Annotated[int | None, Key("most")] = None
     """The maximum number of members that get the new specification, or None for all members."""
-    has_new_health_check: bool = False
+    has_new_health_check: Annotated[bool, NOT_STORED] = False
     """Whether the configuration on trial changes the members' health check."""
-    switch_time_by_member: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
+    switch_time_by_member: Annotated[Mapping[str, float], Key("taken")] = field(
+        default_factory=lambda: MappingProxyType({})
+    )
     """The time at which each member was switched from the old to the new configuration, by member."""
-    switch_time_by_unproven_member: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
+    switch_time_by_unproven_member: Annotated[Mapping[str, float], Key("attempts")] = field(
+        default_factory=lambda: MappingProxyType({})
+    )
     """The switch times of the members that have not proven the new specification yet."""
-    members_serving_before_switch: frozenset[str] = frozenset()
+    members_serving_before_switch: Annotated[frozenset[str], Key("served")] = frozenset()
     """The members whose healthy old process had to stop before the new one could start.
 
     Since they served before, their new process must serve, too.
     """
-    is_proven: bool = False
+    is_proven: Annotated[bool, Key("proven")] = False
     """Whether a member has served with the new specification for the settle time."""
-    seems_to_raise_error_rate: bool = False
+    seems_to_raise_error_rate: Annotated[bool, NOT_STORED] = False
     """Whether a new process seems to have a higher call error rate than the old version.
 
     If so, the change waits (`core.agent.failing_calls`).
     """
-    change_stop_reason: str = ""
+    change_stop_reason: Annotated[str, Key("stopped")] = ""
     """The reason why the configuration change has stopped, or "" if it has not."""
-    is_rollback: bool = False
+    is_rollback: Annotated[bool, NOT_STORED] = False
     """Whether the new specification is an earlier one, to which an operator or a failed change returns."""
 
     @property

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Annotated
 
 from quaestor_actors.core.alerts.incidents import AlertAction
 from quaestor_actors.core.alerts.message import AlertMessage
 from quaestor_actors.core.spec import ReceiverSpec
 from quaestor_actors.util.backoff import grow_delay
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import NOT_STORED, Key
 
 FIRST_RETRY_DELAY_S = 5.0
 MAX_RETRY_DELAY_S = 300.0
@@ -32,16 +34,16 @@ That outlasts greylisting. The next message about its incident waits meanwhile, 
 class PendingNotification:
     """A message that has not been delivered yet."""
 
-    sequence_number: int
+    sequence_number: Annotated[int, Key("number")]
     message: AlertMessage
-    created_at: float
+    created_at: Annotated[float, Key("at")]
     """When the message was created, in seconds since the epoch."""
     tries: int = 0
-    last_error: str = ""
+    last_error: Annotated[str, Key("problem")] = ""
     """Why the last attempt failed."""
-    due_at: float = 0.0
+    due_at: Annotated[float, NOT_STORED] = 0.0
     """The monotonic time at which the next delivery attempt is due, or 0 for at once."""
-    deferred_recipients: tuple[str, ...] = ()
+    deferred_recipients: Annotated[tuple[str, ...], NOT_STORED] = ()
     """The recipients that still lack the mail, or none if nobody has it. After a restart, all get it again."""
 
 

@@ -19,13 +19,14 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import field, replace
 from enum import StrEnum
 from itertools import count
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 from quaestor_actors.core.alerts.links import format_view_address
 from quaestor_actors.core.alerts.silences import SilenceView
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 
 GROUPING_WINDOW_S = 5.0
 """The seconds to wait for further failures that belong in the same message."""
@@ -150,7 +151,7 @@ class Incident:
     kind: IncidentKind
     since: float
     """When the incident began, in seconds since the epoch."""
-    reported_stages: Mapping[str, frozenset[str]]
+    reported_stages: Annotated[Mapping[str, frozenset[str]], Key("open")]
     """The subjects that have not recovered, each with the escalation stages that the receiver has heard of."""
     view: str = ""
     """The address of the page's view that shows the incident, or "" for the overview."""

@@ -8,12 +8,13 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final, NotRequired, TypedDict
+from typing import Final
 
 from quaestor_actors.core.alerts.incidents import AlertAction, AlertCondition, SendAlert
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.spec import IncidentKind
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 WHOLE_CLUSTER_SUBJECT: Final = "the cluster"
@@ -95,51 +96,9 @@ class AlertMessage:
         return {name.capitalize(): str(value) for name, value in to_receiver_json(self).items()}
 
 
-if TYPE_CHECKING:
-
-    class AlertMessageJson(TypedDict):
-        """An `AlertMessage` in the alert file."""
-
-        id: str
-        action: str
-        kind: str
-        cluster: str
-        host: str
-        summary: str
-        reason: str
-        output: str
-        since: str
-        duration: str
-        command: str
-        link: NotRequired[str]
-
-    class SentAlertJson(AlertMessageJson):
-        """An `AlertMessage` as a receiver gets it."""
-
-        text: str
-
-
-def serialize_message(message: AlertMessage) -> AlertMessageJson:
-    """Return an alert message in the JSON form that the alert file stores."""
-    return {
-        "id": message.id,
-        "action": message.action,
-        "kind": message.kind,
-        "cluster": message.cluster,
-        "host": message.host,
-        "summary": message.summary,
-        "reason": message.reason,
-        "output": message.output,
-        "since": message.since,
-        "duration": message.duration,
-        "command": message.command,
-        "link": message.link,
-    }
-
-
-def to_receiver_json(message: AlertMessage) -> SentAlertJson:
+def to_receiver_json(message: AlertMessage) -> dict[str, str]:
     """Return the JSON form of a message that is sent to programs, and to webhooks without a `body`."""
-    return {**serialize_message(message), "text": message.text}
+    return {**records.encode(message), "text": message.text}
 
 
 def build_message(

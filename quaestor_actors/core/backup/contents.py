@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field, replace
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 from quaestor_actors.core.job.record import JobHistory
 from quaestor_actors.core.peers.keys import GroupDataKey
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import NOT_STORED, Key
 
 
 class JobHistoryKey(NamedTuple):
@@ -32,21 +33,21 @@ class Backup:
     """The name of the cluster, or "" if the backup contains only groups."""
     only_group: str = ""
     """The one group that was backed up, or "" if the backup has all groups of its etcd."""
-    source_id: str = ""
+    source_id: Annotated[str, Key("source")] = ""
     """A random id that shows whether two backups come from the same etcd data.
 
     etcd stores one id for each thing that is backed up (a cluster, one group, or all groups). The id is lost with
     etcd's data, and restored with them. It is empty if there was no etcd, or if etcd refused to store it.
     """
-    is_from_local_etcd: bool = False
+    is_from_local_etcd: Annotated[bool, Key("is_local")] = False
     """Whether the groups were stored in the single-machine etcd that the peers daemon runs."""
-    highest_revision: int = 0
+    highest_revision: Annotated[int, Key("highest")] = 0
     """A number that no fencing token or etcd revision exceeded at the backup, or 0 without etcd."""
     groups: frozenset[str] = frozenset()
     """The names of all groups that had members or values."""
-    values: Mapping[GroupDataKey, str] = field(default_factory=dict)
-    job_histories: Mapping[JobHistoryKey, JobHistory] = field(default_factory=dict)
-    steps: Mapping[str, str] = field(default_factory=dict)
+    values: Annotated[Mapping[GroupDataKey, str], NOT_STORED] = field(default_factory=dict)
+    job_histories: Annotated[Mapping[JobHistoryKey, JobHistory], NOT_STORED] = field(default_factory=dict)
+    steps: Annotated[Mapping[str, str], NOT_STORED] = field(default_factory=dict)
     """The records of floating one-off steps, by their agents."""
 
 

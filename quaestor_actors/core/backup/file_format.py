@@ -12,11 +12,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from hashlib import sha256
 from sys import intern
-from typing import TYPE_CHECKING, Final, NotRequired, TypedDict, TypeVar
+from typing import Final, TypeVar
 
 from quaestor_actors.core.backup.contents import Backup, JobHistoryKey
 from quaestor_actors.core.job.record import JobHistory, format_job_record, parse_job_record
 from quaestor_actors.core.peers.keys import GroupDataKey
+from quaestor_actors.util import records
 
 T = TypeVar("T")
 
@@ -25,39 +26,7 @@ FORMAT_VERSION: Final = 1
 FILE_PREFIX: Final = f'{{"format":"{FORMAT_NAME}",'.encode()
 """The first bytes of a backup file, in every version."""
 
-_PARSE_ERRORS: Final = (ValueError, LookupError, TypeError, RecursionError)
 _encode_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
-
-
-if TYPE_CHECKING:
-
-    class _HeaderJson(TypedDict):
-        format: str
-        version: int
-        taken_at: float
-        cluster: str
-        only_group: NotRequired[str]
-        source: NotRequired[str]
-        is_local: bool
-        highest: int
-        groups: list[str]
-
-    class _ValueJson(TypedDict):
-        group: str
-        state: str
-        key: str
-        value: str
-
-    class _JobLineJson(TypedDict):
-        job: str
-        host: str
-        record: str
-        """The job's history, as formatted by `format_job_record`."""
-
-    class _StepLineJson(TypedDict):
-        step: str
-        record: str
-        """The runs of the one-off step, as formatted by `core.hosts.step_record.format_one_off_run_record`."""
 
 
 class UnusableBackupError(ValueError):
@@ -81,18 +50,10 @@ def parse_header(line: bytes) -> Backup:
         UnusableBackupError: it is damaged, or of a later version.
     """
     try:
-        document: _HeaderJson = json.loads(line)
+        document = json.loads(line)
         if (version := _read_field(document, "version", int)) == FORMAT_VERSION:
-            return Backup(
-                taken_at=_read_field(document, "taken_at", float),
-                cluster=_read_field(document, "cluster", str),
-                only_group=str(document.get("only_group", "")),
-                source_id=str(document.get("source", "")),
-                is_from_local_etcd=_read_field(document, "is_local", bool),
-                highest_revision=_read_field(document, "highest", int),
-                groups=frozenset(map(str, _read_field(document, "groups", list))),
-            )
-    except _PARSE_ERRORS as error:
+            return records.decode(Backup, document)
+    except records.DAMAGED as error:
         raise _build_damage_error(line, 1) from error
     raise UnusableBackupError(f"has format {version}, and this version of quaestor reads format {FORMAT_VERSION}")
 
@@ -123,7 +84,7 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
                 group, state = intern(_read_field(document, "group", str)), intern(_read_field(document, "state", str))
                 name = GroupDataKey(group, state, _read_field(document, "key", str))
                 values[name] = _read_field(document, "value", str)
-        except _PARSE_ERRORS as error:
+        except records.DAMAGED as error:
             raise _build_damage_error(line, number) from error
         checksum.update(line)
     else:
@@ -133,18 +94,8 @@ def parse_backup(lines: Iterable[bytes]) -> Backup:
     return replace(header, values=values, job_histories=jobs, steps=steps)
 
 
-def _iter_json_lines(backup: Backup) -> Iterator[_HeaderJson | _ValueJson | _JobLineJson | _StepLineJson]:
-    yield {
-        "format": FORMAT_NAME,
-        "version": FORMAT_VERSION,
-        "taken_at": float(backup.taken_at),
-        "cluster": backup.cluster,
-        "only_group": backup.only_group,
-        "source": backup.source_id,
-        "is_local": backup.is_from_local_etcd,
-        "highest": backup.highest_revision,
-        "groups": sorted(backup.groups),
-    }
+def _iter_json_lines(backup: Backup) -> Iterator[Mapping[str, object]]:
+    yield {"format": FORMAT_NAME, "version": FORMAT_VERSION, **records.encode(backup)}
     for (group, state, key), value in backup.values.items():
         yield {"group": group, "state": state, "key": key, "value": value}
     for (agent, host), record in backup.job_histories.items():

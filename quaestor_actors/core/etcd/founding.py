@@ -15,10 +15,11 @@ import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import field
 from enum import StrEnum
-from typing import TYPE_CHECKING, NamedTuple, TypedDict, cast
+from typing import Annotated, NamedTuple
 
 from quaestor_actors.core.etcd.majority import compute_majority, describe_missing_majority, format_address_list
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import INLINE, NOT_STORED, Key
 
 
 class EtcdMemberHost(NamedTuple):
@@ -43,16 +44,16 @@ class EtcdDataStatus(StrEnum):
 class EtcdDiskState:
     """The state of the etcd data on a host's disk."""
 
-    status: EtcdDataStatus
-    random_bootstrap_id: str = ""
+    status: Annotated[EtcdDataStatus, Key("standing")]
+    random_bootstrap_id: Annotated[str, Key("ticket")] = ""
     """The random id that identifies this host until its etcd has data, or "" if it has data."""
-    bootstrap_id_by_founding_host: Mapping[str, str] = field(default_factory=dict)
+    bootstrap_id_by_founding_host: Annotated[Mapping[str, str], Key("founders")] = field(default_factory=dict)
     """The random bootstrap id of each host with which this one founds or has founded its etcd cluster.
 
     It is empty if this host has joined an existing cluster.
     """
-    member_id: str = ""
-    cluster_id: str = ""
+    member_id: Annotated[str, Key("member")] = ""
+    cluster_id: Annotated[str, Key("cluster")] = ""
     """The id of the etcd cluster that the data belong to, or "" if it is unknown."""
     is_data_rejected: bool = False
     """Whether the host's etcd has refused to start, because its data differ from those of the others."""
@@ -71,7 +72,7 @@ class EtcdDiskState:
 class EtcdHostReport:
     """What a host reports to the others about its etcd."""
 
-    disk: EtcdDiskState
+    disk: Annotated[EtcdDiskState, INLINE]
     hosts: frozenset[str]
     """The addresses of all etcd hosts, according to the reporting host's configuration."""
     members: frozenset[str] | None = None
@@ -79,12 +80,12 @@ class EtcdHostReport:
 
     The list is the one that a majority of these members has.
     """
-    bootstrap_ids_of_admitted_hosts: frozenset[str] = frozenset()
+    bootstrap_ids_of_admitted_hosts: Annotated[frozenset[str], Key("invited")] = frozenset()
     """The random bootstrap ids of the hosts that the reporting host has added to its etcd cluster.
 
     They are reported because that etcd may have no majority until these hosts have started.
     """
-    is_requesting_host_an_etcd_member: bool = False
+    is_requesting_host_an_etcd_member: Annotated[bool, NOT_STORED] = False
     """Whether the host that asked for this report is a member of the reporting host's etcd cluster.
 
     That does not depend on which hosts the configuration names.
@@ -97,56 +98,6 @@ class MissingReportReason(StrEnum):
     LOST = "lost"
     FOREIGN = "foreign"
     """The host has a different cookie, so it does not belong to this cluster."""
-
-
-if TYPE_CHECKING:
-
-    class HostReportJson(TypedDict):
-        """The JSON form in which a `EtcdHostReport` is sent to another host."""
-
-        standing: str
-        """The kind of etcd data that the host has, as the value of a `EtcdDataStatus`."""
-        ticket: str
-        founders: dict[str, str]
-        member: str
-        cluster: str
-        hosts: list[str]
-        members: list[str] | None
-        invited: list[str]
-
-
-def serialize_host_report(report: EtcdHostReport) -> dict[str, object]:
-    """Return a report as a JSON object."""
-    disk = report.disk
-    document: HostReportJson = {
-        "standing": disk.status,
-        "ticket": disk.random_bootstrap_id,
-        "founders": dict(disk.bootstrap_id_by_founding_host),
-        "member": disk.member_id,
-        "cluster": disk.cluster_id,
-        "hosts": sorted(report.hosts),
-        "members": None if report.members is None else sorted(report.members),
-        "invited": sorted(report.bootstrap_ids_of_admitted_hosts),
-    }
-    return dict(document)
-
-
-def parse_host_report(received: Mapping[str, object]) -> EtcdHostReport:
-    """Return the report that a JSON object describes."""
-    document = cast("HostReportJson", received)
-    members = document["members"]
-    return EtcdHostReport(
-        disk=EtcdDiskState(
-            status=EtcdDataStatus(document["standing"]),
-            random_bootstrap_id=document["ticket"],
-            bootstrap_id_by_founding_host=document["founders"],
-            member_id=document["member"],
-            cluster_id=document["cluster"],
-        ),
-        hosts=frozenset(document["hosts"]),
-        members=None if members is None else frozenset(members),
-        bootstrap_ids_of_admitted_hosts=frozenset(document["invited"]),
-    )
 
 
 class StartupAction(StrEnum):

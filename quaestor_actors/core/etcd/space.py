@@ -6,10 +6,11 @@ The quota limits the file. The file grows only when it has no free space, and sh
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, TypedDict, cast
+from typing import Final
 
 from quaestor_actors.core.etcd.agent import find_etcd_agent, manages_etcd, read_etcd_flags
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
@@ -70,17 +71,6 @@ class DatabaseSpace:
     """Whether etcd refuses all changes, because the file of one of its servers has reached the quota."""
 
 
-if TYPE_CHECKING:
-
-    class DatabaseSpaceJson(TypedDict):
-        """A `DatabaseSpace` in an answer of the peers daemon."""
-
-        size_bytes: int
-        used_bytes: int
-        quota_bytes: int
-        has_alarm: bool
-
-
 def derive_quota_settings(spec: ClusterSpec) -> EtcdQuotaSettings:
     """Return the quota of a cluster's etcd and whether it is managed, according to the configuration."""
     agent = find_etcd_agent(spec)
@@ -113,15 +103,7 @@ def parse_database_space(received: Mapping[str, object] | None) -> DatabaseSpace
 
     The answer of a later version may have more fields.
     """
-    if received is None:
-        return None
-    document = cast("DatabaseSpaceJson", received)
-    return DatabaseSpace(
-        size_bytes=document["size_bytes"],
-        used_bytes=document["used_bytes"],
-        quota_bytes=document["quota_bytes"],
-        has_alarm=document["has_alarm"],
-    )
+    return None if received is None else records.decode(DatabaseSpace, received)
 
 
 def compute_quota_usage(space: DatabaseSpace, *, is_managed: bool) -> float:

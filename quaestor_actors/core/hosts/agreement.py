@@ -18,9 +18,11 @@ from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import field, replace
 from hashlib import sha256
+from typing import Annotated
 
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import INLINE, Key
 
 _HOST_KEY_PREFIX, _AGENT_KEY_PREFIX = "hosts/", "agents/"
 
@@ -32,8 +34,8 @@ _MAX_REMEMBERED_CONFIGS_PER_HOST = 10
 class DeclaredHostConfig:
     """The hosts and floating agents that one host's configuration lists."""
 
-    hosts: frozenset[str]
-    floating_agents: frozenset[Floating]
+    hosts: Annotated[frozenset[str], Key("hosts")]
+    floating_agents: Annotated[frozenset[Floating], Key("floating")]
     count_by_host_or_agent: Mapping[str, int] = field(init=False, compare=False, repr=False)
     """The declared hosts and floating agents as one mapping: 1 per host, the member count per agent."""
 
@@ -57,10 +59,10 @@ class HostConfigRecord:
     It stays while the host is offline.
     """
 
-    declared_config: DeclaredHostConfig
-    members_removed_by_last_change: frozenset[Slot] = frozenset()
+    declared_config: Annotated[DeclaredHostConfig, INLINE]
+    members_removed_by_last_change: Annotated[frozenset[Slot], Key("dropped")] = frozenset()
     """The members that the host's last change has removed from its configuration."""
-    earlier_config_digests: tuple[str, ...] = ()
+    earlier_config_digests: Annotated[tuple[str, ...], Key("earlier")] = ()
     """The digests of the host's earlier declarations that led to the current one, the oldest first."""
 
 
@@ -68,18 +70,18 @@ class HostConfigRecord:
 class Agreement:
     """The hosts and floating members of a cluster. Treat mappings as read-only."""
 
-    count_by_host_or_agent: Mapping[str, int] = field(default_factory=dict)
+    count_by_host_or_agent: Annotated[Mapping[str, int], Key("counts")] = field(default_factory=dict)
     """The agreed count of each host (always 1) and of each floating agent (its number of members).
 
     The keys are `hosts/NAME` and `agents/NAME`. Counts of 0 are left out.
     """
-    hosts_and_agents_set_by_change: frozenset[str] = frozenset()
+    hosts_and_agents_set_by_change: Annotated[frozenset[str], Key("changed")] = frozenset()
     """The hosts and agents whose agreed count was set by a change of some host's configuration.
 
     The other counts come from the first configuration that a host declared. A host or agent stays in this set after its
     removal.
     """
-    record_by_host: Mapping[str, HostConfigRecord] = field(default_factory=dict)
+    record_by_host: Annotated[Mapping[str, HostConfigRecord], Key("records")] = field(default_factory=dict)
     """The record of what each host's configuration has declared, by host.
 
     A host of version 0.2 has none.

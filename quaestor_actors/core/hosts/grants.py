@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 from enum import StrEnum
+from typing import Annotated
 
 from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,7 +22,7 @@ class HostLease:
     """A host's etcd lease, and the time until which it allows the host to run floating members."""
 
     lease: int
-    expires_at: float
+    expires_at: Annotated[float, Key("ends_at")]
     """The time at which the lease ends, by this host's clock since boot.
 
     To be safe, the lease's lifetime is counted from the moment before the request to etcd was sent.

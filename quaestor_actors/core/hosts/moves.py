@@ -6,9 +6,7 @@ online host, so it needs to know nothing of this.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Mapping
-from dataclasses import asdict
 
 from quaestor_actors.core.agent.state import MovedMemberState
 from quaestor_actors.core.hosts import cluster_keys
@@ -17,6 +15,7 @@ from quaestor_actors.core.hosts.roles import PlacementPlanner
 from quaestor_actors.core.hosts.step_claims import EtcdOperationsAndConditions
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Delete, Operation, Put
+from quaestor_actors.util import records
 
 
 def plan_move(
@@ -30,7 +29,7 @@ def plan_move(
         state = cluster_keys.build_moved_state_key(roles.cluster, slot)
         operations: list[Operation] = [
             Put(key=place, value=move.host),
-            Delete(key=state) if move.state is None else Put(key=state, value=json.dumps(asdict(move.state))),
+            Delete(key=state) if move.state is None else Put(key=state, value=records.dumps(move.state)),
         ]
         claim = cluster_keys.build_claim_key(roles.cluster, slot)
         premises = (place, claim, cluster_keys.build_host_key(roles.cluster, move.host))
@@ -44,11 +43,8 @@ def read_moved_states(roles: PlacementPlanner, slots: Collection[Slot]) -> dict[
     for slot in slots:
         if (entry := roles.entries.get(cluster_keys.build_moved_state_key(roles.cluster, slot))) is not None:
             try:
-                fields = json.loads(entry.value)
-                found[slot] = MovedMemberState(
-                    stopped=str(fields["stopped"]), completed=bool(fields["completed"]), drained=str(fields["drained"])
-                )
-            except (ValueError, KeyError, TypeError):
+                found[slot] = records.loads(MovedMemberState, entry.value)
+            except records.DAMAGED:
                 found[slot] = MovedMemberState(stopped=f"{entry.key} in etcd cannot be read")
     return found
 

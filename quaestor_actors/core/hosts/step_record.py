@@ -6,11 +6,11 @@ of the settings with which it was started, and the record keeps the latest succe
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, TypedDict
+from typing import Final
 
 from quaestor_actors.core.hosts.grants import OneOffRunAnswer, OneOffRunOutcome, OneOffRunRequest, OneOffRunResult
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 RECORD_FORMAT_VERSION: Final = 1
@@ -94,54 +94,23 @@ def find_stored_result_for_run_request(
     )
 
 
-if TYPE_CHECKING:
-
-    class _StepRecordJson(TypedDict):
-        version: int
-        runs: list[_StepRunJson]
-
-    class _StepRunJson(TypedDict):
-        number: int
-        digest: str
-        host: str
-        outcome: str
-        error: str
+@dataclass(frozen=True, slots=True)
+class _StepRecord:
+    runs: RecordedOneOffRuns
 
 
 def format_one_off_run_record(runs: RecordedOneOffRuns) -> str:
     """Return the runs of a one-off step as JSON."""
-    document: _StepRecordJson = {
-        "version": RECORD_FORMAT_VERSION,
-        "runs": [
-            {"number": run.number, "digest": run.digest, "host": run.host, "outcome": run.outcome, "error": run.error}
-            for run in runs
-        ],
-    }
-    return json.dumps(document, separators=(",", ":"))
+    return records.dumps({"version": RECORD_FORMAT_VERSION, "runs": runs})
 
 
 def parse_one_off_run_record(text: str) -> RecordedOneOffRuns:
-    """Parse the runs of a one-off step from JSON, ignoring the fields of later versions.
+    """Parse the runs of a one-off step from JSON.
 
     Raises:
         ValueError: the text is damaged, or of another version.
     """
-    try:
-        document: _StepRecordJson = json.loads(text)
-        if document["version"] != RECORD_FORMAT_VERSION:
-            raise ValueError(f"it has version {document['version']}")
-        return tuple(
-            RecordedOneOffRun(
-                number=int(run["number"]),
-                digest=str(run["digest"]),
-                host=str(run["host"]),
-                outcome=OneOffRunOutcome(run["outcome"]),
-                error=str(run["error"]),
-            )
-            for run in document["runs"]
-        )
-    except (KeyError, OverflowError, TypeError) as error:
-        raise ValueError(f"it is no record of a step ({error!r})") from error
+    return records.load_version(_StepRecord, text, RECORD_FORMAT_VERSION, what="record of a step").runs
 
 
 def _get_run_number(run: RecordedOneOffRun) -> int:

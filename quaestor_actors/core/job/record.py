@@ -6,15 +6,16 @@ the job. Both have the same JSON.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
-from dataclasses import field, fields, replace
+from dataclasses import field, replace
 from enum import StrEnum
-from typing import TYPE_CHECKING, Final, TypedDict, TypeVar, cast
+from typing import Annotated, Final
 
 from quaestor_actors.core.job.coverage import HandledSchedulePeriods
 from quaestor_actors.core.wire_message import WireMessage
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 
 RECORD_FORMAT_VERSION: Final = 1
 MAX_KEPT_RUNS: Final = 10
@@ -95,15 +96,15 @@ class JobHistory:
 
     schedule: str = ""
     """The cron expression and the time zone to which the handled periods apply."""
-    handled_schedule_periods: HandledSchedulePeriods = ()
+    handled_schedule_periods: Annotated[HandledSchedulePeriods, Key("covered")] = ()
     runs: tuple[JobRun, ...] = ()
     """The last runs, the oldest first."""
     due: DueRun | None = None
     paused: str = ""
     """The readable reason why the job is paused, or "" if it is not."""
-    last_succeeded_or_failed_run: JobRun | None = None
+    last_succeeded_or_failed_run: Annotated[JobRun | None, Key("verdict")] = None
     """The last run that has succeeded or failed, or was missed."""
-    last_success_at: float | None = None
+    last_success_at: Annotated[float | None, Key("succeeded_at")] = None
     """When the last successful run ended."""
     totals: Mapping[str, int] = field(default_factory=dict)
     """The number of all runs, by their outcome."""
@@ -137,96 +138,15 @@ def merge_restored_history(saved: JobHistory, current: JobHistory) -> JobHistory
     )
 
 
-if TYPE_CHECKING:
-
-    class _JobJson(TypedDict):
-        version: int
-        schedule: str
-        covered: HandledSchedulePeriods
-        runs: list[_JobRunJson]
-        due: _DueRunJson | None
-        paused: str
-        verdict: _JobRunJson | None
-        succeeded_at: float | None
-        totals: Mapping[str, int]
-
-    class _JobRunJson(TypedDict):
-        number: int
-        outcome: str
-        at: float
-        due_at: float | None
-        host: str
-        duration_s: float | None
-        exit_code: int | None
-        reason: str
-        output: str
-
-    class _DueRunJson(TypedDict):
-        at: float | None
-        reason: str
-        is_patient: bool
-
-    _RunJsonT = TypeVar("_RunJsonT", _JobRunJson, _DueRunJson)
-
-
 def format_job_record(record: JobHistory) -> str:
     """Return a job's history as JSON."""
-    due = record.due
-    document: _JobJson = {
-        "version": RECORD_FORMAT_VERSION,
-        "schedule": record.schedule,
-        "covered": record.handled_schedule_periods,
-        "runs": [_serialize_run(run) for run in record.runs],
-        "due": None if due is None else {"at": due.at, "reason": due.reason, "is_patient": due.is_patient},
-        "paused": record.paused,
-        "verdict": None
-        if record.last_succeeded_or_failed_run is None
-        else _serialize_run(record.last_succeeded_or_failed_run),
-        "succeeded_at": record.last_success_at,
-        "totals": record.totals,
-    }
-    return json.dumps(document, separators=(",", ":"))
-
-
-def _serialize_run(run: JobRun) -> _JobRunJson:
-    return {
-        "number": run.number,
-        "outcome": run.outcome,
-        "at": run.at,
-        "due_at": run.due_at,
-        "host": run.host,
-        "duration_s": run.duration_s,
-        "exit_code": run.exit_code,
-        "reason": run.reason,
-        "output": run.output,
-    }
+    return records.dumps({"version": RECORD_FORMAT_VERSION, **records.encode(record)})
 
 
 def parse_job_record(text: str) -> JobHistory:
-    """Parse a job's history from JSON, ignoring the fields of later versions.
+    """Parse a job's history from JSON.
 
     Raises:
         ValueError: the text is damaged, or of another version.
     """
-    try:
-        document: _JobJson = json.loads(text)
-        if document["version"] != RECORD_FORMAT_VERSION:
-            raise ValueError(f"it has version {document['version']}")
-        due, verdict, succeeded_at = document["due"], document["verdict"], document["succeeded_at"]
-        return JobHistory(
-            schedule=str(document["schedule"]),
-            handled_schedule_periods=tuple((float(start), float(end)) for start, end in document["covered"]),
-            runs=tuple(JobRun(**_select_known_fields(JobRun, run)) for run in document["runs"]),
-            due=None if due is None else DueRun(**_select_known_fields(DueRun, due)),
-            paused=str(document["paused"]),
-            last_succeeded_or_failed_run=None if verdict is None else JobRun(**_select_known_fields(JobRun, verdict)),
-            last_success_at=None if succeeded_at is None else float(succeeded_at),
-            totals={str(outcome): int(count) for outcome, count in document["totals"].items()},
-        )
-    except (KeyError, TypeError, AttributeError) as error:
-        raise ValueError(f"it is no record of a job ({error!r})") from error
-
-
-def _select_known_fields(kind: type[JobRun | DueRun], document: _RunJsonT) -> _RunJsonT:
-    known: Mapping[str, object] = document
-    return cast("_RunJsonT", {each.name: known[each.name] for each in fields(kind) if each.name in known})
+    return records.load_version(JobHistory, text, RECORD_FORMAT_VERSION, what="record of a job")

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from dataclasses import field
 from enum import StrEnum
+from typing import Annotated
 
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import AutoShutdown, Backoff, Intensity, RestartType, Strategy
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import NOT_STORED, Key
 
 
 class Health(StrEnum):
@@ -111,11 +113,11 @@ class SupervisedMember:
     since: float = 0.0
     incarnation: int = 0
     """The number of the current process; counts every process that was started for this member."""
-    last_incarnation_before_removal: int = 0
+    last_incarnation_before_removal: Annotated[int, Key("retired")] = 0
     """The last incarnation of an earlier member with the same name that was removed from the configuration."""
     process: ProcessId | None = None
     port: int | None = None
-    has_foreign_process: bool = False
+    has_foreign_process: Annotated[bool, Key("foreign")] = False
     """Whether the member uses a process that the cluster found on its port, and did not start.
 
     The cluster never ends such a process.
@@ -124,11 +126,11 @@ class SupervisedMember:
     """The fingerprint of the `LaunchSpec` from which the current process was started."""
     configured: bool = True
     """Whether the member is in the configuration. If not, it stops, and is then forgotten."""
-    should_run: bool = True
+    should_run: Annotated[bool, Key("wanted")] = True
     """Whether the member should have a process. If so, a new process follows the end of the current one."""
-    is_restart_planned: bool = False
+    is_restart_planned: Annotated[bool, Key("planned")] = False
     """Whether the current process is replaced on purpose, so that its end is no failure."""
-    should_kill_without_stop_signal: bool = False
+    should_kill_without_stop_signal: Annotated[bool, Key("forced")] = False
     """Whether the member's process is to be killed at once, without the stop signal.
 
     If the process is still being spawned, it is killed as soon as it exists.
@@ -148,7 +150,7 @@ class SupervisedMember:
     """When the last process ended unexpectedly."""
     crashed_at: float | None = None
     """When a process that had served last ended abnormally. Neither a failed start nor a normal exit counts."""
-    consecutive_failures: int = 0
+    consecutive_failures: Annotated[int, Key("failures")] = 0
     """The number of unexpected ends in a row. It sets the backoff; a stable period of serving clears it."""
     failing_since: float | None = None
     """The time of the first of the member's consecutive failures, or None if it has none."""
@@ -165,9 +167,9 @@ class SupervisedMember:
 
     It is also None if the member does not serve.
     """
-    is_health_recheck_pending: bool = False
+    is_health_recheck_pending: Annotated[bool, Key("check_pending")] = False
     """Whether the supervisor has requested another health check, and still waits for its result."""
-    state_deadline: float | None = None
+    state_deadline: Annotated[float | None, Key("deadline")] = None
     """The time at which the member's current state times out, or None if it does not.
 
     Every state that waits for time has a deadline.
@@ -181,13 +183,13 @@ class SupervisedMember:
 
     The answer is a `ProcessBecameIdle`.
     """
-    has_failed_without_restart: bool = False
+    has_failed_without_restart: Annotated[bool, Key("has_failed_run")] = False
     """Whether the member is stopped because its process has failed, and its restart type is `temporary`."""
-    is_excused: bool = False
+    is_excused: Annotated[bool, NOT_STORED] = False
     """Whether a one-off step has failed with settings that have succeeded before, so that nothing waits for it."""
-    is_load_unknown: bool = False
+    is_load_unknown: Annotated[bool, Key("load_unknown")] = False
     """Whether the member has left discovery without a load report, so that only time ends its drain."""
-    watchdog_s: float | None = None
+    watchdog_s: Annotated[float | None, Key("watchdog")] = None
     """The watchdog time that the current process has chosen for itself, or None for the configured one."""
 
     @property

@@ -8,9 +8,7 @@ If etcd's user may only use `services/`, a cluster of one host still works, but 
 
 from __future__ import annotations
 
-import json
-from typing import TYPE_CHECKING, TypedDict
-
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 LEASE_OWNER_KEY_PREFIX = "quaestor/owners/"
@@ -40,29 +38,9 @@ def parse_owner_key(key: str) -> int | None:
     return int(digits, 16)
 
 
-if TYPE_CHECKING:
-
-    class _OwnerJson(TypedDict):
-        cluster: str
-        host: str
-        pid: int
-
-
-def encode_owner(owner: LeaseOwner) -> str:
-    """Return a lease's owner as the JSON text that is stored in etcd."""
-    document: _OwnerJson = {"cluster": owner.cluster, "host": owner.host, "pid": owner.pid}
-    return json.dumps(document)
-
-
 def decode_owner(text: str) -> LeaseOwner | None:
     """Decode a lease's owner from JSON text, or return None if the text is no owner record."""
     try:
-        document = json.loads(text)
-    except ValueError:
+        return records.loads(LeaseOwner, text)
+    except records.DAMAGED:
         return None
-    if not isinstance(document, dict):
-        return None
-    cluster, host, pid = (document.get(name) for name in ("cluster", "host", "pid"))
-    if not isinstance(cluster, str) or not isinstance(host, str) or not isinstance(pid, int):
-        return None
-    return LeaseOwner(cluster=cluster, host=host, pid=pid)

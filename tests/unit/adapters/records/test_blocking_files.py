@@ -124,7 +124,7 @@ def test__pipes_in_place_of_the_other_files_in_the_log_directory__block_nothing(
         move_output_from_deleted_file(removed.fileno(), tmp_path / "Web-2.log")
     assert (
         JobHistoryFile(tmp_path, "Job", runtime=tmp_path / "run").load().runs,
-        alert_file.load_alerts(tmp_path).pending_notifications,
+        alert_file.load_alerts(tmp_path).receivers,
     ) == (
         (),
         {},

@@ -85,6 +85,7 @@ def test__last_saved_group__is_loaded(tmp_path_factory: pytest.TempPathFactory, 
 @pytest.mark.parametrize("name", [field.name for field in fields(SupervisedMember) if field.name != "is_excused"])
 def test__each_field_of_a_member__is_saved_and_loaded(path: Path, name: str) -> None:
     others = {"state": MemberState.FAILED, "afterwards": MemberState.FAILED, "health": Health.BUSY, "process": None}
+    others |= {"drained": "by hand", "due": "too old"}
     value = getattr(EXAMPLE, name)
     other = others.get(name, not value if isinstance(value, bool) else "Other/7" if isinstance(value, str) else 7)
     group = group_of(replace(EXAMPLE, **{name: other}))

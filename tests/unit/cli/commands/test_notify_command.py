@@ -7,7 +7,7 @@ from pathlib import Path
 
 from testbed.cluster import Cluster
 
-from quaestor_actors.adapters.records.alert_file import SavedAlerts, save_alerts
+from quaestor_actors.adapters.records.alert_file import SavedAlerts, SavedReceiver, save_alerts
 from quaestor_actors.core.alerts.incidents import Incident
 from quaestor_actors.core.spec import IncidentKind
 
@@ -38,5 +38,5 @@ def test__receiver_that_the_files_lack__has_its_open_incidents_named(tmp_path: P
         name="A/1", subjects=("A/1",), kind=IncidentKind.GIVEN_UP, since=0.0, reported_stages={"A/1": frozenset()}
     )
     (logs := tmp_path / "log" / cluster.name).mkdir(parents=True)
-    save_alerts(logs, SavedAlerts(incidents={"ops": (incident,)}, pending_notifications={"ops": ()}))
+    save_alerts(logs, SavedAlerts(receivers={"ops": SavedReceiver(incidents=(incident,))}))
     assert "ops is not in the files, and has open incidents: A/1" in cluster.run("notify", "-c", str(tmp_path)).stderr

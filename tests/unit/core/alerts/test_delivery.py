@@ -104,7 +104,7 @@ FILE_OF_0_2_0 = """{"version": 1, "receivers": {"ops": {
 def test__file_of_0_2_0__opens_whole_and_its_incident_ends_under_the_same_id(tmp_path: Path) -> None:
     (tmp_path / alert_file.ALERT_FILE_NAME).write_text(FILE_OF_0_2_0)
     saved = alert_file.load_alerts(tmp_path)
-    (incident,), (unsent,) = saved.incidents["ops"], saved.pending_notifications["ops"]
+    (incident,), (unsent,) = saved.receivers["ops"].incidents, saved.receivers["ops"].notifications
     stages = frozenset({"given_up ", "unhealthy ", "unhealthy crash loop"})
     assert incident.reported_stages == dict.fromkeys(("W/1", "W/2"), stages)
     assert (saved.hosts, unsent.sequence_number, unsent.tries, unsent.message.link) == ({"a2"}, 4, 2, "")
@@ -124,8 +124,7 @@ def test__file__keeps_what_was_decided_and_says_if_it_is_damaged(tmp_path: Path)
         reporters=("a1",),
     )
     remembered = SavedAlerts(
-        incidents={"ops": (incident,)},
-        pending_notifications={"ops": outbox("shop").notifications},
+        receivers={"ops": alert_file.SavedReceiver(incidents=(incident,), notifications=outbox("shop").notifications)},
         hosts=frozenset({"a2"}),
         crashes={"W/1": CrashSeries(since=1.0, last_at=52.0, counted_at=50.0, intervals_s=(49.0,))},
     )

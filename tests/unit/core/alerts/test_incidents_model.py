@@ -155,16 +155,22 @@ class Hearing(RuleBasedStateMachine):
     @rule()
     def restart_notifier(self) -> None:
         saved = alert_file.SavedAlerts(
-            incidents={each.spec.name: each.state.incidents for each in self.receivers},
-            pending_notifications={each.spec.name: each.outbox.notifications for each in self.receivers},
+            receivers={
+                each.spec.name: alert_file.SavedReceiver(
+                    incidents=each.state.incidents, notifications=each.outbox.notifications
+                )
+                for each in self.receivers
+            },
             crashes=self.views.crashes,
         )
         alert_file.save_alerts(self.directory, saved)
         saved = alert_file.load_alerts(self.directory)
         self.views, self.restarted_at = LatestClusterViews(crashes=dict(saved.crashes)), self.now
         for each in self.receivers:
-            each.state = IncidentState(incidents=saved.incidents[each.spec.name], loaded_from_file_at=self.now)
-            each.outbox = replace(each.outbox, notifications=saved.pending_notifications[each.spec.name])
+            each.state = IncidentState(
+                incidents=saved.receivers[each.spec.name].incidents, loaded_from_file_at=self.now
+            )
+            each.outbox = replace(each.outbox, notifications=saved.receivers[each.spec.name].notifications)
         self.wait(5.0)
 
     @rule(seconds=st.sampled_from([5.0, 40.0, 100.0]))

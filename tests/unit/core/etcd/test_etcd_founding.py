@@ -16,8 +16,6 @@ from quaestor_actors.core.etcd.founding import (
     build_initial_cluster_token,
     decide_startup,
     explain_no_majority,
-    parse_host_report,
-    serialize_host_report,
 )
 from quaestor_actors.core.etcd.membership import (
     CannotJoinError,
@@ -31,6 +29,7 @@ from quaestor_actors.core.etcd.membership import (
     should_remove_member,
 )
 from quaestor_actors.core.peers.hosts import build_etcd_host
+from quaestor_actors.util import records
 
 HOSTS = frozenset({"a:1", "b:1", "c:1"})
 OTHERS = frozenset({"b:1", "d:1"})
@@ -181,7 +180,7 @@ def test__unfounded_cluster__is_given_up_when_no_majority_can_have_it() -> None:
 
 def test__report__survives_its_way_as_json() -> None:
     for report in (says(SERVED, members="12"), says(empty("t"))):
-        assert parse_host_report(json.loads(json.dumps(serialize_host_report(report)))) == report
+        assert records.decode(EtcdHostReport, json.loads(records.dumps(report))) == report
 
 
 # Members of etcd

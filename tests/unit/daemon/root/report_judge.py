@@ -61,7 +61,7 @@ class ReportJudge:
         self._open.clear()
 
     def _check_alerts(self, now: float) -> None:
-        incidents = load_alerts(self._logs).incidents.get("ops", ())
+        incidents = load_alerts(self._logs).get_receiver("ops").incidents
         subjects = {subject for each in incidents for subject in each.reported_stages}
         before, self._open = self._open, {}
         for name, since in self._down_since.items():
