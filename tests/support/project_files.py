@@ -12,7 +12,7 @@ import pytest
 from testbed.cluster import ROOT
 
 _METADATA = "quaestor_actors.egg-info"
-_COMMIT_BY_VERSION = {"0.1.0": "0e56f8c", "0.2.0": "f1221e75"}
+_COMMIT_BY_VERSION = {"0.1.0": "0e56f8c", "0.2.0": "f1221e75", "0.3.0": "415b2a07"}
 
 
 def git(directory: Path, *arguments: str) -> str:
@@ -41,11 +41,6 @@ def make_checkout(clone: Path) -> Path:
     git(clone, "add", "--all")
     git(clone, "commit", "--quiet", "--message", "The present files")
     return clone
-
-
-def unpack_first_release(directory: Path) -> Path:
-    """Put the package of version 0.1.0 into a directory, and return that. Skip the test if git does not have it."""
-    return unpack_release("0.1.0", directory)
 
 
 def unpack_release(version: str, directory: Path) -> Path:

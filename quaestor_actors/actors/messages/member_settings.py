@@ -12,8 +12,6 @@ from quaestor_actors.util.data_classes import dataclass
 if TYPE_CHECKING:
     from quaestor_actors.core.spec import AgentSpec
 
-FIRST_PROTOCOL_VERSION_WITH_MEMBER_SETTINGS = 3
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberSettingsRequest(WireMessage):

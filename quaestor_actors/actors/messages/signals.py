@@ -6,8 +6,6 @@ from quaestor_actors.core.member.signals import SignalResult
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
-FIRST_PROTOCOL_VERSION_WITH_SIGNALS = 3
-
 SUPERVISOR_SIGNAL_TIMEOUT_S = 2.0
 """The seconds within which a supervisor must send a signal, and tell its root."""
 

@@ -6,8 +6,6 @@ from quaestor_actors.actors.messages.hosts import MaintenanceRequest
 from quaestor_actors.core.alerts.silences import SilenceView
 from quaestor_actors.util.data_classes import dataclass
 
-FIRST_PROTOCOL_VERSION_WITH_SILENCES = 3
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SilenceRequest(MaintenanceRequest):

@@ -26,7 +26,7 @@ from quaestor_actors.operations.queries.configuration import (
     read_load_balancer_config,
     read_with_launcher_environment,
 )
-from quaestor_actors.operations.queries.hosts import fetch_local_status, find_running_cluster
+from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.transport.running_clusters import format_launch_command
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal.")
@@ -131,12 +131,8 @@ def change_local_configuration(
     reading = read()
     for remark in reading.warnings:
         click.echo(remark, err=True)
-    has_history = fetch_local_status(directory).tree.change is not None
-    rollout = HostRollout(
-        directory=directory, request=request, read_spec_for_legacy_launcher=None if has_history else lambda: read().spec
-    )
     try:
-        run_rollout(rollout, options, file=str(reading.watched_files[0]))
+        run_rollout(HostRollout(directory=directory, request=request), options, file=str(reading.watched_files[0]))
     except ConfigurationRefusedError as error:
         raise read().prerequisite_error or error from None
 

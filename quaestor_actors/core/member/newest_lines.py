@@ -43,8 +43,6 @@ class GapCause(StrEnum):
     """The pattern has taken too much time or memory for a few lines."""
     LONG_LINE = "long_line"
     ROTATION = "rotation"
-    OLD_HOST = "old_host"
-    """The host cannot search, and has sent only its last lines."""
     UNREAD_FILE = "unread_file"
     """A rotated file is compressed, or its name does not continue the numbers of the newer ones."""
 

@@ -30,7 +30,6 @@ from quaestor_actors.core.states import HostConnectionState, MemberState
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.members import send_member_command_to_hosts
 from quaestor_actors.operations.exit_codes import TimedOutError
-from quaestor_actors.operations.queries.cookies import can_change_cookie
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
 from quaestor_actors.operations.queries.hosts import (
     fetch_host_views,
@@ -76,8 +75,6 @@ def rotate_cookie(directory: Path, supplied: bytes | None, *, timeout_s: float, 
     """
     if COOKIE_VARIABLE in os.environ:
         raise ConflictError(f"{COOKIE_VARIABLE} is set, and would keep the old cookie: unset it; nothing was changed")
-    if not can_change_cookie(directory):
-        raise ConflictError("this host runs quaestor 0.2 or older; upgrade it first; nothing was changed")
     deadline = time.monotonic() + timeout_s
     with hold_rotation_lock(directory):
         rotation = _Rotation(directory, supplied, report)

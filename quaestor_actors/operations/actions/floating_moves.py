@@ -9,7 +9,6 @@ from pathlib import Path
 from quaestor_actors.actors.messages.host_drain import DrainRequest
 from quaestor_actors.actors.messages.offers import OffersRequest
 from quaestor_actors.actors.messages.view import MemberView
-from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery
 from quaestor_actors.core.spec import Slot
@@ -147,17 +146,12 @@ def rebalance_hosts(directory: Path, run: CommandRun) -> None:
     """Spread the floating members by `spread` and `prefer`, one member at a time.
 
     Raises:
-        ConflictError: a member would have to leave a host of version 0.2. Nothing was moved.
+        ConflictError: a floating member is on trial. Nothing was moved.
         OperationError: a member fails on its new host, or the time is over.
     """
     own = read_own_host_name(directory)
     hosts = wait_for_hosts(directory, run, own, _list_unknown_places)
     moves = plan_rebalance_moves(hosts)
-    if old := sorted({host for slot in moves if not hosts.trees[host := hosts.places[slot].host].protocol}):
-        raise ConflictError(
-            f"members would have to leave {format_name_list(old)}, where quaestor 0.2 or older cannot do that; "
-            "upgrade it first; nothing was moved"
-        )
     for slot in moves:
         if trial := explain_floating_trial(hosts, hosts.places[slot].host):
             raise ConflictError(f"{trial}; nothing was moved")

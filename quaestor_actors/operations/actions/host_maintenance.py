@@ -68,8 +68,6 @@ def _fetch_snapshot(directory: Path, host: str) -> HostsSnapshot:
     if host not in views or host not in asked:
         raise ConflictError(f"there is no host {host!r}; the hosts are {format_name_list(list(views))}")
     view = views[host]
-    if view.is_current and view.tree is not None and not view.tree.protocol:
-        raise ConflictError(f"{host} runs quaestor 0.2 or older, which cannot be drained; upgrade it first")
     if host not in answers or not view.is_current:
         is_away = view.state in {HostConnectionState.LOST, HostConnectionState.AWAITED}
         remedy = f"; start it, or run `{format_advised_command('hosts', 'remove', host)}`" if is_away else ""

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
-from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
+from quaestor_actors.actors.messages.view import ConfigurationView, TreeView
 from quaestor_actors.core.changes.confirmation import (
     compute_plan_digest,
     explain_digest_mismatch,
@@ -23,7 +23,6 @@ from quaestor_actors.core.states import (
     PlanActionKind,
 )
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.actions.first_release import send_config_request_to_old_launcher
 from quaestor_actors.operations.queries.hosts import (
     LOCAL_HOST_PLACEHOLDER,
     explain_unreachable_host,
@@ -75,8 +74,6 @@ class HostRollout:
     """The hosts that get the request, in order."""
     skipped_hosts: tuple[str, ...] = ()
     """The hosts that are skipped, each with the reason."""
-    read_spec_for_legacy_launcher: Callable[[], ClusterSpec] | None = None
-    """The function that reads the configuration files for a launcher of version 0.1.0, or None for later ones."""
 
 
 def begin_host_rollout(directory: Path, host_names: str, request: ConfigurationRequest) -> HostRollout:
@@ -175,12 +172,10 @@ def request_host_config_change(
         OutdatedPlanError: its plan has changed meanwhile.
         ConflictError: a canary comes too late.
     """
-    # A launcher of an earlier version checks no digest. And a canary must know whether the change has begun meanwhile.
-    plan = (
-        _fetch_plan_and_check_unchanged(rollout, host, confirmed_plan)
-        if is_binding and (rollout.request.canary or not confirmed_plan.digest)
-        else confirmed_plan
-    )
+    plan = confirmed_plan
+    if is_binding and rollout.request.canary:
+        # A canary must know whether the change has begun meanwhile.
+        plan = _fetch_plan_and_check_unchanged(rollout, host, confirmed_plan)
     for _ in range(MAX_CHANGE_REQUEST_ATTEMPTS):
         before = fetch_status_of_affected_hosts(rollout.directory, has_others=bool(host))[host].tree
         _reject_canary_if_rollout_is_ahead(rollout.request, plan, before)
@@ -264,27 +259,13 @@ def _send_config_request_to_hosts(
 
     If a host refuses or does not answer, the field `refusal` of its reply says why.
     """
-    if rollout.read_spec_for_legacy_launcher is not None:
-        return {
-            LOCAL_HOST_PLACEHOLDER: _with_refusal_copied_from_plan(
-                send_config_request_to_old_launcher(rollout.directory, request, rollout.read_spec_for_legacy_launcher)
-            )
-        }
-    asks = dict.fromkeys(hosts, request)
     views, replies = send_requests_to_hosts(
-        rollout.directory, asks, timeout_s=CONFIG_READ_TIMEOUT_S, others_timeout_s=CONFIG_READ_TIMEOUT_S
+        rollout.directory,
+        dict.fromkeys(hosts, request),
+        timeout_s=CONFIG_READ_TIMEOUT_S,
+        others_timeout_s=CONFIG_READ_TIMEOUT_S,
     )
-    return {
-        host: _with_refusal_copied_from_plan(replies[host])
-        if host in replies
-        else _build_refusal_for_silent_host(views[host])
-        for host in hosts
-    }
-
-
-def _with_refusal_copied_from_plan(reply: ConfigurationReply) -> ConfigurationReply:
-    return replace(reply, refusal=reply.refusal or (reply.plan.refusal if reply.plan is not None else None) or "")
-
-
-def _build_refusal_for_silent_host(host: HostView) -> ConfigurationReply:
-    return ConfigurationReply(request_id="", refusal=host.reason or "does not answer")
+    for host in hosts:
+        reply = replies.get(host) or ConfigurationReply(request_id="", refusal=views[host].reason or "does not answer")
+        replies[host] = replace(reply, refusal=reply.refusal or (reply.plan and reply.plan.refusal) or "")
+    return {host: replies[host] for host in hosts}

@@ -9,12 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
-from quaestor_actors.actors.messages.member_settings import (
-    FIRST_PROTOCOL_VERSION_WITH_MEMBER_SETTINGS,
-    MemberSettings,
-    MemberSettingsReply,
-    MemberSettingsRequest,
-)
+from quaestor_actors.actors.messages.member_settings import MemberSettings, MemberSettingsReply, MemberSettingsRequest
 from quaestor_actors.adapters.members.one_off_command import exec_command
 from quaestor_actors.adapters.records.runtime_directory import read_system_record
 from quaestor_actors.core.agent.launch import build_launch_spec
@@ -22,7 +17,7 @@ from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.hosts.member_choice import choose_member
 from quaestor_actors.core.wire_message import fill_missing_fields
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status
+from quaestor_actors.operations.queries.hosts import ask_root
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.transport.running_clusters import find_live_cluster
 from quaestor_actors.util.directory_names import find_current_directory
@@ -38,8 +33,8 @@ def find_member_settings(selector: str, *, cluster: str | None, config_directory
 
     Raises:
         ConfigError: the files are needed, and have errors.
-        ConflictError: there is no such member on this host, the cluster is too old, or the current directory
-            leaves in doubt which cluster is meant.
+        ConflictError: there is no such member on this host, or the current directory leaves in doubt which cluster
+            is meant.
         NotRunningError: the cluster does not answer; or none runs, and there are no files.
     """
     if config_directory is None:
@@ -87,11 +82,6 @@ def _reject_files_of_other_cluster(running: Path) -> None:
 
 
 def _fetch_member_settings(directory: Path, selector: str) -> MemberSettings:
-    if fetch_local_status(directory).tree.protocol < FIRST_PROTOCOL_VERSION_WITH_MEMBER_SETTINGS:
-        raise ConflictError(
-            f"the cluster {directory.name!r} was launched by an earlier version of quaestor, which does not tell how "
-            "it starts its members; launch it again"
-        )
     reply = ask_root(
         directory, lambda number: MemberSettingsRequest(request_id=number, selector=selector), MemberSettingsReply
     )

@@ -5,17 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from quaestor_actors.actors.messages.signals import (
-    FIRST_PROTOCOL_VERSION_WITH_SIGNALS,
-    SUPERVISOR_SIGNAL_TIMEOUT_S,
-    SignalRequest,
-)
-from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.actors.messages.signals import SUPERVISOR_SIGNAL_TIMEOUT_S, SignalRequest
 from quaestor_actors.core.hosts.selector import (
     append_host_to_member_name,
 )
 from quaestor_actors.core.member.signals import SignalOutcome, SignalResult
-from quaestor_actors.errors import ConflictError, NotRunningError
+from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.actions.members import select_reachable_members
 from quaestor_actors.operations.queries.hosts import (
     explain_unreachable_host,
@@ -69,25 +64,17 @@ def send_signal(directory: Path, signal: str, selectors: Sequence[str], *, by: s
         by: who asks, for the events.
 
     Raises:
-        ConflictError: a selector names no member, or the cluster on this host is too old.
+        ConflictError: a selector names no member.
         NotRunningError: the cluster does not answer.
         OperationError: a selector names only members of a host that cannot be reached.
     """
     hosts, own = fetch_host_views(directory), read_own_host_name(directory)
-    if not _can_send_signals(hosts[own]):
-        raise ConflictError(
-            f"the cluster {directory.name!r} was launched by an earlier version of quaestor, which sends no signals; "
-            "nothing was done. Launch it again, or use `kill` with the pids in `quaestor status`"
-        )
     chosen = select_reachable_members(hosts, selectors, directory.name)
-    results, requests = {}, {}
-    for host, members in chosen.members_by_host.items():
-        if _can_send_signals(hosts[host]):
-            asker = by if host == own else f"{by} on {own}"
-            requests[host] = SignalRequest(request_id="", signal=signal, members=members, by=asker)
-        else:
-            reason = f"{host} runs an earlier version of quaestor, which sends no signals"
-            results[host] = _build_results(members, SignalOutcome.NOT_SENT, reason)
+    requests = {
+        host: SignalRequest(request_id="", signal=signal, members=members, by=by if host == own else f"{by} on {own}")
+        for host, members in chosen.members_by_host.items()
+    }
+    results = {}
     for host, members in chosen.skipped_hosts.items():
         reason = explain_unreachable_host(hosts[host])
         results[host] = _build_results(members, SignalOutcome.NOT_SENT, f"it is on {reason}")
@@ -95,10 +82,6 @@ def send_signal(directory: Path, signal: str, selectors: Sequence[str], *, by: s
             emit_remark(f"left out: {reason}")
     results |= _ask_hosts(directory, requests) if requests else {}
     return SignalReport(signal=signal, results_by_host={host: results[host] for host in hosts if host in results})
-
-
-def _can_send_signals(host: HostView) -> bool:
-    return host.tree is not None and host.tree.protocol >= FIRST_PROTOCOL_VERSION_WITH_SIGNALS
 
 
 def _ask_hosts(directory: Path, requests: Mapping[str, SignalRequest]) -> dict[str, tuple[SignalResult, ...]]:

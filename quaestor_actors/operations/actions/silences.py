@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from quaestor_actors.actors.messages.silences import FIRST_PROTOCOL_VERSION_WITH_SILENCES, SilenceRequest
+from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.alerts.silences import SilenceView, build_next_version, list_silences_in_force
 from quaestor_actors.core.hosts.near_names import find_nearest_name, format_name_list
@@ -18,7 +18,6 @@ from quaestor_actors.operations.queries.hosts import (
     LOCAL_HOST_PLACEHOLDER,
     explain_unreachable_host,
     fetch_host_views,
-    read_own_host_name,
     send_requests_to_hosts,
 )
 from quaestor_actors.operations.remarks import emit_remark
@@ -41,7 +40,7 @@ def add_silences(
         by: who asks.
 
     Raises:
-        ConflictError: a value is wrong, or the cluster on this host is too old. Nothing was done.
+        ConflictError: a value is wrong. Nothing was done.
         NotRunningError: the cluster does not answer.
         OperationError: this host cannot store them. Nothing was done.
     """
@@ -49,7 +48,7 @@ def add_silences(
         raise ConflictError("a silence must last longer than 0 seconds, and at most 366 days")
     if len(comment) > MAX_COMMENT_LENGTH or not comment.isprintable():
         raise ConflictError(f"the comment must be one line of at most {MAX_COMMENT_LENGTH} printable characters")
-    hosts, at = _fetch_hosts(directory), time.time()
+    hosts, at = fetch_host_views(directory), time.time()
     wanted = [
         SilenceView(agent=agent, host=host, until=at + duration_s, by=by, comment=comment)
         for agent, host in dict.fromkeys(_resolve_target(text, hosts) for text in selectors)
@@ -69,29 +68,15 @@ def end_silences(directory: Path, selectors: Sequence[str], *, by: str) -> tuple
         by: who asks.
 
     Raises:
-        ConflictError: a target has no silence, or the cluster on this host is too old. Nothing was done.
+        ConflictError: a target has no silence. Nothing was done.
         NotRunningError: the cluster does not answer.
         OperationError: this host cannot store the change. Nothing was done.
     """
-    hosts, at = _fetch_hosts(directory), time.time()
+    hosts, at = fetch_host_views(directory), time.time()
     in_force = list_silences_in_force(collect_silence_versions(hosts.values()), at=at)
     ended = tuple(dict.fromkeys(each for text in selectors for each in _select_silences(text, in_force)))
     _send_to_hosts(directory, hosts, [replace(each, until=0.0, by=by) for each in ended], at=at)
     return ended
-
-
-def _fetch_hosts(directory: Path) -> dict[str, HostView]:
-    hosts = fetch_host_views(directory)
-    if _is_too_old(hosts[read_own_host_name(directory)]):
-        raise ConflictError(
-            f"the cluster {directory.name!r} was launched by an earlier version of quaestor, which has no silences; "
-            "launch it again"
-        )
-    return hosts
-
-
-def _is_too_old(host: HostView) -> bool:
-    return host.tree is not None and host.tree.protocol < FIRST_PROTOCOL_VERSION_WITH_SILENCES
 
 
 def _resolve_target(text: str, hosts: Mapping[str, HostView]) -> tuple[str, str]:
@@ -162,8 +147,6 @@ def _send_to_hosts(
         emit_remark(f"the other hosts learn of it from this one: {error}")
         return request.silences
     for name, host in views.items():
-        if name in hosts and _is_too_old(hosts[name]):
-            emit_remark(f"{name} runs an earlier version of quaestor, and sends its alerts whatever is silenced")
-        elif name not in replies:
+        if name not in replies:
             emit_remark(f"one host learns of it later: {explain_unreachable_host(host)}")
     return request.silences

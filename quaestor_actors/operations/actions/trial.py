@@ -145,7 +145,7 @@ def submit_decision(
     if confirm is not None:
         confirm()
     step, number = decision.action, decision.change.number
-    # A launcher of 0.2.0 does not check the number.
+    # The trial may have ended while the user was asked.
     if not _is_trial_still_undecided(decision, now := fetch_local_status(directory).tree.change):
         raise _build_conflict_error(decision, now)
     ask_root(

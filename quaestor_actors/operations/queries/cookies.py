@@ -12,18 +12,14 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.hosts import send_requests_to_hosts
 
 
-def can_change_cookie(directory: Path) -> bool:
-    """Return whether this host knows a `CookieRequest`. One of version 0.2 would not answer it."""
-    return (directory / ACCEPTED_COOKIES_FILE_NAME).exists()
-
-
 def describe_unfinished_cookie_change(directory: Path) -> str:
     """Return a sentence about an unfinished change of the cookie, or "" if no host that answers has one.
 
     Raises:
         NotRunningError: this host does not answer.
     """
-    if not can_change_cookie(directory):
+    # `doctor` also looks at a cluster that waits for its upgrade. One without this file would not answer.
+    if not (directory / ACCEPTED_COOKIES_FILE_NAME).exists():
         return ""
     _, answers = send_requests_to_hosts(directory, CookieRequest(request_id=""))
     phases = [

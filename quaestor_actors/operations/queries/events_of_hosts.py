@@ -110,8 +110,7 @@ class AllHostsEventReader:
         self._remarks_on_cut_replies = {
             f"there are older events on {host} itself" for host, reply in answers.items() if reply.is_cut
         }
-        # A host of an earlier version does not know the end of the period.
-        others = [host_event for host_event in _extract_events(answers) if period.contains(host_event.event.at)]
+        others = _extract_events(answers)
         self._recent_remote_events = dict.fromkeys(others)
         found = self._select_local_events(since=since, until=until, count=count, others=others)
         is_complete = self._selectors_by_host.keys() <= {self._remote_log_fetcher.own_host, *answers}

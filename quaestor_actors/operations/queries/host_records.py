@@ -76,7 +76,7 @@ class RemoteLogFetcher:
         Args:
             selectors: by host; others are not asked.
             count: the greatest number of lines of each member, or None for as many as its host sends.
-            period: the time range of the lines. A host of an earlier version sends its last lines, without times.
+            period: the time range of the lines.
             positions: by host and member; of these members only the lines after the position.
 
         Raises:
@@ -90,7 +90,7 @@ class RemoteLogFetcher:
         wanted: OutputSelection,  # noqa: ARG002 - likewise
         pattern: LogPattern | None,  # noqa: ARG002 - likewise
     ) -> dict[str, OutputReply]:
-        """Have the other hosts select lines, and return them by host. A host of 0.2.0 sends its last lines instead.
+        """Have the other hosts select lines, and return them by host.
 
         Raises:
             NotRunningError: this host's root has ended, or does not answer.

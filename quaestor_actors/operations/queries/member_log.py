@@ -55,9 +55,7 @@ class MemberLogReader:
             return []
         output = reply.outputs[0]
         self._position = output.position
-        # A host of an earlier version does not send times.
-        times = output.times or (None,) * len(output.lines)
-        return list(zip(times, output.lines, strict=True))
+        return list(zip(output.times, output.lines, strict=True))
 
     def _fetch_output_from_remote_host(self, request: OutputRequest) -> object:
         _, answers = send_requests_to_hosts(find_running_cluster(self.cluster), {self.host: request})

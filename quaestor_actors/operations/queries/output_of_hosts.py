@@ -5,11 +5,9 @@ from __future__ import annotations
 import heapq
 import json
 import resource
-import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field, replace
-from functools import partial
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
@@ -124,7 +122,6 @@ class AllHostsOutputReader:
         else:
             pattern = None if line_filter.process is None else line_filter.process.pattern
             replies = records.fetch_selected_output(by_host, self._build_selection(line_filter), pattern)
-        self._hosts_that_have_selected = {host for host, reply in replies.items() if reply.is_selected}
         self.local_files = _find_local_files(logs, records, selected, replies, optional_selectors)
         """The log files of the selected members on this host, by member name."""
         records.warn_about_unresponsive_hosts(by_host, replies)
@@ -203,8 +200,7 @@ class AllHostsOutputReader:
                     else list(lines)
                 )
             found += [
-                extract_remote_lines(member, output, self._time_range)
-                for member, output in self._remote_outputs.get(host, {}).items()
+                extract_remote_lines(member, output) for member, output in self._remote_outputs.get(host, {}).items()
             ]
         _increase_open_file_limit(len(self.local_files))
         return merge_by_time(found)
@@ -215,9 +211,6 @@ class AllHostsOutputReader:
             gaps += find_unread_files(self.local_files, since=self._time_range.since)
         for outputs in self._remote_outputs.values():
             for member, output in outputs.items():
-                if member in (self._resume_positions or ()):
-                    gaps += _list_gaps_after_position(member, output)
-                    continue
                 gaps += _decode_gaps(member, output)
                 if output.is_cut:
                     emit_remark(f"{member}: there is more before this, on its host")
@@ -238,14 +231,10 @@ class AllHostsOutputReader:
     def _read_filtered_lines(self, line_filter: OutputFilter, max_read_bytes: int) -> list[OutputLines]:
         wanted = self._build_selection(line_filter)
         found = NewestLines(limit=wanted.limit, max_bytes=wanted.max_bytes)
-        selected: dict[str, MemberOutput] = {}
-        unselected: dict[str, MemberOutput] = {}
-        for host, outputs in self._remote_outputs.items():
-            (selected if host in self._hosts_that_have_selected else unselected).update(outputs)
-        for member, output in selected.items():
-            found.extend(reversed(extract_remote_lines(member, output, self._time_range)))
-            found.extend(_decode_gaps(member, output))
-        found.extend(_select_for_old_hosts(unselected, self._time_range, wanted, line_filter.process))
+        for outputs in self._remote_outputs.values():
+            for member, output in outputs.items():
+                found.extend(reversed(extract_remote_lines(member, output)))
+                found.extend(_decode_gaps(member, output))
         positions = collect_newest_output(self.local_files, wanted, line_filter.process, found)
         self._tail_readers_by_member = {
             member: LogTailReader(path, positions[member], max_read_bytes=max_read_bytes)
@@ -287,8 +276,8 @@ class AllHostsOutputReader:
         for host, reply in replies.items():
             for member, output in _index_outputs_by_member(host, reply).items():
                 if output.member in self.remote_log_read_positions.get(host, ()):
-                    _report_gaps(_list_gaps_after_position(member, output))
-                    yield from extract_remote_lines(member, output, UNLIMITED_PERIOD)
+                    _report_gaps(_decode_gaps(member, output))
+                    yield from extract_remote_lines(member, output)
                     self.has_unread_remote_lines |= output.has_unread_output
                     self.remote_log_read_positions[host][output.member] = output.position
 
@@ -344,37 +333,6 @@ def _decode_gaps(member: str, output: MemberOutput) -> list[OutputGap]:
     return [OutputGap(member, GapCause(cause), until, file_name) for cause, until, file_name in output.gaps]
 
 
-def _list_gaps_after_position(member: str, output: MemberOutput) -> list[OutputGap]:
-    """Return the gaps in the reply to a follower. Only a host of 0.2.0 or earlier cuts it."""
-    return [OutputGap(member, GapCause.OLD_HOST)] if output.is_cut else _decode_gaps(member, output)
-
-
-def _select_for_old_hosts(
-    outputs: Mapping[str, MemberOutput], period: Period, wanted: OutputSelection, process: SearchProcess | None
-) -> Iterator[OutputLines | OutputGap]:
-    """Yield, newest first, the wanted ones among the last lines that hosts of 0.2.0 send unsearched and unmasked."""
-    sent = {name: extract_remote_lines(name, each, period) for name, each in outputs.items()}
-    batches = [lines for each in sent.values() for lines in each]
-    if process is not None and batches:
-        from quaestor_actors.core.secrets.log_masking import mask_lines
-        from quaestor_actors.core.secrets.masking import prepare_masker
-
-        mask = partial(mask_lines, prepare_masker(wanted.secrets), may_be_cut_at_start=True, may_be_cut_at_end=True)
-        batches, gaps = process.select_matching_lines([replace(each, texts=mask(each.texts)) for each in batches])
-        yield from gaps
-    missing = dict.fromkeys(outputs, sys.maxsize if wanted.count is None else wanted.count)
-    for lines in reversed(batches):
-        if missing[lines.member]:
-            texts = lines.texts[-missing[lines.member] :]
-            yield replace(lines, texts=texts)
-            missing[lines.member] -= len(texts)
-            if not missing[lines.member]:
-                yield OutputGap(lines.member, GapCause.COUNT, lines.written_at)
-    for member, output in outputs.items():
-        if output.is_cut and missing[member]:
-            yield OutputGap(member, GapCause.OLD_HOST, sent[member][0].written_at if sent[member] else None)
-
-
 def _increase_open_file_limit(members: int) -> None:
     """Allow this process to open the files of many members at the same time."""
     least, most = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -386,15 +344,8 @@ def _read_local_lines(member: str, path: Path, wanted: LogLineQuery) -> Iterator
     return (OutputLines(member, at, texts) for at, texts in read_lines_in_order(path, wanted))
 
 
-def extract_remote_lines(member: str, output: MemberOutput, period: Period) -> list[OutputLines]:
-    """Return the log lines in another host's reply for one member, grouped by time.
-
-    A host of an earlier version does not send their times.
-    """
-    if not output.times:
-        if period and output.lines:
-            emit_remark(f"left out: {member}: its host is of an earlier version, and sends no times")
-        return [] if period or not output.lines else [OutputLines(member, None, output.lines)]
+def extract_remote_lines(member: str, output: MemberOutput) -> list[OutputLines]:
+    """Return the log lines in another host's reply for one member, grouped by time."""
     timed = groupby(zip(output.times, output.lines, strict=True), key=itemgetter(0))
     return [OutputLines(member, at, [text for _, text in some]) for at, some in timed]
 

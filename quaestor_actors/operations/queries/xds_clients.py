@@ -36,7 +36,7 @@ def fetch_xds_clients(directory: Path, status: ClusterStatus, about: Iterable[st
 
     Args:
         directory: the cluster's runtime directory.
-        status: its status. Only hosts that serve xDS are asked: earlier versions do not understand the request.
+        status: its status. Only hosts that serve xDS are asked.
         about: as in `XdsClientsRequest`.
 
     Raises:

@@ -23,8 +23,6 @@ _REMARKS = {
     GapCause.LONG_LINE: f"lines of {{members}} are longer than {MAX_SEARCHED_LINE_BYTES >> 10} KB, and were searched "
     "in parts; a match across two parts is missed",
     GapCause.ROTATION: "lines of {members} were rotated away before they were read{when}",
-    GapCause.OLD_HOST: "lines of {members} are missing{when}: a host of 0.2.0 or earlier sends only its last lines; "
-    "select fewer members, or read the log on that host",
     GapCause.UNREAD_FILE: "rotated files of {members} were not read, the newest being {files}: quaestor reads only "
     "uncompressed files that are numbered .1, .2 and so on without a gap; read the others on their host, as with zgrep",
 }

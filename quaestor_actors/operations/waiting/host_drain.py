@@ -25,7 +25,7 @@ class HostsSnapshot:
     """The host that a command is about, and whose view of etcd counts. It has answered."""
     views: Mapping[str, HostView]
     agents: Mapping[str, Mapping[str, AgentDrainSettings]]
-    """The agents of each host that has answered, and whose version can be drained."""
+    """The agents of each host that has answered."""
     announced: frozenset[str] = frozenset()
     """The hosts for which a command is checking if they may be drained."""
 
@@ -64,18 +64,12 @@ class HostsSnapshot:
         return None if tree is None else next((each for each in tree.members if each.member == place.member), None)
 
     def list_eligible_hosts(self, slot: Slot) -> list[str]:
-        """Return the hosts that can take a floating member. One of version 0.2 would forget a stop or a drain."""
-        member, online = self.find_member(slot), () if self.coordination is None else self.coordination.hosts
-        has_state = member is not None and (_is_at_rest(member) or member.drained is not None)
+        """Return the hosts that can take a floating member."""
+        online = () if self.coordination is None else self.coordination.hosts
         return [
             name
             for name, tree in self.trees.items()
-            if name in online and tree.drain is None
-            if (
-                slot.member_name in tree.floating
-                if tree.protocol
-                else not has_state and any(each.agent == slot.agent for each in tree.agents)
-            )
+            if name in online and tree.drain is None and slot.member_name in tree.floating
         ]
 
     def list_floating_agents(self) -> list[Floating]:
@@ -89,7 +83,7 @@ class HostsSnapshot:
         ]
 
     def list_services(self, host: str, member: MemberView) -> tuple[str, ...]:
-        """Return the services of a member. A host of version 0.2 is taken to have the same agents as `host`."""
+        """Return the services of a member. A host that has not named its agents is taken to have those of `host`."""
         agent = self.agents.get(host, self.agents[self.host]).get(member.agent)
         return () if agent is None or member.job is not None else agent.services
 
@@ -160,9 +154,7 @@ def iter_drain_objections(hosts: HostsSnapshot, groups: Mapping[str, GroupState]
         yield trial
     moves = plan_drain_moves(hosts)
     if stuck := [each.member for slot, each in hosts.places.items() if each.host == host and slot not in moves]:
-        is_mixed = not all(tree.protocol for tree in hosts.trees.values())
-        hint = " (a stopped or drained member needs a host that is newer than 0.2)" if is_mixed else ""
-        yield f"no other host can take {format_name_list(stuck)}{hint}"
+        yield f"no other host can take {format_name_list(stuck)}"
     if old := sorted({each.identifier for each in peers if each.machine == host and each.cluster is None}):
         yield (
             f"the peers daemon of {format_name_list(old)} has version 0.2, and cannot be drained (end it with SIGTERM "

@@ -42,10 +42,7 @@ class AwaitedConfiguration:
     """The configuration that a command waits to see in force, and the conditions for success."""
 
     number: int
-    """The number that the awaited configuration has in the host's configuration history.
-
-    It is 0 if the launcher runs quaestor 0.1.0, which keeps no history.
-    """
+    """The number that the awaited configuration has in the host's configuration history."""
     must_pass_trial: bool = True
     """Whether the configuration must pass its trial before the change counts as done.
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.project_files import unpack_first_release
+from support.project_files import unpack_release
 from testbed.host_cluster import HostCluster, make_hosts, start_hosts
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
@@ -29,9 +29,9 @@ def run_by(host: HostCluster, folder: Path) -> None:
     host.prefix = ("env", f"PYTHONPATH={folder}{os.pathsep}{os.environ.get('PYTHONPATH', '')}")
 
 
-def test__host_of_the_first_release__works_with_the_others(tmp_path: Path, two: list[HostCluster]) -> None:
+def test__host_of_the_previous_release__works_with_the_others(tmp_path: Path, two: list[HostCluster]) -> None:
     first, second = two
-    run_by(second, unpack_first_release(tmp_path / "released"))
+    run_by(second, unpack_release("0.3.0", tmp_path / "released"))
     start_hosts(two)
     for host, member in ((first, "Sleeper/1@a2"), (second, "Sleeper/1@a1")):
         answer = host.run("restart", member)
@@ -42,4 +42,6 @@ def test__host_of_the_first_release__works_with_the_others(tmp_path: Path, two: 
     log = second.directory / "log" / second.name / "Sleeper-1.log"
     log.write_text("hit 0\n" + "other\n" * 50_000 + "hit 1\nother\n")
     answer = first.run("logs", "Sleeper/1@a2", "--grep", "hit")
-    assert (answer.stdout, "lines of Sleeper/1@a2 are missing" in answer.stderr) == ("hit 1\n", True), answer.stderr
+    assert (answer.stdout, "lines of Sleeper/1@a2 are missing" in answer.stderr) == ("hit 0\nhit 1\n", False), (
+        answer.stderr
+    )

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.project_files import unpack_first_release
+from support.project_files import unpack_release
 from testbed.cluster import Cluster
 from testbed.host_cluster import PATIENCE_S, HostCluster, make_hosts, start_hosts
 from testbed.waiting import wait_until
@@ -104,9 +104,11 @@ def hosts(tmp_path: Path) -> Iterator[list[HostCluster]]:
         host.clean_up()
 
 
-def test__several_hosts__old_silent_and_lost_ones_are_named(tmp_path: Path, hosts: list[HostCluster]) -> None:
+def test__several_hosts__an_older_one_obeys__silent_and_lost_ones_are_named(
+    tmp_path: Path, hosts: list[HostCluster]
+) -> None:
     first, second, old = hosts
-    old.prefix = ("env", f"PYTHONPATH={unpack_first_release(tmp_path / 'released')}")
+    old.prefix = ("env", f"PYTHONPATH={unpack_release('0.3.0', tmp_path / 'released')}")
     start_hosts(hosts)
     wait_for_lines(first, "Web", "ready", 6)
     pid = first.members()["Web/2@a2"]["pid"]
@@ -115,13 +117,9 @@ def test__several_hosts__old_silent_and_lost_ones_are_named(tmp_path: Path, host
     wait_for_lines(first, "Web/2@a2", "reloaded", 1)
     assert f"SIGHUP sent by {find_user_name()} on a1" in first.run("events", "Web/2@a2").stdout
 
-    partly = first.run("signal", "HUP", "Web/1")
-    assert (partly.returncode, partly.stdout.count("sent to pid")) == (1, 2)
-    assert "Web/1@a3: SIGHUP not sent; a3 runs an earlier version of quaestor" in partly.stdout
-    old.prefix = ()
-    refused = old.run("signal", "HUP", "Web@a1")
-    assert (refused.returncode, "launched by an earlier version" in refused.stderr) == (5, True)
-    wait_for_lines(first, "Web", "reloaded", 3)
+    everywhere = first.run("signal", "HUP", "Web/1")
+    assert (everywhere.returncode, everywhere.stdout.count("sent to pid")) == (0, 3)
+    wait_for_lines(first, "Web", "reloaded", 4)
 
     second.signal_everything(signal.SIGSTOP)
     silent = first.run("signal", "HUP", "Web/1@a1", "Web/2")

@@ -10,13 +10,11 @@ from support.appending_process import AppendingProcess
 
 from quaestor_actors.actors.hosts.record_replies import answer_events_or_output_request
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
-from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.adapters.output.output_file import MemberLogFile
 from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.newest_lines import OutputLines
-from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
-from quaestor_actors.operations.queries.output_of_hosts import extract_remote_lines, merge_by_time
+from quaestor_actors.operations.queries.output_of_hosts import merge_by_time
 
 AHEAD_S = 3600.0
 
@@ -47,15 +45,6 @@ def test__events_of_a_period__end_with_it(tmp_path: Path) -> None:
     reply = answer_events_or_output_request(tmp_path, EventsRequest(request_id="7", selectors=(), until=-1.0))
     assert isinstance(reply, EventsReply)
     assert reply.events == ()
-
-
-def test__host_of_an_earlier_version__its_lines_have_no_times(capsys: pytest.CaptureFixture[str]) -> None:
-    output = MemberOutput(member="W/1", path="", lines=(b"a", b"b"), position=OutputPosition(offset=0, rotated=None))
-    assert extract_remote_lines("W/1@a2", output, UNLIMITED_PERIOD) == [OutputLines("W/1@a2", None, (b"a", b"b"))]
-    assert extract_remote_lines("W/1@a2", output, Period(since=1.0)) == []
-    assert capsys.readouterr().err == (
-        "quaestor: left out: W/1@a2: its host is of an earlier version, and sends no times\n"
-    )
 
 
 def test__lines_of_several_members__are_in_order_and_each_keeps_its_own() -> None:
