@@ -145,7 +145,7 @@ coverage: $(TEST_READY)  ## Show which lines and branches the tests run
 soak: $(TEST_READY)
 	$(BIN)/quaestor chaos --minutes 60 --report soak.json
 
-reference: $(TEST_READY)  ## Write the generated tables of the manual, and the OpenAPI document
+reference: $(TEST_READY)  ## Write the generated tables of the manual, the JSON schemas and the OpenAPI document
 	$(BIN)/python -m quaestor_actors.web.api.openapi_generator docs/reference/schemas
 	QUAESTOR_REWRITE_GOLDEN=1 $(BIN)/python -m pytest -q tests/unit/config/test_documented.py \
 	  tests/unit/cli/test_documented_commands.py tests/unit/web/test_documented_operations.py \

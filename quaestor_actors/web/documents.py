@@ -1,272 +1,138 @@
-"""The TypedDicts for the JSON documents that only the HTTP API writes. docs/reference/schemas explains their fields.
+"""The documents that only the HTTP API writes, except for the overview. `operations.views.fields` has the rules.
 
-Only type checkers need this module, so import it under `TYPE_CHECKING`.
+They are built as dict literals, which mypy checks, so import this module under `TYPE_CHECKING`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import NotRequired, TypedDict
+from collections.abc import Sequence
+from typing import Annotated, NotRequired, TypedDict, final
 
-from quaestor_actors.operations.views.documents.listings import (
-    ErrorRateAndEjectionFields,
-    LogLineMetadataFields,
-    PlanActionDocument,
-)
-from quaestor_actors.operations.views.documents.status import (
+from quaestor_actors.core.member.signals import SignalOutcome
+from quaestor_actors.operations.views.documents.listings import LogLineMetadataFields
+from quaestor_actors.operations.views.fields import Field, Time
+from quaestor_actors.operations.views.plan import PlanActionDocument
+from quaestor_actors.operations.views.status_documents import (
     ConfigurationDocument,
-    JobDocument,
     OptionalHostNameField,
-    QueueDocument,
-    ResourceUsageFields,
     SchemaVersionAndClusterFields,
-    SchemaVersionField,
-    SilenceDocument,
 )
+from quaestor_actors.operations.waiting.goals import GoalProgress
+from quaestor_actors.web.overview_documents import UsageFields
+
+_Progress = Annotated[str, Field(enum=GoalProgress)]
+_MemberName = Annotated[str, Field(examples=["Worker/2"])]
 
 
 class ErrorDocument(TypedDict):
-    """The JSON body of an error response."""
+    """The body of an error response."""
 
     error: str
+    """The reason, and usually the remedy, for people."""
     is_outdated: NotRequired[bool]
+    """The request had the digest of a plan that has changed."""
+
+
+class RemarksFields(TypedDict, total=False):
+    """What the API may add to each document."""
+
+    remarks: Sequence[str]
+    """What the document lacks, for people; missing: nothing."""
 
 
 class LogStreamRemarkDocument(LogLineMetadataFields):
-    """A JSON line of `/v1/logs` that holds a remark instead of a member's output."""
+    """`quaestor logs -o json`; one such object in each line."""
 
     text: str
-    remarks: Sequence[str]
+    """The line. Bytes that are not UTF-8 are replaced."""
+    remarks: NotRequired[Sequence[str]]
+    """Only through the API: what is missing here, such as lines that were rotated away, or a host that does not answer.
+    """
 
 
 class MemberGoalProgressDocument(OptionalHostNameField):
-    """The JSON form of one member's progress towards the state that a request asked for."""
+    """The progress of a member towards the state that a request has asked for."""
 
-    member: str
-    goal: str
-    progress: str
-    state: str
+    member: _MemberName
+    goal: Annotated[str, Field(examples=["serving", "stopped", "restarted", "drained", "gone", "ran"])]
+    """What is wanted of it."""
+    progress: _Progress
+    state: Annotated[str, Field(examples=["serving", "stopping", "backing_off", "not there"])]
+    """As in `quaestor status`; `not there`: it has not started yet, or is gone; `unknown`: its host does not answer."""
     reason: str
-
-
-class SignalResultDocument(OptionalHostNameField):
-    """The JSON form of what became of a signal for one member."""
-
-    member: str
-    outcome: str
-    pid: int | None
-    reason: str
-
-
-class MaintenanceResponseDocument(SchemaVersionAndClusterFields):
-    """The response to a request that drains, undrains or rebalances hosts."""
-
-    progress: str
-    steps: list[str]
-    error: NotRequired[str]
-
-
-class SignalResponseDocument(SchemaVersionAndClusterFields):
-    """The JSON response of `/v1/signal`."""
-
-    signal: str
-    members: Sequence[SignalResultDocument]
-    error: NotRequired[str]
+    """The reason of the state, as readable text."""
 
 
 class HostConfigurationDocument(ConfigurationDocument, OptionalHostNameField):
-    """The JSON form of the configuration that a request has applied to one host."""
+    """The configuration that a request has applied to one host."""
 
 
 class ClusterChangeResponseDocument(SchemaVersionAndClusterFields):
-    """The JSON response to a request that changes the cluster."""
+    """POST /v1/start, stop, restart, drain, scale, apply, rollback, promote, abort."""
 
-    progress: str
+    progress: _Progress
+    """Whether the change is done.
+
+    `open`: the cluster continues it. `failed`: a part of it will not finish by itself.
+    """
     members: Sequence[MemberGoalProgressDocument]
+    """The members that change."""
     configurations: Sequence[HostConfigurationDocument]
+    """The configuration that an apply, a rollback or a promotion is about, for each host that has got it."""
     actions: NotRequired[Sequence[PlanActionDocument]]
+    """Of apply and rollback: the changes, as in `quaestor plan`."""
     error: NotRequired[str]
+    """Why it has not come true, for people. Missing if it has, or if the client does not wait."""
 
 
-class UsageSampleDocument(ResourceUsageFields):
-    """The JSON form of one sample of a member's CPU usage, memory and load."""
+class MaintenanceResponseDocument(SchemaVersionAndClusterFields):
+    """POST /v1/hosts/drain, /v1/hosts/undrain and /v1/hosts/rebalance."""
 
-    at: str
+    progress: _Progress
+    """`open`: the time is over, and the same request continues."""
+    steps: list[str]
+    """What this request has done, as the command prints it."""
+    error: NotRequired[str]
+    """Present unless `progress` is `reached`."""
+
+
+class SignalResultDocument(OptionalHostNameField):
+    """What became of a signal for one member."""
+
+    member: _MemberName
+    outcome: Annotated[str, Field(enum=SignalOutcome)]
+    """`unknown`: its host or supervisor got the request, or may have, and did not answer."""
+    pid: int | None
+    """The process that got the signal."""
+    reason: str
+    """Why the signal was not sent, or which other process of the member did not get it; else empty."""
+
+
+class SignalResponseDocument(SchemaVersionAndClusterFields):
+    """POST /v1/signal."""
+
+    signal: Annotated[str, Field(examples=["SIGHUP"])]
+    """The signal's full name."""
+    members: Sequence[SignalResultDocument]
+    """The selected members."""
+    error: NotRequired[str]
+    """Present unless every member got the signal."""
+
+
+@final
+class UsageSampleDocument(UsageFields):
+    """One sample of a member's CPU use, memory and load."""
+
+    at: Time
+    """By the clock of the host that answers."""
 
 
 class UsageHistoryDocument(SchemaVersionAndClusterFields):
-    """The JSON response of `/v1/usage`, with a member's resource usage over time."""
+    """GET /v1/usage."""
 
     span_s: float
+    """The age of the oldest sample that is kept."""
     step_s: float
+    """The time between two samples."""
     samples: Sequence[UsageSampleDocument]
-
-
-class OverviewConfigChangeEntry(ConfigurationDocument):
-    """A host's last configuration change and the progress of its trial, as JSON in `/v1/overview`."""
-
-    agents: Sequence[str]
-    affected: int
-    changed: int
-    settles_at: str | None
-
-
-class OverviewHostEntry(TypedDict):
-    """The JSON form of one host in `/v1/overview`."""
-
-    name: str
-    state: str
-    is_current: bool
-    is_measured: bool
-    cpu_percent: float | None
-    memory_percent: float | None
-    change: OverviewConfigChangeEntry | None
-    strategy: str
-
-
-class OverviewProblemEntry(TypedDict):
-    """The JSON form of one problem in `/v1/overview`."""
-
-    severity: str
-    title: str
-    why: str
-    remedy: str
-    members: Sequence[str]
-    is_given_up: bool
-    is_host: bool
-    is_configuration: bool
-    cluster_host: str
-
-
-class OverviewGroupEntry(TypedDict):
-    """The JSON form of one peer group in `/v1/overview`."""
-
-    group: str
-    leader: str | None
-    member: str | None
-    since: str | None
-    why: str
-    members: Sequence[str]
-
-
-class OverviewMemberEntry(TypedDict):
-    """The JSON form of one member in `/v1/overview`."""
-
-    member: str
-    agent: str
-    cluster_host: str
-    state: str
-    since: str
-    reason: str
-    next: str
-    pid: int | None
-    address: str | None
-    restarts: int
-    failed_at: str | None
-    last_failure: str
-    is_changed: bool
-    job: JobDocument | None
-
-
-class OverviewActorEntry(TypedDict):
-    """The JSON form of one actor in `/v1/overview`."""
-
-    name: str
-    parent: str | None
-    cluster_host: str
-    state: str
-    reason: str
-    pid: int | None
-    restarts: int
-
-
-class OverviewAgentEntry(TypedDict):
-    """The JSON form of one agent in `/v1/overview`."""
-
-    agent: str
-    cluster_host: str
-    phase: str
-    reason: str
-    strategy: str
-    restart: str
-    restart_limit: int | None
-    restart_period_s: float | None
-    depends_on: Sequence[str]
-    waits_for: Sequence[str]
-    is_one_off: bool
-
-
-class OverviewUsageEntry(ResourceUsageFields, ErrorRateAndEjectionFields):
-    """The JSON form of one member's resource usage and error rate in `/v1/overview`."""
-
-
-class OverviewLocationEntry(ErrorRateAndEjectionFields):
-    """The JSON form of one service location in `/v1/overview`."""
-
-    service: str
-    address: str
-    member: str
-    standing: str
-    reason: str
-    load: float | None
-    requests: int | None
-    capacity: int | None
-    requests_per_s: float | None
-    weight: float | None
-
-
-class OverviewDataSections(TypedDict):
-    """The sections of the `/v1/overview` document that are the same for all clients."""
-
-    hosts: Sequence[OverviewHostEntry]
-    problems: Sequence[OverviewProblemEntry]
-    groups: Sequence[OverviewGroupEntry]
-    queues: Sequence[QueueDocument]
-    silences: Sequence[SilenceDocument]
-    members: Mapping[str, OverviewMemberEntry]
-    usage: Mapping[str, OverviewUsageEntry]
-    locations: Mapping[str, OverviewLocationEntry]
-    actors: Mapping[str, OverviewActorEntry]
-    agents: Mapping[str, OverviewAgentEntry]
-
-
-class OverviewChangedSections(TypedDict, total=False):
-    """The sections of the cluster overview that have changed since the previous message.
-
-    A table has only its changed entries, and None for each removed one.
-    """
-
-    hosts: Sequence[OverviewHostEntry]
-    problems: Sequence[OverviewProblemEntry]
-    groups: Sequence[OverviewGroupEntry]
-    queues: Sequence[QueueDocument]
-    silences: Sequence[SilenceDocument]
-    members: Mapping[str, OverviewMemberEntry | None]
-    usage: Mapping[str, OverviewUsageEntry | None]
-    locations: Mapping[str, OverviewLocationEntry | None]
-    actors: Mapping[str, OverviewActorEntry | None]
-    agents: Mapping[str, OverviewAgentEntry | None]
-
-
-class OverviewHeaderFields(SchemaVersionField):
-    """The header fields of every `/v1/overview` message, whether it is complete or a difference."""
-
-    is_whole: bool
-    now: str
-    utc_offset_s: int
-
-
-class TokenDocument(TypedDict):
-    """The JSON form of the name and permissions of the client's API token."""
-
-    name: str
-    permission: str
-    agents: Sequence[str]
-
-
-class OverviewDocument(OverviewHeaderFields, OverviewDataSections):
-    """The complete JSON response of `/v1/overview`, which is also the first line of its stream."""
-
-    cluster: str
-    host: str
-    token: TokenDocument
+    """The oldest first. There is none while the member has no process."""

@@ -1,15 +1,10 @@
-"""Pure functions that build the cluster overview for the web dashboard, and compute the diff of two overviews.
-
-docs/reference/schemas/overview.json describes the overview. Its member entries hold timestamps instead of durations, so
-an entry stays the same, and out of the diff, for as long as its member does not change.
-"""
+"""Pure functions that build the cluster overview for the web dashboard, and compute the diff of two overviews."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from enum import StrEnum
-from typing import TYPE_CHECKING, TypeVar
+from typing import Literal, TypeVar
 
 from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, LeaderView
 from quaestor_actors.actors.messages.view import (
@@ -28,23 +23,30 @@ from quaestor_actors.core.states import (
     ActorState,
     AgentPhase,
     ConfigurationOutcome,
-    HostConnectionState,
 )
 from quaestor_actors.core.xds.names import build_resource_name
 from quaestor_actors.operations.views.changes import (
-    build_config_change_document,
     count_affected_and_changed_members,
     find_earliest_settle_time_end,
 )
-from quaestor_actors.operations.views.jobs import build_job_document
+from quaestor_actors.operations.views.fields import (
+    build_document,
+)
+from quaestor_actors.operations.views.member_documents import OverviewMemberEntry
 from quaestor_actors.operations.views.next_step import describe_next_step
-from quaestor_actors.operations.views.problems import MemberProblem, find_member_problems, find_placement_problems
+from quaestor_actors.operations.views.problems import (
+    MemberProblem,
+    collect_current_trees,
+    find_member_problems,
+    find_placement_problems,
+)
 from quaestor_actors.operations.views.silences import build_silence_documents
 from quaestor_actors.operations.views.status import (
-    MemberWithHost,
+    build_member_row,
     build_queue_documents,
     choose_summary_state,
     describe_host_differences,
+    describe_silent_host,
     find_moved_members,
     list_agent_warnings,
     list_floating_placement_warnings,
@@ -53,41 +55,27 @@ from quaestor_actors.operations.views.status import (
 )
 from quaestor_actors.operations.views.text import (
     format_clock_time,
-    format_optional_timestamp,
-    format_state,
-    format_timestamp,
 )
 from quaestor_actors.util.data_classes import dataclass
-from quaestor_actors.web.overview_tree import build_actor_entries, build_agent_entries
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import ErrorRateAndEjectionFields
-    from quaestor_actors.web.documents import (
-        OverviewActorEntry,
-        OverviewAgentEntry,
-        OverviewChangedSections,
-        OverviewConfigChangeEntry,
-        OverviewDataSections,
-        OverviewGroupEntry,
-        OverviewHostEntry,
-        OverviewLocationEntry,
-        OverviewMemberEntry,
-        OverviewProblemEntry,
-        OverviewUsageEntry,
-    )
+from quaestor_actors.web.overview_documents import (
+    ActorEntry,
+    AgentEntry,
+    ChangeEntry,
+    GroupEntry,
+    HostEntry,
+    LocationEntry,
+    OverviewDataSections,
+    ProblemEntry,
+    ProblemSeverity,
+    UsageEntry,
+)
 
 TableEntryT = TypeVar("TableEntryT")
 
 
-class ProblemSeverity(StrEnum):
-    """The severities of the problems in the cluster overview, from the most to the least serious."""
-
-    ERROR = "error"
-    WARNING = "warning"
-    NOTE = "note"
-
-
 _SEVERITY_RANKS: Mapping[str, int] = {severity: rank for rank, severity in enumerate(ProblemSeverity)}
+_WITHOUT_CALLS = LoadView(service="", address="", standing="", load=None)
+"""The errors of a member that was measured, and is gone since."""
 _CONFIG_OUTCOMES_TO_WARN_ABOUT = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.PAUSED})
 
 
@@ -109,13 +97,13 @@ class HostOverview:
     """The entries that one host contributes to the cluster overview."""
 
     seen: HostStatusSnapshot
-    host_entry: OverviewHostEntry
-    problems: Sequence[OverviewProblemEntry]
+    host_entry: HostEntry
+    problems: Sequence[ProblemEntry]
     members: Mapping[str, OverviewMemberEntry]
-    usage: Mapping[str, OverviewUsageEntry]
-    locations: Mapping[str, OverviewLocationEntry]
-    actors: Mapping[str, OverviewActorEntry]
-    agents: Mapping[str, OverviewAgentEntry]
+    usage: Mapping[str, UsageEntry]
+    locations: Mapping[str, LocationEntry]
+    actors: Mapping[str, ActorEntry]
+    agents: Mapping[str, AgentEntry]
 
 
 def has_same_host_status(before: HostStatusSnapshot, after: HostStatusSnapshot) -> bool:
@@ -136,33 +124,36 @@ def build_host_overview(
         before: its last part. The entries of members that have not changed are taken from there.
     """
     is_measured_alike = before is not None and before.seen.usage_measurement is observation.usage_measurement
-    same = frozenset() if before is None else _list_same_tables(before.seen.view, observation.view)
+    view = observation.view
     return HostOverview(
         seen=observation,
         host_entry=_build_host_entry(observation),
         problems=list(_iter_problems(observation, now)),
-        members=_build_member_entries(observation.view, now, before),
+        members=_build_member_entries(view, now, before),
         usage=before.usage if before is not None and is_measured_alike else _build_usage_entries(observation),
         locations=before.locations
         if before is not None and is_measured_alike
         else _build_service_location_entries(observation),
-        actors=before.actors if before is not None and "actors" in same else build_actor_entries(observation.view),
-        agents=before.agents if before is not None and "agents" in same else build_agent_entries(observation.view),
+        actors=before.actors
+        if before is not None and _has_same(before, view, "actors")
+        else _build_actor_entries(view),
+        agents=before.agents
+        if before is not None and _has_same(before, view, "agents")
+        else _build_agent_entries(view),
     )
 
 
-def _list_same_tables(before: HostView, after: HostView) -> frozenset[str]:
-    """Return which of `actors` and `agents` have the same entries as before."""
-    old, new = before.tree, after.tree
-    if old is None or new is None or before.is_current != after.is_current:
-        return frozenset()
-    return frozenset(name for name in ("actors", "agents") if getattr(old, name) is getattr(new, name))
+def _has_same(before: HostOverview, view: HostView, table: Literal["actors", "agents"]) -> bool:
+    old = before.seen.view
+    if old.tree is None or view.tree is None or old.is_current != view.is_current:
+        return False
+    return getattr(old.tree, table) is getattr(view.tree, table)
 
 
 def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSections:
     """Combine the entries of all hosts, given in configuration order, into the cluster overview."""
     views = [part.seen.view for part in parts]
-    trees = [view.tree for view in views if view.is_current and view.tree is not None]
+    trees = list(collect_current_trees(views).values())
     problems = [
         *(problem for part in parts for problem in part.problems),
         *map(_build_member_problem_entry, find_placement_problems(views)),
@@ -195,9 +186,9 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
     }
 
 
-def diff_overviews(before: OverviewDataSections, after: OverviewDataSections) -> OverviewChangedSections:
+def diff_overviews(before: OverviewDataSections, after: OverviewDataSections) -> OverviewDataSections:
     """Return the sections that differ between two cluster overviews."""
-    found: OverviewChangedSections = {}
+    found: OverviewDataSections = {}
     for name in ("hosts", "problems", "groups", "queues", "silences"):
         if after[name] != before[name]:
             found[name] = after[name]
@@ -223,7 +214,7 @@ def _diff_tables(old: Mapping[str, TableEntryT], new: Mapping[str, TableEntryT])
 # Hosts
 
 
-def _build_host_entry(observation: HostStatusSnapshot) -> OverviewHostEntry:
+def _build_host_entry(observation: HostStatusSnapshot) -> HostEntry:
     view, measurement = observation.view, observation.usage_measurement
     return {
         "name": view.name,
@@ -237,16 +228,35 @@ def _build_host_entry(observation: HostStatusSnapshot) -> OverviewHostEntry:
     }
 
 
-def _build_config_change_entry(tree: TreeView) -> OverviewConfigChangeEntry | None:
-    if (change := build_config_change_document(tree.change)) is None:
+def _build_config_change_entry(tree: TreeView) -> ChangeEntry | None:
+    if tree.change is None:
         return None
     affected, changed = count_affected_and_changed_members(tree.agents)
+    agents, settles_at = (
+        [each.agent for each in tree.agents if each.affected],
+        find_earliest_settle_time_end(tree.agents),
+    )
+    return build_document(
+        ChangeEntry, tree.change, agents=agents, affected=affected, changed=changed, settles_at=settles_at
+    )
+
+
+def _build_actor_entries(view: HostView) -> Mapping[str, ActorEntry]:
+    """Return the actors of a host by name, in the order of their start."""
     return {
-        **change,
-        "agents": [each.agent for each in tree.agents if each.affected],
-        "affected": affected,
-        "changed": changed,
-        "settles_at": format_optional_timestamp(find_earliest_settle_time_end(tree.agents)),
+        append_host_to_member_name(each.name, view.name): build_document(
+            ActorEntry, each, cluster_host=view.name, state=each.state if view.is_current else UNKNOWN_MEMBER_STATE
+        )
+        for each in (() if view.tree is None else view.tree.actors)
+    }
+
+
+def _build_agent_entries(view: HostView) -> Mapping[str, AgentEntry]:
+    return {
+        append_host_to_member_name(each.agent, view.name): build_document(
+            AgentEntry, each, cluster_host=view.name, phase=each.phase if view.is_current else UNKNOWN_MEMBER_STATE
+        )
+        for each in (() if view.tree is None else view.tree.agents)
     }
 
 
@@ -288,26 +298,20 @@ def _find_unchanged_member_entries(view: HostView, before: HostOverview) -> Mapp
 def _build_member_entry(
     member: MemberView, view: HostView, agents: Mapping[str, AgentView], now: float
 ) -> OverviewMemberEntry:
-    host_member, name = MemberWithHost(member=member, host=view, agents=agents), member.agent
-    agent = agents.get(name) if view.is_current else None
-    return {
-        "member": member.member,
-        "agent": name,
-        "cluster_host": view.name,
-        "state": choose_summary_state(member) if view.is_current else UNKNOWN_MEMBER_STATE,
-        "since": format_timestamp(host_member.since),
-        "reason": host_member.reason.lstrip(),
-        "next": ""
-        if agent is None
-        else describe_next_step(member, agent, now, host=view.name, format_time=_format_time_of_next_step),
-        "pid": member.pid,
-        "address": _format_member_address(member),
-        "restarts": member.restarts,
-        "failed_at": format_optional_timestamp(member.failed_at),
-        "last_failure": member.last_failure,
-        "is_changed": member.is_changed,
-        "job": build_job_document(member.job),
-    }
+    row, name, next_step = build_member_row(member, view, agents), member.agent, ""
+    if view.is_current and name in agents:
+        next_step = describe_next_step(member, agents[name], now, host=view.name, format_time=_format_time_of_next_step)
+    return build_document(
+        OverviewMemberEntry,
+        member,
+        agent=name,
+        cluster_host=view.name,
+        state=choose_summary_state(member) if view.is_current else UNKNOWN_MEMBER_STATE,
+        since=row.since,
+        reason=row.reason.lstrip(),
+        next=next_step,
+        address=_format_member_address(member),
+    )
 
 
 def _format_time_of_next_step(time: float) -> str:
@@ -318,40 +322,24 @@ def _format_member_address(member: MemberView) -> str | None:
     return None if member.port is None else join_address(member.host, member.port)
 
 
-def _build_usage_entries(observation: HostStatusSnapshot) -> Mapping[str, OverviewUsageEntry]:
-    if observation.usage_measurement is None or observation.view.tree is None:
+def _build_usage_entries(observation: HostStatusSnapshot) -> Mapping[str, UsageEntry]:
+    view, measurement = observation.view, observation.usage_measurement
+    if measurement is None or view.tree is None:
         return {}
-    loads = map_loads_to_members(observation.view.tree.members, observation.usage_measurement.loads)
-    members = {
-        each.member: each
-        for each in add_error_rates(observation.view.tree.members, observation.usage_measurement.loads)
-    }
+    loads = map_loads_to_members(view.tree.members, measurement.loads)
+    members = {each.member: each for each in add_error_rates(view.tree.members, measurement.loads)}
     return {
-        append_host_to_member_name(name, observation.view.name): {
-            "cpu_percent": cpu,
-            "memory_bytes": size,
-            "load": loads.get(name),
-            **_build_error_rate_fields(members.get(name)),
-        }
-        for name, cpu, size in observation.usage_measurement.members
-    }
-
-
-def _build_error_rate_fields(view: MemberView | LoadView | None) -> ErrorRateAndEjectionFields:
-    if view is None:
-        return {"error_rate": None, "ejected_at": None, "ejection": ""}
-    return {
-        # Smaller changes would send an update to every page.
-        "error_rate": None if view.error_rate is None else round(view.error_rate, 3),
-        "ejected_at": format_optional_timestamp(view.ejected_at),
-        "ejection": view.ejection,
+        append_host_to_member_name(name, view.name): build_document(
+            UsageEntry, members.get(name, _WITHOUT_CALLS), cpu_percent=cpu, memory_bytes=size, load=loads.get(name)
+        )
+        for name, cpu, size in measurement.members
     }
 
 
 # Services
 
 
-def _build_service_location_entries(observation: HostStatusSnapshot) -> Mapping[str, OverviewLocationEntry]:
+def _build_service_location_entries(observation: HostStatusSnapshot) -> Mapping[str, LocationEntry]:
     view, measurement, before = observation.view, observation.usage_measurement, observation.previous_usage_measurement
     if measurement is None or view.tree is None:
         return {}
@@ -361,21 +349,15 @@ def _build_service_location_entries(observation: HostStatusSnapshot) -> Mapping[
     started = {} if before is None else {_build_location_key(each): each.started_requests for each in before.loads}
     period_s = 0.0 if before is None else measurement.at - before.at
     return {
-        append_host_to_member_name(_build_location_key(each), view.name): {
-            "service": build_resource_name(each.scope, each.service),
-            "address": each.address,
-            "member": members[each.address],
-            "standing": each.standing,
-            "reason": each.reason,
-            "load": each.load,
-            "requests": each.requests,
-            "capacity": each.capacity,
-            "requests_per_s": _compute_request_rate(
+        append_host_to_member_name(_build_location_key(each), view.name): build_document(
+            LocationEntry,
+            each,
+            service=build_resource_name(each.scope, each.service),
+            member=members[each.address],
+            requests_per_s=_compute_request_rate(
                 started.get(_build_location_key(each)), each.started_requests, period_s
             ),
-            "weight": None if each.weight is None else round(each.weight, 2),
-            **_build_error_rate_fields(each),
-        }
+        )
         for each in measurement.loads
         if each.address in members
     }
@@ -398,7 +380,7 @@ def _compute_request_rate(before: int | None, after: int | None, period_s: float
 # Groups
 
 
-def _build_group_entries(parts: Sequence[HostOverview]) -> list[OverviewGroupEntry]:
+def _build_group_entries(parts: Sequence[HostOverview]) -> list[GroupEntry]:
     """Return one overview entry for each peer group, even if several hosts report it.
 
     Groups with the same name but no common member stay separate, because hosts that use different etcds can have them.
@@ -406,7 +388,7 @@ def _build_group_entries(parts: Sequence[HostOverview]) -> list[OverviewGroupEnt
     all_groups = [
         _build_group_entry(each, part) for part in parts if part.seen.host_facts for each in part.seen.host_facts.groups
     ]
-    found: dict[str, list[OverviewGroupEntry]] = {}
+    found: dict[str, list[GroupEntry]] = {}
     # The leader's own host knows which member it is.
     for group in sorted(all_groups, key=lambda each: (each["group"], each["member"] is None)):
         alike = found.setdefault(group["group"], [])
@@ -415,16 +397,9 @@ def _build_group_entries(parts: Sequence[HostOverview]) -> list[OverviewGroupEnt
     return [each for alike in found.values() for each in alike]
 
 
-def _build_group_entry(group: LeaderView, part: HostOverview) -> OverviewGroupEntry:
+def _build_group_entry(group: LeaderView, part: HostOverview) -> GroupEntry:
     leading = (key for key, each in part.members.items() if each["pid"] == group.pid)
-    return {
-        "group": group.group,
-        "leader": group.leader or None,
-        "member": None if group.pid is None else next(leading, None),
-        "since": format_optional_timestamp(group.since),
-        "why": group.why,
-        "members": list(group.members),
-    }
+    return build_document(GroupEntry, group, member=None if group.pid is None else next(leading, None))
 
 
 # Problems
@@ -440,7 +415,7 @@ def _build_problem_entry(
     is_given_up: bool = False,
     is_host: bool = False,
     host: str = "",
-) -> OverviewProblemEntry:
+) -> ProblemEntry:
     return {
         "severity": severity.value,
         "title": title,
@@ -454,7 +429,7 @@ def _build_problem_entry(
     }
 
 
-def _build_member_problem_entry(problem: MemberProblem) -> OverviewProblemEntry:
+def _build_member_problem_entry(problem: MemberProblem) -> ProblemEntry:
     return _build_problem_entry(
         ProblemSeverity.WARNING if problem.first.is_mild else ProblemSeverity.ERROR,
         f"{problem.member_names_text} {problem.symptom}",
@@ -466,11 +441,11 @@ def _build_member_problem_entry(problem: MemberProblem) -> OverviewProblemEntry:
     )
 
 
-def _build_problem_sort_key(problem: OverviewProblemEntry) -> tuple[int, bool, int]:
+def _build_problem_sort_key(problem: ProblemEntry) -> tuple[int, bool, int]:
     return _SEVERITY_RANKS[problem["severity"]], not problem["is_host"], -len(problem["members"])
 
 
-def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[OverviewProblemEntry]:
+def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[ProblemEntry]:
     view, tree = observation.view, observation.view.tree
     if not view.is_current or tree is None:
         yield _build_unresponsive_host_problem(view)
@@ -501,16 +476,16 @@ def _iter_problems(observation: HostStatusSnapshot, now: float) -> Iterator[Over
     yield from (_build_problem_entry(ProblemSeverity.NOTE, prefix + line, host=view.name) for line in remarks)
 
 
-def _build_unresponsive_host_problem(view: HostView) -> OverviewProblemEntry:
+def _build_unresponsive_host_problem(view: HostView) -> ProblemEntry:
     subject = f"host {view.name}" if view.name else "the cluster"
-    state = (
-        "does not answer"
-        if view.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
-        else f"is {format_state(view.state)}"
-    )
     last = "" if view.tree_at is None else f"its last answer came at {format_clock_time(view.tree_at)}"
     remedy = "look at the machine and its network; `quaestor doctor` there checks the cluster"
     why = "; ".join(filter(None, (view.reason, last)))
     return _build_problem_entry(
-        ProblemSeverity.ERROR, f"{subject} {state}", why=why, remedy=remedy, is_host=True, host=view.name
+        ProblemSeverity.ERROR,
+        f"{subject} {describe_silent_host(view)}",
+        why=why,
+        remedy=remedy,
+        is_host=True,
+        host=view.name,
     )

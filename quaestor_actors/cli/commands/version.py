@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import platform
 from importlib import metadata
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import click
 
@@ -14,7 +14,7 @@ from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, Out
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import VersionsDocument
+    from quaestor_actors.operations.views.documents.listings import Versions, VersionsDocument
 
 _PACKAGES = (
     ("quaestor", "quaestor-actors"),
@@ -70,7 +70,7 @@ def build_version_listing() -> OutputListing[VersionedComponent]:
     python = VersionedComponent(name="python", version=platform.python_version())
     parts = (first, python, *others, VersionedComponent(name="etcd", version=_find_etcd_version()))
     versions = {part.name.replace(" ", "_"): part.version for part in parts}
-    document: VersionsDocument = {"schemaVersion": SCHEMA_VERSION, "versions": versions}
+    document: VersionsDocument = {"schemaVersion": SCHEMA_VERSION, "versions": cast("Versions", versions)}
     return OutputListing(columns=_COLUMNS, rows=parts, document=document)
 
 

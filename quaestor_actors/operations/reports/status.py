@@ -4,34 +4,40 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
-from quaestor_actors.operations.queries.hosts import index_hosts_by_name
 from quaestor_actors.operations.queries.peers import fetch_daemon_status
 from quaestor_actors.operations.queries.restart_due import (
     CODE_REPLACED_MESSAGE,
     describe_how_to_restart,
     needs_restart_after_upgrade,
 )
+from quaestor_actors.operations.views.fields import (
+    build_document,
+)
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.silences import build_silence_document, format_silence_lines
-from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, build_status_listing
+from quaestor_actors.operations.views.status import (
+    ClusterStatus,
+    MemberRow,
+    build_cluster_document,
+    build_status_listing,
+)
 from quaestor_actors.transport.running_clusters import find_all_orphans
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import (
-        CanaryCohortDocument,
-        OrphanedMemberDocument,
-        StatusCommandDocument,
-    )
+    from quaestor_actors.operations.views.canary import CanaryCohort
+    from quaestor_actors.operations.views.documents.listings import OrphanDocument, StatusDocument
+    from quaestor_actors.operations.views.peers import GroupDocument
 
 
-def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int | None = None) -> OutputListing[Any]:
+def fetch_status_listing(
+    directory: Path, status: ClusterStatus, *, width: int | None = None
+) -> OutputListing[MemberRow]:
     """Fetch the listing that `quaestor status` prints.
 
     Args:
@@ -46,7 +52,7 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
     is_due = needs_restart_after_upgrade(directory)
     restart = (f"restart due: {CODE_REPLACED_MESSAGE}; {describe_how_to_restart(directory)}",) if is_due else ()
 
-    def build_document() -> StatusCommandDocument:
+    def build_status_document() -> StatusDocument:
         return {
             **build_cluster_document(status),
             "canary": canary,
@@ -67,28 +73,27 @@ def fetch_status_listing(directory: Path, status: ClusterStatus, *, width: int |
             *orphan_lines,
             *compared,
         ),
-        document=build_document,
+        document=build_status_document,
     )
 
 
 def _compare_canary_with_other_members(
     directory: Path, status: ClusterStatus, width: int | None
-) -> tuple[tuple[str, ...], list[CanaryCohortDocument]]:
+) -> tuple[tuple[str, ...], list[CanaryCohort]]:
     """Compare the canary members with the other members, and return text lines and JSON data."""
-    trees = (host.tree for host in index_hosts_by_name(status).values() if host.is_current)
-    if not any(tree is not None and tree.change is not None and tree.change.canary for tree in trees):
+    if not any(tree.change is not None and tree.change.canary for tree in status.current_trees.values()):
         return (), []
     # There is seldom a canary.
     from quaestor_actors.operations.queries.canary import compare_canary_members
-    from quaestor_actors.operations.views.canary import build_cohort_documents, format_cohort_table
+    from quaestor_actors.operations.views.canary import format_cohort_table
 
     if not (found := compare_canary_members(directory, status)):
         # It has just begun, or no agent has changed.
         return (), []
-    return ("", *format_cohort_table(found, None if width is None else width - 1)), build_cohort_documents(found)
+    return ("", *format_cohort_table(found, None if width is None else width - 1)), found
 
 
-def _describe_peer_groups() -> tuple[tuple[str, ...], list[Mapping[str, object]]]:
+def _describe_peer_groups() -> tuple[tuple[str, ...], list[GroupDocument]]:
     """Describe the peer groups that local services have joined, as text lines and JSON data."""
     try:
         reply = fetch_daemon_status()
@@ -97,16 +102,16 @@ def _describe_peer_groups() -> tuple[tuple[str, ...], list[Mapping[str, object]]
     if reply is None:
         return (), []
     # Without a peers daemon, nothing more is imported.
-    from quaestor_actors.operations.views.peers import build_group_document, format_group_status_lines, parse_groups
+    from quaestor_actors.operations.views.peers import GroupDocument, format_group_status_lines, parse_groups
     from quaestor_actors.operations.views.peers_etcd import parse_group_etcds
 
     groups, now = parse_groups(reply), time.time()
     return format_group_status_lines(groups, parse_group_etcds(reply), now), [
-        build_group_document(each, now) for each in groups
+        build_document(GroupDocument, each, now) for each in groups
     ]
 
 
-def _describe_orphans() -> tuple[tuple[str, ...], list[OrphanedMemberDocument]]:
+def _describe_orphans() -> tuple[tuple[str, ...], list[OrphanDocument]]:
     """Describe the members that still run after their cluster has stopped, as text lines and JSON data."""
     if not (left := find_all_orphans(os.environ)):
         return (), []

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import NotRequired, TypedDict
 
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView, map_loads_to_members
 from quaestor_actors.core.agent.rolling import CONFIGURATION_CHANGED_REASON
@@ -13,14 +13,14 @@ from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.states import (
     MemberState,
 )
+from quaestor_actors.operations.views.fields import (
+    Count,
+    Share,
+)
 from quaestor_actors.operations.views.listing import Column, TableDetailLevel, render_table
 from quaestor_actors.operations.views.status import build_error_rate_column, sort_members
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.operations.views.top import format_decimal
-from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import CanaryCohortDocument
 
 _STARTING_STATES = frozenset({MemberState.STARTING, f"successor {MemberState.STARTING}"})
 _FIRST_STATES_ON_NEW_CONFIG = frozenset({MemberState.STARTING, MemberState.SERVING})
@@ -31,32 +31,28 @@ The state is `starting` if the member was restarted, and `serving` if a successo
 _OLD_PROCESS_EVENT_STATE_PREFIX = "former "
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CanaryCohort:
-    """The statistics of either the canary members or the unchanged members of one agent."""
+class CanaryCohort(TypedDict):
+    """Either the canary members or the unchanged members of one agent."""
 
     agent: str
-    host: str
-    """The name of the host; empty if the cluster has a single host."""
-    configuration_number: int
-    """The number of the configuration that these members have."""
+    cluster_host: str | None
+    """The host of the members; null: the cluster has only this one."""
+    configuration: int
+    """The number of the configuration in `quaestor history`."""
     is_canary: bool
-    members: tuple[str, ...]
-    serving_count: int
-    failures: int
-    """The number of unexpected exits since the canary began."""
-    restarts: int
-    """The number of restarts since the canary began, excluding the restart that applied the canary."""
+    """This is the configuration on trial; otherwise it is the last good one."""
+    members: Sequence[str]
+    """The members that run with it."""
+    serving: Count
+    """The number of these members that serve."""
+    failures: Count
+    """The number of their processes that have ended unexpectedly since the canary began."""
+    restarts: Count
+    """How often they were restarted since then, apart from the restart that applied the canary."""
     load: float | None
-    """The mean load of the members that the balancer offers; None if it offers none."""
-    error_rate: float | None
-    """The mean error rate of the members that had calls recently; None if none had any."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _FailureCounts:
-    failure_count: int = 0
-    restarts: int = 0
+    """Their mean load, as known to the balancer: 0 idle, 1 full; null: it offers none of them."""
+    error_rate: NotRequired[Share | None]
+    """The mean error rate of those that have had calls lately; null: none has."""
 
 
 def build_canary_cohorts(
@@ -92,16 +88,16 @@ def _build_cohort(
 ) -> CanaryCohort:
     assert tree.change is not None  # noqa: S101 - a canary runs
     members = [each for each in sort_members(tree) if each.agent == agent and each.is_changed == is_canary]
-    counts = [_count_failures_and_restarts(each, events) for each in members]
+    own = [event for each in members for event in _select_events_with_configuration(each, events)]
     return CanaryCohort(
         agent=agent,
-        host=host,
-        configuration_number=tree.change.number if is_canary else tree.change.former or 0,
+        cluster_host=host or None,
+        configuration=tree.change.number if is_canary else tree.change.former or 0,
         is_canary=is_canary,
-        members=tuple(each.member for each in members),
-        serving_count=sum(each.state == MemberState.SERVING for each in members),
-        failures=sum(each.failure_count for each in counts),
-        restarts=sum(each.restarts for each in counts),
+        members=[each.member for each in members],
+        serving=sum(each.state == MemberState.SERVING for each in members),
+        failures=sum(event.failed is True for event in own),
+        restarts=sum(map(_is_restart, own)),
         load=_compute_mean(list(map_loads_to_members(members, loads).values())),
         error_rate=_compute_mean([each.error_rate for each in members if each.error_rate is not None]),
     )
@@ -111,8 +107,8 @@ def _compute_mean(values: Sequence[float]) -> float | None:
     return sum(values) / len(values) if values else None
 
 
-def _count_failures_and_restarts(member: MemberView, events: Sequence[Event]) -> _FailureCounts:
-    """Count the failures and restarts that a member has had with its current configuration."""
+def _select_events_with_configuration(member: MemberView, events: Sequence[Event]) -> list[Event]:
+    """Return the events that a member has had with its current configuration."""
     # The exit of a process that a successor has replaced is no event of the member itself.
     own = [
         event
@@ -126,14 +122,12 @@ def _count_failures_and_restarts(member: MemberView, events: Sequence[Event]) ->
             if event.reason == CONFIGURATION_CHANGED_REASON and event.after in _FIRST_STATES_ON_NEW_CONFIG
         )
         own = own[next(taken_on, -1) + 1 :]
+    return own
+
+
+def _is_restart(event: Event) -> bool:
     # The end of a process and the start of the next one may be one event.
-    return _FailureCounts(
-        failure_count=sum(event.failed is True for event in own),
-        restarts=sum(
-            event.after in _STARTING_STATES and event.reason != CONFIGURATION_CHANGED_REASON and bool(event.restarts)
-            for event in own
-        ),
-    )
+    return event.after in _STARTING_STATES and event.reason != CONFIGURATION_CHANGED_REASON and bool(event.restarts)
 
 
 def format_cohort_table(sides_to_show: Sequence[CanaryCohort], width: int | None) -> list[str]:
@@ -141,47 +135,29 @@ def format_cohort_table(sides_to_show: Sequence[CanaryCohort], width: int | None
     return render_table(_COLUMNS, sides_to_show, width=width, has_colours=False)
 
 
-def build_cohort_documents(sides_to_show: Iterable[CanaryCohort]) -> list[CanaryCohortDocument]:
-    """Return the comparison of canary and unchanged members as JSON data."""
-    return [
-        {
-            "agent": each.agent,
-            "cluster_host": each.host or None,
-            "configuration": each.configuration_number,
-            "is_canary": each.is_canary,
-            "members": list(each.members),
-            "serving": each.serving_count,
-            "failures": each.failures,
-            "restarts": each.restarts,
-            "load": each.load,
-            "error_rate": each.error_rate,
-        }
-        for each in sides_to_show
-    ]
-
-
+_ERRORS_COLUMN: Column[CanaryCohort] = build_error_rate_column(lambda one: one["error_rate"])
 _COLUMNS: tuple[Column[CanaryCohort], ...] = (
     Column(
         title="CONFIGURATION",
-        text=lambda one: f"{one.configuration_number} canary" if one.is_canary else str(one.configuration_number),
+        text=lambda one: f"{one['configuration']} canary" if one["is_canary"] else str(one["configuration"]),
     ),
-    Column(title="HOST", text=lambda one: one.host or MISSING_VALUE_TEXT, row_has_content=lambda one: bool(one.host)),
+    Column(
+        title="HOST",
+        text=lambda one: one["cluster_host"] or MISSING_VALUE_TEXT,
+        row_has_content=lambda one: bool(one["cluster_host"]),
+    ),
     Column(
         title="SERVING",
-        text=lambda one: f"{one.serving_count}/{len(one.members)}",
+        text=lambda one: f"{one['serving']}/{len(one['members'])}",
         min_detail_level=TableDetailLevel.SMALL,
     ),
-    Column(title="FAILURES", text=lambda one: str(one.failures)),
-    Column(title="RESTARTS", text=lambda one: str(one.restarts), min_detail_level=TableDetailLevel.SMALL),
-    Column(title="LOAD", text=lambda one: format_decimal(one.load)),
-    replace(
-        build_error_rate_column(lambda one: one.error_rate),
-        min_detail_level=TableDetailLevel.MINI,
-        row_has_content=None,
-    ),
+    Column(title="FAILURES", text=lambda one: str(one["failures"])),
+    Column(title="RESTARTS", text=lambda one: str(one["restarts"]), min_detail_level=TableDetailLevel.SMALL),
+    Column(title="LOAD", text=lambda one: format_decimal(one["load"])),
+    replace(_ERRORS_COLUMN, min_detail_level=TableDetailLevel.MINI, row_has_content=None),
     Column(
         title="MEMBERS",
-        text=lambda one: format_member_list(one.members) if one.members else f"none of {one.agent}",
+        text=lambda one: format_member_list(one["members"]) if one["members"] else f"none of {one['agent']}",
         has_flexible_width=True,
         min_detail_level=TableDetailLevel.SMALL,
     ),

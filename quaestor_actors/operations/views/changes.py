@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from math import ceil
-from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView
 from quaestor_actors.core.duration import format_duration
@@ -15,10 +14,12 @@ from quaestor_actors.core.states import (
     ConfigurationOutcome,
 )
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.views.text import format_timestamp
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import ConfigurationDocument
+from quaestor_actors.operations.views.fields import (
+    build_optional_document,
+)
+from quaestor_actors.operations.views.status_documents import (
+    ConfigurationDocument,
+)
 
 CONFIG_OUTCOMES_DURING_TRIAL = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
 """The results that a configuration has while it is on trial or a canary, when only some members may run it."""
@@ -113,17 +114,4 @@ def describe_settle_time(agents: Iterable[AgentView], now: float) -> str:
 
 def build_config_change_document(change: ConfigurationView | None) -> ConfigurationDocument | None:
     """Return the last configuration change as JSON data."""
-    if change is None:
-        return None
-    return {
-        "number": change.number,
-        "result": change.result,
-        "reason": change.reason,
-        "at": format_timestamp(change.at),
-        "by": change.by,
-        "how": change.how,
-        "former": change.former,
-        "canary": change.canary,
-        "differs": change.differs,
-        "step": change.step,
-    }
+    return build_optional_document(ConfigurationDocument, change)

@@ -8,13 +8,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, tzinfo
 from itertools import chain, islice
-from typing import TYPE_CHECKING
+from typing import Annotated, NotRequired, TypedDict
 
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.states import (
     MemberState,
     PeerGroupEventState,
+)
+from quaestor_actors.operations.views.fields import (
+    Field,
+    Time,
+    build_document,
 )
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
@@ -24,9 +29,12 @@ from quaestor_actors.operations.views.listing import (
     OutputListing,
     TableDetailLevel,
     TextSpan,
-    build_host_field,
     choose_state_colour,
     render_listing,
+)
+from quaestor_actors.operations.views.status_documents import (
+    OptionalHostNameField,
+    SchemaVersionField,
 )
 from quaestor_actors.operations.views.text import (
     MISSING_VALUE_TEXT,
@@ -37,9 +45,6 @@ from quaestor_actors.operations.views.text import (
     measure_display_width,
 )
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import EventDocument, EventsDocument, EventWithHostDocument
 
 _RESTART_REASON_PATTERN = re.compile(r"(.+); (restarted[^;]*)", re.DOTALL)
 EVENTS_PER_PIECE = 1000
@@ -66,6 +71,49 @@ class HostEvent:
     event: Event
 
 
+class EventDocument(TypedDict):
+    """One change of state."""
+
+    at: Time
+    """The time of the change, in ISO 8601."""
+    kind: Annotated[str, Field(convert=str, examples=EventKind)]
+    subject: str
+    """The subject of the change: AGENT/NUMBER, an agent, an actor, `SERVICE at HOST:PORT`, `SERVICE at client
+    HOST:PORT` if a client rejects something, the cluster, a group or GROUP/MEMBER.
+    """
+    before: str | None
+    """The previous state; null: unknown."""
+    after: str
+    """The new state."""
+    reason: str
+    """The reason, as readable text."""
+    pid: int | None
+    incarnation: int | None
+    """The number of the member's process, from 1."""
+    failed: NotRequired[bool | None]
+    """True: a process of the member has ended unexpectedly, or could not be started."""
+    restarts: int | None
+    run: NotRequired[int | None]
+    """The number of a job's run."""
+    exit_code: NotRequired[int | None]
+    """The exit code of that run."""
+    duration_s: NotRequired[float | None]
+    """The duration of that run."""
+
+
+class HostEventDocument(EventDocument, OptionalHostNameField):
+    """One change of state."""
+
+
+class EventsDocument(SchemaVersionField):
+    """`quaestor events -o json`; with --follow, one such document with one event in each line."""
+
+    cluster: str
+    """The name of the cluster; empty: none has run here, and all events are about groups."""
+    events: Sequence[HostEventDocument]
+    """All changes, the oldest first."""
+
+
 def build_host_events_listing(
     host_events: Sequence[HostEvent], *, cluster: str, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
@@ -79,19 +127,19 @@ def build_host_events_listing(
         zone: of the times for people; None: of this machine.
     """
 
-    def build_document() -> EventsDocument:
+    def build_events_document() -> EventsDocument:
         events = [_build_host_event_document(one) for one in host_events]
         return {"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "events": events}
 
     return OutputListing(
         columns=build_event_columns(zone),
         rows=[_build_row(one) for one in host_events],
-        document=build_document,
+        document=build_events_document,
     )
 
 
-def _build_host_event_document(one: HostEvent) -> EventWithHostDocument:
-    return {**build_event_document(one.event), **build_host_field(one.host)}
+def _build_host_event_document(one: HostEvent) -> HostEventDocument:
+    return build_document(HostEventDocument, one.event, cluster_host=one.host)
 
 
 def _build_row(one: HostEvent) -> Event:
@@ -220,25 +268,6 @@ def format_event_reason(event: Event) -> str:
 def choose_event_colour(event: Event) -> Colour | None:
     """Return the colour for the state that an event changes to."""
     return _PEER_STATE_COLOURS.get(event.after) if event.kind is EventKind.PEERS else choose_state_colour(event.after)
-
-
-def build_event_document(event: Event) -> EventDocument:
-    """Return an event as JSON data."""
-    return {
-        "at": format_timestamp(event.at),
-        "kind": event.kind.value,
-        "subject": event.subject,
-        "before": event.before,
-        "after": event.after,
-        "reason": event.reason,
-        "pid": event.pid,
-        "incarnation": event.incarnation,
-        "failed": event.failed,
-        "restarts": event.restarts,
-        "run": event.run,
-        "exit_code": event.exit_code,
-        "duration_s": event.duration_s,
-    }
 
 
 def format_event_line(event: Event, *, zone: tzinfo | None = None) -> tuple[TextSpan, ...]:

@@ -25,13 +25,17 @@ from quaestor_actors.core.states import (
     MemberState,
 )
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.views.changes import build_config_change_document, format_config_change_lines
+from quaestor_actors.operations.views.changes import format_config_change_lines
 from quaestor_actors.operations.views.events import (
+    EventDocument,
     build_event_columns,
-    build_event_document,
     choose_event_colour,
     format_event_reason,
     format_event_state,
+)
+from quaestor_actors.operations.views.fields import (
+    build_document,
+    build_optional_document,
 )
 from quaestor_actors.operations.views.folding import (
     FoldedEvent,
@@ -47,6 +51,7 @@ from quaestor_actors.operations.views.listing import (
     TextSpan,
     choose_state_colour,
 )
+from quaestor_actors.operations.views.member_documents import MemberDocument
 from quaestor_actors.operations.views.next_step import (
     describe_fatal_signal,
     describe_next_step,
@@ -60,21 +65,24 @@ from quaestor_actors.operations.views.problems import (
     wrap_text,
 )
 from quaestor_actors.operations.views.status import (
-    build_actor_fields,
-    build_agent_document,
-    build_member_document,
     summarise_members,
 )
-from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time, format_state, format_timestamp
-from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_client_document, list_rejection_facts
+from quaestor_actors.operations.views.status_documents import (
+    ActorFields,
+    AgentDocument,
+    ConfigurationDocument,
+)
+from quaestor_actors.operations.views.text import (
+    escape_unprintable,
+    format_clock_time,
+    format_optional_timestamp,
+    format_state,
+)
+from quaestor_actors.operations.views.xds import XdsClientRow, build_client_documents, list_rejection_facts
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import (
-        ExplainActorDocument,
-        ExplainMemberDocument,
-        HostReachabilityFields,
-    )
+    from quaestor_actors.operations.views.documents.listings import ExplainDocument, OptionalExplainFields
 
 _LABEL_WIDTH = 12
 MAX_DISPLAYED_EVENTS = 10
@@ -433,52 +441,54 @@ def _format_output_lines(explanation: MemberExplanation) -> list[StyledLine]:
     return lines if explanation.output else [*lines, (("  none", None),)]
 
 
-def _build_explain_document(explanation: MemberExplanation) -> ExplainMemberDocument:
+def build_bare_explanation(
+    cluster: str, subject: str, events: Sequence[Event], host: HostView | None = None
+) -> ExplainDocument:
+    """Return the JSON keys that the explanations of all subjects have. Those about a member are empty."""
+    where: OptionalExplainFields = {} if host is None else {"cluster_host": host.name, "is_current": host.is_current}
     return {
         "schemaVersion": SCHEMA_VERSION,
-        "cluster": explanation.cluster,
-        **_build_host_fields(explanation.host),
-        "subject": explanation.agent.agent if explanation.member is None else explanation.member.member,
-        "member": None if explanation.member is None else build_member_document(explanation.member, explanation.now),
-        "process_started": None
-        if explanation.process_started_at is None
-        else format_timestamp(explanation.process_started_at),
-        "next": None if explanation.member is None else _describe_next_step(explanation, explanation.member),
-        "agent": build_agent_document(explanation.agent),
-        "members": [build_member_document(each, explanation.now) for each in explanation.members],
-        "supervisor": None if explanation.supervisor is None else build_actor_fields(explanation.supervisor),
-        "events": [build_event_document(event) for event in explanation.events[:MAX_DISPLAYED_EVENTS]],
-        "advice": _list_what_to_do_advice(explanation),
-        "output": list(explanation.output[-MAX_DISPLAYED_OUTPUT_LINES:]),
-        "output_path": explanation.output_path,
-        "change": build_config_change_document(explanation.change),
-        "clients": [build_xds_client_document(each, explanation.now) for each in explanation.rejecting_xds_clients],
-    }
-
-
-def _build_actor_document(explanation: ActorExplanation) -> ExplainActorDocument:
-    """Return the JSON output of `quaestor explain` for an actor.
-
-    It has the same keys as the output for a member, so the actor's own status is under the key `supervisor`.
-    """
-    return {
-        "schemaVersion": SCHEMA_VERSION,
-        "cluster": explanation.cluster,
-        **_build_host_fields(explanation.host),
-        "subject": explanation.actor.name,
+        "cluster": cluster,
+        **where,
+        "subject": subject,
         "member": None,
         "process_started": None,
-        "next": _WHAT_HAPPENS_NEXT_BY_ACTOR_STATE.get(explanation.actor.state, "nothing"),
+        "next": None,
         "agent": None,
         "members": [],
-        "supervisor": build_actor_fields(explanation.actor),
-        "events": [build_event_document(event) for event in explanation.events],
+        "supervisor": None,
+        "events": [build_document(EventDocument, event) for event in events],
         "advice": [],
         "output": [],
         "output_path": None,
-        "change": None,
     }
 
 
-def _build_host_fields(host: HostView | None) -> HostReachabilityFields:
-    return {} if host is None else {"cluster_host": host.name, "is_current": host.is_current}
+def _build_explain_document(explanation: MemberExplanation) -> ExplainDocument:
+    member, now = explanation.member, explanation.now
+    subject = explanation.agent.agent if member is None else member.member
+    return {
+        **build_bare_explanation(
+            explanation.cluster, subject, explanation.events[:MAX_DISPLAYED_EVENTS], explanation.host
+        ),
+        "member": build_optional_document(MemberDocument, member, now),
+        "process_started": format_optional_timestamp(explanation.process_started_at),
+        "next": None if member is None else _describe_next_step(explanation, member),
+        "agent": build_document(AgentDocument, explanation.agent),
+        "members": [build_document(MemberDocument, each, now) for each in explanation.members],
+        "supervisor": build_optional_document(ActorFields, explanation.supervisor),
+        "advice": _list_what_to_do_advice(explanation),
+        "output": list(explanation.output[-MAX_DISPLAYED_OUTPUT_LINES:]),
+        "output_path": explanation.output_path,
+        "change": build_optional_document(ConfigurationDocument, explanation.change),
+        "clients": build_client_documents(explanation.rejecting_xds_clients, now),
+    }
+
+
+def _build_actor_document(explanation: ActorExplanation) -> ExplainDocument:
+    return {
+        **build_bare_explanation(explanation.cluster, explanation.actor.name, explanation.events, explanation.host),
+        "next": _WHAT_HAPPENS_NEXT_BY_ACTOR_STATE.get(explanation.actor.state, "nothing"),
+        "supervisor": build_document(ActorFields, explanation.actor),
+        "change": None,
+    }

@@ -8,14 +8,18 @@ from typing import TYPE_CHECKING
 from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
-from quaestor_actors.operations.views.events import build_event_columns, build_event_document
-from quaestor_actors.operations.views.explain import format_event_lines, format_labelled_facts
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, OutputListing, TextSpan
+from quaestor_actors.operations.views.events import build_event_columns
+from quaestor_actors.operations.views.explain import build_bare_explanation, format_event_lines, format_labelled_facts
+from quaestor_actors.operations.views.fields import (
+    build_document,
+    build_optional_document,
+)
+from quaestor_actors.operations.views.listing import Colour, OutputListing, TextSpan
 from quaestor_actors.operations.views.peers import (
+    GroupDocument,
     GroupView,
+    PeerDocument,
     PeerView,
-    build_group_document,
-    build_peer_document,
     explain_missing_leader,
     format_metadata,
     format_peer_address,
@@ -28,7 +32,7 @@ from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.peers_documents import GroupExplanationDocument
+    from quaestor_actors.operations.views.documents.listings import ExplainDocument
 
 MAX_DISPLAYED_PEERS = 10
 """The maximum number of members that `quaestor explain` lists for a group."""
@@ -171,22 +175,9 @@ def _list_etcd_facts(group: GroupView, now: float) -> list[tuple[str, str]]:
     return [("etcd", f"{store.name} {status}"), *hosts]
 
 
-def _build_explain_document(explanation: GroupExplanation) -> GroupExplanationDocument:
-    """Return a group's explanation as JSON data with the same keys as a cluster member's explanation."""
+def _build_explain_document(explanation: GroupExplanation) -> ExplainDocument:
     return {
-        "schemaVersion": SCHEMA_VERSION,
-        "cluster": "",
-        "subject": explanation.group_or_member_name,
-        "member": None,
-        "process_started": None,
-        "next": None,
-        "agent": None,
-        "members": [],
-        "supervisor": None,
-        "events": [build_event_document(event) for event in explanation.events],
-        "advice": [],
-        "output": [],
-        "output_path": None,
-        "group": build_group_document(explanation.group, explanation.now),
-        "peer": None if explanation.peer is None else build_peer_document(explanation.peer, explanation.now),
+        **build_bare_explanation("", explanation.group_or_member_name, explanation.events),
+        "group": build_document(GroupDocument, explanation.group, explanation.now),
+        "peer": build_optional_document(PeerDocument, explanation.peer, explanation.now),
     }

@@ -9,16 +9,24 @@ from typing import TYPE_CHECKING
 from quaestor_actors.actors.messages.view import LoadView, describe_error_rate
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.states import LocationEventState
-from quaestor_actors.operations.views.events import build_event_columns, build_event_document
-from quaestor_actors.operations.views.explain import MAX_DISPLAYED_EVENTS, format_event_lines, format_labelled_facts
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, OutputListing
+from quaestor_actors.operations.views.events import build_event_columns
+from quaestor_actors.operations.views.explain import (
+    MAX_DISPLAYED_EVENTS,
+    build_bare_explanation,
+    format_event_lines,
+    format_labelled_facts,
+)
+from quaestor_actors.operations.views.fields import (
+    build_document,
+)
+from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.registry import RegistryEntry
-from quaestor_actors.operations.views.text import format_optional_timestamp
-from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_client_document, list_rejection_facts
+from quaestor_actors.operations.views.status_documents import LocationErrorsDocument
+from quaestor_actors.operations.views.xds import XdsClientRow, build_client_documents, list_rejection_facts
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import ExplainServiceDocument
+    from quaestor_actors.operations.views.documents.listings import ExplainDocument
 
 MAX_DISPLAYED_LOCATIONS = 10
 """The maximum number of locations that `quaestor explain` lists for a service."""
@@ -101,31 +109,10 @@ def _describe_location(entry: RegistryEntry, loads: Mapping[str, LoadView]) -> s
     return f"{address} ({entry.owner}): {state}{load}{errors}{why}"
 
 
-def _build_explain_document(explanation: ServiceExplanation) -> ExplainServiceDocument:
-    """Return a service's explanation as JSON data with the same keys as a member's explanation."""
+def _build_explain_document(explanation: ServiceExplanation) -> ExplainDocument:
     return {
-        "schemaVersion": SCHEMA_VERSION,
-        "cluster": explanation.cluster,
-        "subject": explanation.service,
-        "member": None,
-        "process_started": None,
-        "next": None,
-        "agent": None,
-        "members": [],
-        "supervisor": None,
-        "events": [build_event_document(event) for event in explanation.events[:MAX_DISPLAYED_EVENTS]],
-        "advice": [],
-        "output": [],
-        "output_path": None,
+        **build_bare_explanation(explanation.cluster, explanation.service, explanation.events[:MAX_DISPLAYED_EVENTS]),
         "locations": [each.location.address for each in explanation.entries],
-        "errors": [
-            {
-                "address": each.address,
-                "error_rate": each.error_rate,
-                "ejected_at": format_optional_timestamp(each.ejected_at),
-                "ejection": each.ejection,
-            }
-            for each in explanation.loads.values()
-        ],
-        "clients": [build_xds_client_document(each, explanation.now) for each in explanation.subscribed_xds_clients],
+        "errors": [build_document(LocationErrorsDocument, each) for each in explanation.loads.values()],
+        "clients": build_client_documents(explanation.subscribed_xds_clients, explanation.now),
     }

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, tzinfo
-from typing import TYPE_CHECKING, Final
+from typing import Annotated, Final, NotRequired, TypedDict
 
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
 from quaestor_actors.core.changes.verdict import describe_steps
@@ -13,6 +13,11 @@ from quaestor_actors.core.states import (
     ConfigurationOutcome,
 )
 from quaestor_actors.operations.views.explain import format_labelled_facts
+from quaestor_actors.operations.views.fields import (
+    Field,
+    Time,
+    build_document,
+)
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Colour,
@@ -21,12 +26,12 @@ from quaestor_actors.operations.views.listing import (
     TableDetailLevel,
     TextSpan,
 )
+from quaestor_actors.operations.views.status_documents import (
+    SchemaVersionAndClusterFields,
+)
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, escape_unprintable, format_state, format_timestamp
 from quaestor_actors.operations.views.wrapping import wrap_coloured_line
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import HistoryDocument
 
 _IN_FORCE_LABEL = "in force"
 _RESULT_COLOURS: Final = {
@@ -64,6 +69,49 @@ class HistoryRow:
             return self.entry.reason
         first, *others = self.entry.actions or (MISSING_VALUE_TEXT,)
         return " ".join(first.split()) + (f", and {len(others)} more" if others else "")
+
+
+class HistoryEntryDocument(TypedDict):
+    """A configuration."""
+
+    number: Annotated[int, Field(minimum=1)]
+    at: Time
+    """When it began: ISO 8601."""
+    by: str
+    """The name of the user."""
+    how: str
+    """How it came, as readable text."""
+    in_force: bool
+    """Whether the cluster runs with it, or did so when it stopped."""
+    result: Annotated[str, Field(convert=str, examples=ConfigurationOutcome)]
+    reason: str
+    """Why it has this result, as readable text; empty: there is nothing to say."""
+    judged_at: Time | None
+    """null: it is on trial."""
+    former: int | None
+    """The last good configuration when it began; null: there was none."""
+    canary: Annotated[str | None, Field(convert=str)]
+    """How many members of each agent have it until a person decides, as 1 or 25%; null: all get it."""
+    actions: Sequence[str]
+    """What it has changed, as readable text."""
+    steps: NotRequired[Annotated[Sequence[str], Field(lambda entry, _now: describe_steps(entry.steps or ()))]]
+    """The steps of its change in their order, as readable text. Empty if it had none, or version 0.2.0 recorded it."""
+    files: Annotated[Sequence[str], Field("configuration.files")]
+    """The files, the leading one first."""
+    links: Annotated[Mapping[str, str], Field("configuration.links")]
+    """The links in the path of their directory. Each has the directory that it points to, which is the release."""
+
+
+class HistoryDocument(SchemaVersionAndClusterFields):
+    """`quaestor history -o json`."""
+
+    entries: Sequence[HistoryEntryDocument]
+    """The newest last. With a number it has this one alone."""
+    difference: NotRequired[Sequence[str]]
+    """Only with a number: the lines of a unified diff from the files of `former`.
+
+    *** masks values that may be secrets.
+    """
 
 
 def build_history_listing(
@@ -181,26 +229,5 @@ def _format_time(at: float, zone: tzinfo | None) -> str:
 
 
 def _build_history_document(cluster: str, rows: Sequence[HistoryRow]) -> HistoryDocument:
-    return {
-        "schemaVersion": SCHEMA_VERSION,
-        "cluster": cluster,
-        "entries": [
-            {
-                "number": each.entry.number,
-                "at": format_timestamp(each.entry.at),
-                "by": each.entry.by,
-                "how": each.entry.how,
-                "in_force": each.is_in_force,
-                "result": each.entry.result.value,
-                "reason": each.entry.reason,
-                "judged_at": None if each.entry.judged_at is None else format_timestamp(each.entry.judged_at),
-                "former": each.entry.former,
-                "canary": None if each.entry.canary is None else str(each.entry.canary),
-                "actions": list(each.entry.actions),
-                "steps": list(describe_steps(each.entry.steps or ())),
-                "files": list(each.entry.configuration.files),
-                "links": dict(each.entry.configuration.links),
-            }
-            for each in rows
-        ],
-    }
+    entries = [build_document(HistoryEntryDocument, row.entry, in_force=row.is_in_force) for row in rows]
+    return {"schemaVersion": SCHEMA_VERSION, "cluster": cluster, "entries": entries}

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.states import (
     MemberState,
+)
+from quaestor_actors.operations.views.fields import (
+    Count,
+    build_document,
 )
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
@@ -20,15 +23,15 @@ from quaestor_actors.operations.views.listing import (
 )
 from quaestor_actors.operations.views.status import (
     ClusterStatus,
-    build_host_document,
     describe_host_differences,
     find_coordinator,
 )
+from quaestor_actors.operations.views.status_documents import (
+    HostFields,
+    SchemaVersionAndClusterFields,
+)
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import HostsCommandDocument, HostsTableRowDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,14 +42,9 @@ class HostRow:
     is_coordinator: bool | None
     """Whether this host is the coordinator; None if the coordinator is unknown."""
 
-    @property
-    def serving_ratio_text(self) -> str:
-        """The number of the host's members that are serving, and the total: `3/4`."""
-        if self.view.tree is None:
-            return MISSING_VALUE_TEXT
-        members = self.view.tree.members
-        services = [member for member in members if member.job is None]
-        return f"{sum(member.state == MemberState.SERVING for member in services)}/{len(services)}"
+    members: int | None
+    """The number of its members without jobs; None if it has never answered."""
+    serving: int | None
 
     def describe_state_reason(self, now: float) -> str:
         """Return the reason for the host's state, with the age of its last answer if it is unresponsive."""
@@ -56,62 +54,70 @@ class HostRow:
         return "; ".join(filter(None, (drain, self.view.reason, last)))
 
 
+class HostRowDocument(HostFields):
+    """A host."""
+
+    members: Count | None
+    """The number of members on the host, from its last answer; null: it has never answered."""
+    serving: Count | None
+    """The number of members that serve."""
+    coordinates: bool | None
+
+
+class HostsDocument(SchemaVersionAndClusterFields):
+    """`quaestor hosts -o json`."""
+
+    host: str
+    """The asked host; empty: there are no others."""
+    coordinator: str | None
+    """The coordinating host; null: unknown."""
+    differences: Sequence[str]
+    """Readable differences between the hosts that answered: configuration, version, and agents that were scaled by
+    hand.
+    """
+    hosts: Sequence[HostRowDocument]
+    """All hosts, in the order of the configuration; empty: the cluster is one machine."""
+
+
 def build_hosts_listing(status: ClusterStatus) -> OutputListing[HostRow]:
-    """Build the table of a cluster's hosts, in the order of the configuration."""
-    coordinator = find_coordinator(status)
-    rows = [
-        HostRow(view=host, is_coordinator=None if coordinator is None else host.name == coordinator)
-        for host in status.hosts
-    ]
-    return _build_listing(
-        rows,
-        cluster=status.tree.cluster,
-        own=status.own_host,
-        coordinator=coordinator,
-        differences=describe_host_differences(status.hosts),
-        now=status.now,
-    )
-
-
-def build_empty_hosts_listing(cluster: str) -> OutputListing[HostRow]:
-    """Build the empty hosts table for a cluster that runs on a single machine."""
-    return _build_listing((), cluster=cluster, own="", coordinator=None, differences=(), now=0.0)
-
-
-def _build_listing(
-    rows: Sequence[HostRow],
-    *,
-    cluster: str,
-    own: str,
-    coordinator: str | None,
-    differences: tuple[str, ...],
-    now: float,
-) -> OutputListing[HostRow]:
-    document: HostsCommandDocument = {
+    """Build the table of a cluster's hosts, in the order of the configuration. A single machine has no rows."""
+    coordinator, differences = find_coordinator(status), describe_host_differences(status.hosts)
+    rows = [_build_row(host, coordinator) for host in status.hosts]
+    document: HostsDocument = {
         "schemaVersion": SCHEMA_VERSION,
-        "cluster": cluster,
-        "host": own,
+        "cluster": status.tree.cluster,
+        "host": status.own_host,
         "coordinator": coordinator,
         "differences": list(differences),
-        "hosts": [_build_row_document(row, now) for row in rows],
+        "hosts": [
+            build_document(
+                HostRowDocument,
+                row.view,
+                status.now,
+                members=row.members,
+                serving=row.serving,
+                coordinates=row.is_coordinator,
+            )
+            for row in rows
+        ],
     }
     return OutputListing(
-        columns=_build_hosts_table_columns(now),
+        columns=_build_hosts_table_columns(status.now),
         rows=rows,
         document=document,
         header_lines=differences,
-        remarks=() if rows else (f"the cluster {cluster!r} runs on this machine alone",),
+        remarks=() if rows else (f"the cluster {status.tree.cluster!r} runs on this machine alone",),
     )
 
 
-def _build_row_document(row: HostRow, now: float) -> HostsTableRowDocument:
-    members = None if row.view.tree is None else [each for each in row.view.tree.members if each.job is None]
-    return {
-        **build_host_document(row.view, now),
-        "members": None if members is None else len(members),
-        "serving": None if members is None else sum(member.state == MemberState.SERVING for member in members),
-        "coordinates": row.is_coordinator,
-    }
+def _build_row(host: HostView, coordinator: str | None) -> HostRow:
+    states = None if host.tree is None else [each.state for each in host.tree.members if each.job is None]
+    return HostRow(
+        view=host,
+        is_coordinator=None if coordinator is None else host.name == coordinator,
+        members=None if states is None else len(states),
+        serving=None if states is None else states.count(MemberState.SERVING),
+    )
 
 
 def _build_hosts_table_columns(now: float) -> tuple[Column[HostRow], ...]:
@@ -120,7 +126,10 @@ def _build_hosts_table_columns(now: float) -> tuple[Column[HostRow], ...]:
         Column(title="ADDRESS", text=lambda one: one.view.address, min_detail_level=TableDetailLevel.FULL),
         build_state_column(lambda one: one.view.state),
         build_since_column(lambda one: one.view.since, now, tier=TableDetailLevel.CONDENSED),
-        Column(title="MEMBERS", text=lambda one: one.serving_ratio_text),
+        Column(
+            title="MEMBERS",
+            text=lambda one: MISSING_VALUE_TEXT if one.members is None else f"{one.serving}/{one.members}",
+        ),
         Column(
             title="COORDINATOR",
             text=lambda one: {True: "yes", False: MISSING_VALUE_TEXT, None: "?"}[one.is_coordinator],

@@ -1,4 +1,4 @@
-"""Pure functions that format a job's schedule and last runs as text and JSON."""
+"""Pure functions that format a job's schedule and last runs as text."""
 
 from __future__ import annotations
 
@@ -7,12 +7,10 @@ from typing import TYPE_CHECKING
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.job.formatting import summarize_run
 from quaestor_actors.core.job.record import JobRunOutcome
-from quaestor_actors.operations.views.text import format_clock_time, format_optional_timestamp, format_timestamp
+from quaestor_actors.operations.views.text import format_clock_time
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import JobView
-    from quaestor_actors.core.job.record import JobRun
-    from quaestor_actors.operations.views.documents.status import JobDocument, JobRunDocument
 
 
 def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
@@ -32,32 +30,3 @@ def choose_failure_state(job: JobView) -> str:
     """Return what a table shows in place of `idle` for a job whose last run went wrong."""
     is_missed = job.verdict is not None and job.verdict.outcome == JobRunOutcome.MISSED
     return JobRunOutcome.MISSED.value if is_missed else "run_failed"
-
-
-def build_job_document(job: JobView | None) -> JobDocument | None:
-    """Return a job's schedule and runs as JSON data, or None if the member is not a job."""
-    if job is None:
-        return None
-    return {
-        "schedule": job.schedule,
-        "time_zone": job.time_zone,
-        "next_run": format_optional_timestamp(job.next_at),
-        "paused": job.paused,
-        "last_success": format_optional_timestamp(job.succeeded_at),
-        "totals": dict(job.totals),
-        "runs": [_build_run_document(run) for run in job.runs],
-    }
-
-
-def _build_run_document(run: JobRun) -> JobRunDocument:
-    return {
-        "number": run.number,
-        "outcome": run.outcome,
-        "at": format_timestamp(run.at),
-        "due_at": format_optional_timestamp(run.due_at),
-        "cluster_host": run.host or None,
-        "duration_s": None if run.duration_s is None else round(run.duration_s, 3),
-        "exit_code": run.exit_code,
-        "reason": run.reason,
-        "output": run.output,
-    }

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from enum import IntEnum, StrEnum
-from typing import TYPE_CHECKING, Generic, TypeVar, assert_never
+from typing import Generic, TypeVar, assert_never
 
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.states import (
@@ -35,10 +35,8 @@ from quaestor_actors.operations.views.text import (
 )
 from quaestor_actors.util.data_classes import dataclass
 
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import OptionalHostNameField
-
 Row = TypeVar("Row")
+_ShownRow_contra = TypeVar("_ShownRow_contra", contravariant=True)
 
 SCHEMA_VERSION = 1
 """The schema version of every JSON and YAML document. Within a version, fields are only added."""
@@ -110,11 +108,11 @@ TextSpan = tuple[str, Colour | None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Column(Generic[Row]):
+class Column(Generic[_ShownRow_contra]):
     """The definition of one table column: its title, and how a row's value is displayed."""
 
     title: str
-    text: Callable[[Row], str]
+    text: Callable[[_ShownRow_contra], str]
     """The function that returns a row's human-readable text for this column."""
     min_detail_level: TableDetailLevel = TableDetailLevel.MINI
     has_flexible_width: bool = False
@@ -122,20 +120,20 @@ class Column(Generic[Row]):
 
     At most one column of a table is flexible.
     """
-    get_must_show_text: Callable[[Row], str] | None = None
+    get_must_show_text: Callable[[_ShownRow_contra], str] | None = None
     """A function that returns the beginning of a row's cell text, which must stay visible in a narrow table.
 
     Other columns are dropped to make space for that text. Only the flexible-width column uses this function.
     """
-    format_tsv_cell: Callable[[Row], str] | None = None
+    format_tsv_cell: Callable[[_ShownRow_contra], str] | None = None
     """The function that returns a row's value in TSV output, or None to use the human-readable text."""
-    format_terminal_cell: Callable[[Row], str] | None = None
+    format_terminal_cell: Callable[[_ShownRow_contra], str] | None = None
     """A function that returns a row's cell text for a terminal, or None to use `text` there too.
 
     The text may differ from that of piped output, because no program parses a terminal.
     """
-    colour: Callable[[Row], Colour | None] | None = None
-    row_has_content: Callable[[Row], bool] | None = None
+    colour: Callable[[_ShownRow_contra], Colour | None] | None = None
+    row_has_content: Callable[[_ShownRow_contra], bool] | None = None
     """A function that returns whether a row has anything worth showing in this column.
 
     The `table` format omits the column if the function is false for every row. None disables this check.
@@ -156,7 +154,7 @@ class OutputListing(Generic[Row]):
     document: Mapping[str, object] | Callable[[], Mapping[str, object]]
     """The data for JSON and YAML output, or a function that builds the data on demand.
 
-    Its type is one of those in `views.documents`.
+    Its type is declared as `views.fields` describes.
     """
     header_lines: tuple[str, ...] = ()
     """The lines printed above the table in the human-readable formats."""
@@ -164,14 +162,6 @@ class OutputListing(Generic[Row]):
     """The lines to print instead of the table in the format `table`, or None to print the table."""
     remarks: tuple[str, ...] = ()
     """The remarks printed to standard error in the human-readable formats."""
-
-
-def build_host_field(host: str) -> OptionalHostNameField:
-    """Return the JSON field `cluster_host` for a host name, or no field if the name is empty.
-
-    The name is empty in a cluster with a single host.
-    """
-    return {"cluster_host": host} if host else {}
 
 
 def resolve_listing_document(listing: OutputListing[Row]) -> Mapping[str, object]:
@@ -209,15 +199,11 @@ def choose_state_colour(state: str) -> Colour | None:
     return None if state in _INACTIVE_STATES else Colour.YELLOW
 
 
-def build_state_column(state: Callable[[Row], str], *, text: Callable[[Row], str] | None = None) -> Column[Row]:
-    """Return a STATE column that shows each row's state in that state's colour.
-
-    The optional function `text` gives a different cell text for output to a terminal.
-    """
+def build_state_column(state: Callable[[Row], str]) -> Column[Row]:
+    """Return a STATE column that shows each row's state in that state's colour."""
     return Column(
         title="STATE",
         text=lambda row: format_state(state(row)),
-        format_terminal_cell=text,
         format_tsv_cell=state,
         colour=lambda row: choose_state_colour(state(row)),
     )

@@ -29,6 +29,18 @@ _SIGNAL_EFFECT_WINDOW_S = 60.0
 """The seconds after a signal within which the end of a process counts as its effect."""
 
 
+def has_failed_recently(member: MemberView, now: float) -> bool:
+    """Return whether a member has been restarted after a failure within the last hour.
+
+    A job's failure counts until one of its runs succeeds.
+    """
+    if member.job is not None:
+        # Its failure counts until a run succeeds, which may be tomorrow.
+        return member.failed_at is not None
+    is_back = member.state not in {MemberState.BACKING_OFF, MemberState.FAILED, MemberState.STOPPED}
+    return is_back and member.failed_at is not None and now - member.failed_at < RECENT_FAILURE_WINDOW_S
+
+
 def describe_state_reason(member_view: MemberView, agent: AgentView | None) -> str:
     """Return the reason for a member's state as display text.
 

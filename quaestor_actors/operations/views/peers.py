@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated, TypedDict
 
 from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.etcd.space import is_database_full_error
 from quaestor_actors.core.location import join_address
+from quaestor_actors.operations.views.fields import (
+    Age,
+    Count,
+    Field,
+    Filled,
+    Time,
+    build_document,
+)
 from quaestor_actors.operations.views.listing import (
-    SCHEMA_VERSION,
     Colour,
     Column,
     OutputListing,
@@ -20,17 +27,19 @@ from quaestor_actors.operations.views.listing import (
     build_since_column,
 )
 from quaestor_actors.operations.views.peers_etcd import (
+    GroupEtcdDocument,
     GroupEtcdView,
-    build_group_etcd_document,
     format_etcd_problems,
     parse_group_etcd,
 )
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_timestamp
+from quaestor_actors.operations.views.status_documents import (
+    SchemaVersionField,
+)
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonSnapshot, GroupSnapshot, LeaderSnapshot, PeerSnapshot
-    from quaestor_actors.operations.views.peers_documents import GroupDocument, GroupMemberDocument, PeersDocument
     from quaestor_actors.util.json_types import JsonObject
 
 
@@ -197,15 +206,10 @@ def build_peers_listing(
         remarks: added to the list's own remarks.
     """
     rows = [PeerRow(group=group, peer=peer) for group in groups for peer in sort_peers(group)]
-    document: PeersDocument = {
-        "schemaVersion": SCHEMA_VERSION,
-        "groups": [build_group_document(group, now) for group in groups],
-        "etcds": [build_group_etcd_document(each) for each in stores],
-    }
     return OutputListing(
         columns=_build_columns(now),
         rows=rows,
-        document=document,
+        document=build_document(PeersDocument, now=now, groups=groups, etcds=stores),
         header_lines=format_etcd_problems(stores, now),
         remarks=(
             *(
@@ -325,36 +329,61 @@ def _describe_leader(group: GroupView, now: float) -> str:
 # Documents for JSON
 
 
-def build_group_document(group: GroupView, now: float) -> GroupDocument:
-    """Return a peer group as JSON data."""
-    leader = group.leader
-    return {
-        "group": group.group,
-        "leader": None if leader is None else leader.identifier,
-        "token": group.token,
-        "why": group.leader_change_reason,
-        "leader_changes": group.leader_changes,
-        "etcd": group.store.name,
-        "trouble": group.store.last_error or None,
-        "lease_s": group.store.lease_s,
-        "lease_left_s": group.store.lease_left_s,
-        "members": [build_peer_document(peer, now) for peer in sort_peers(group)],
-    }
+class PeerDocument(TypedDict):
+    """A process that has joined a group."""
+
+    member: Annotated[str, Field("identifier")]
+    """Its identifier."""
+    role: Annotated[str, Field(examples=PeerRole)]
+    """`member`: the group has no elections."""
+    since: Time | None
+    """ISO 8601: the beginning of the role: for a leader that of its term, for others the time of joining; null:
+    unknown.
+    """
+    for_s: Age | None
+    """Time since then, in seconds."""
+    joined: Annotated[Time | None, Field("joined_at")]
+    """ISO 8601; null: another program takes part in the election through etcd itself."""
+    machine: str
+    """The name of its host."""
+    pid: int | None
+    host: str
+    """The address at which others reach it."""
+    port: int
+    """0: it has named none."""
+    metadata: Mapping[str, object]
+    """The member's own; any JSON object."""
+    standby: bool
+    """It never leads."""
+    is_here: Annotated[bool, Field("is_local")]
+    """It runs on this host, as a process of this user."""
 
 
-def build_peer_document(peer: PeerView, now: float) -> GroupMemberDocument:
-    """Return a member of a peer group as JSON data."""
-    return {
-        "member": peer.identifier,
-        "role": peer.role,
-        "since": None if peer.since is None else format_timestamp(peer.since),
-        "for_s": None if peer.since is None else round(max(0.0, now - peer.since), 3),
-        "joined": None if peer.joined_at is None else format_timestamp(peer.joined_at),
-        "machine": peer.machine,
-        "pid": peer.pid,
-        "host": peer.host,
-        "port": peer.port,
-        "metadata": dict(peer.metadata),
-        "standby": peer.standby,
-        "is_here": peer.is_local,
-    }
+class GroupDocument(TypedDict):
+    """A group of services."""
+
+    group: str
+    leader: Annotated[str | None, Field("leader.identifier")]
+    """The leader's identifier; null: nobody leads, or the group has no elections."""
+    token: int | None
+    """The token of the current term. It is greater in each term."""
+    why: Annotated[str, Field("leader_change_reason")]
+    """The reason of the last change of leader, as readable text; empty: the peers daemon has seen none."""
+    leader_changes: Count
+    """Changes of leader since the peers daemon started."""
+    etcd: Annotated[str, Field("store.name")]
+    """The address of the group's etcd, as readable text."""
+    trouble: Annotated[Filled | None, Field("store.last_error")]
+    """The reason why this etcd does not answer; null: it does. Otherwise this is the last known state."""
+    lease_s: Annotated[float, Field("store.lease_s")]
+    """The time of this host's lease."""
+    lease_left_s: Annotated[float | None, Field("store.lease_left_s")]
+    """The rest of it; null: the host has no lease."""
+    members: Annotated[Sequence[PeerDocument], Field(lambda group, _now: sort_peers(group))]
+
+
+class PeersDocument(SchemaVersionField):
+    """`quaestor peers -o json`."""
+
+    groups: Sequence[GroupDocument]
+    etcds: Sequence[GroupEtcdDocument]

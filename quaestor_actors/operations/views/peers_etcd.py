@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Annotated, NamedTuple, NotRequired, TypedDict
 
 from quaestor_actors.cluster.snapshot_states import EtcdHostState
 from quaestor_actors.core.duration import format_duration
@@ -14,13 +14,16 @@ from quaestor_actors.core.etcd.space import (
     is_database_full_error,
     parse_database_space,
 )
-from quaestor_actors.core.peers.space_snapshot import describe_database_space
-from quaestor_actors.operations.views.text import format_timestamp
+from quaestor_actors.operations.views.fields import (
+    Count,
+    Field,
+    Filled,
+    Time,
+)
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonEtcdSnapshot, DaemonSnapshot
-    from quaestor_actors.operations.views.peers_documents import GroupEtcdDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,6 +39,14 @@ class EtcdHostView:
 
     It is None if the host was already in that state when the peers daemon first polled it.
     """
+
+
+class WaitingMember(NamedTuple):
+    """A local member that has not joined its group yet."""
+
+    member: str
+    """`GROUP/MEMBER`."""
+    pid: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,8 +65,7 @@ class GroupEtcdView:
 
     It is empty for an etcd that the hosts do not run jointly.
     """
-    members_waiting_to_join: tuple[tuple[str, int], ...] = ()
-    """The name (`GROUP/MEMBER`) and pid of each local member that has not joined its group yet."""
+    members_waiting_to_join: tuple[WaitingMember, ...] = ()
     space: DatabaseSpace | None = None
     """The storage space that the etcd's database uses on this host.
 
@@ -96,7 +106,7 @@ def parse_group_etcd(document: DaemonEtcdSnapshot) -> GroupEtcdView:
             for each in document.get("hosts", ())
         ),
         members_waiting_to_join=tuple(
-            (f"{each['group']}/{each['identifier']}", each["pid"]) for each in document.get("waiting", ())
+            WaitingMember(f"{each['group']}/{each['identifier']}", each["pid"]) for each in document.get("waiting", ())
         ),
         space=parse_database_space(document.get("space")),
     )
@@ -158,22 +168,54 @@ def describe_etcd_host(host: EtcdHostView, now: float) -> str:
     return f"{host.address} {text}"
 
 
-def build_group_etcd_document(store: GroupEtcdView) -> GroupEtcdDocument:
-    """Return the state of the groups' etcd as JSON data."""
-    return {
-        "etcd": store.name,
-        "trouble": store.last_error or None,
-        "lease_s": store.lease_s,
-        "lease_left_s": store.lease_left_s,
-        "hosts": [
-            {
-                "host": each.address,
-                "is_here": each.is_local,
-                "state": each.state,
-                "since": None if each.since is None else format_timestamp(each.since),
-            }
-            for each in store.hosts
-        ],
-        "waiting": [{"member": name, "pid": pid} for name, pid in store.members_waiting_to_join],
-        "space": describe_database_space(store.space),
-    }
+class EtcdHostDocument(TypedDict):
+    """One of the hosts that keep an etcd together."""
+
+    host: Annotated[str, Field("address")]
+    """Its address, as the services name it."""
+    is_here: Annotated[bool, Field("is_local")]
+    """It is this host."""
+    state: Annotated[str | None, Field(examples=EtcdHostState)]
+    """`waits`: the host answers, and its etcd does not; `lost`: the host does not answer; null: not known yet."""
+    since: Time | None
+    """ISO 8601: the beginning of this state; null: it began before the peers daemon looked."""
+
+
+class WaitingDocument(TypedDict):
+    """A member that has not joined its group yet."""
+
+    member: str
+    """`GROUP/MEMBER`."""
+    pid: int
+
+
+class SpaceDocument(TypedDict):
+    """The database of an etcd."""
+
+    size_bytes: Count
+    """The size of the file of etcd's database."""
+    used_bytes: Count
+    """The part of that file that has data or their history."""
+    quota_bytes: Count
+    """The size of that file at which etcd refuses all changes; 0: there is none."""
+    has_alarm: bool
+    """Whether etcd refuses all changes, because its database is full."""
+
+
+class GroupEtcdDocument(TypedDict):
+    """An etcd of groups, also before a member has joined."""
+
+    etcd: Annotated[str, Field("name")]
+    """Its address, as readable text."""
+    trouble: Annotated[Filled | None, Field("last_error")]
+    """The reason why it does not answer; null: it does."""
+    lease_s: float
+    """The time of this host's lease."""
+    lease_left_s: float | None
+    """The rest of it; null: the host has no lease."""
+    hosts: Sequence[EtcdHostDocument]
+    """The hosts that keep this etcd together, this one first; empty: it is another etcd."""
+    waiting: Annotated[Sequence[WaitingDocument], Field("members_waiting_to_join")]
+    """Members here that have not joined yet."""
+    space: NotRequired[SpaceDocument | None]
+    """The database of the built-in etcd on this host; null: it is unknown, or this is another etcd."""

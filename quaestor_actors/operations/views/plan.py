@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from textwrap import wrap
-from typing import TYPE_CHECKING
+from typing import Annotated, NotRequired, TypedDict
 
 from quaestor_actors.actors.messages.view import MemberView, TreeView
 from quaestor_actors.core.changes.confirmation import compute_plan_digest, join_plan_digests_of_hosts
@@ -15,17 +15,17 @@ from quaestor_actors.core.states import (
     MemberState,
     PlanActionKind,
 )
+from quaestor_actors.operations.views.fields import (
+    Field,
+    Filled,
+    build_document,
+)
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing
 from quaestor_actors.operations.views.status import sort_members
+from quaestor_actors.operations.views.status_documents import (
+    SchemaVersionAndClusterFields,
+)
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import (
-        PlanActionDocument,
-        PlanActionFields,
-        PlanDocument,
-        PlanEntryHostNameField,
-    )
 
 _COLUMNS: tuple[Column[PlanAction], ...] = (
     Column(title="ACTION", text=lambda one: one.verb),
@@ -43,6 +43,75 @@ _RUNNING_ACTION_BY_MEMBER_STATE: dict[str, str] = {
     MemberState.STOPPING: PlanActionKind.STOP.value,
 }
 """The plan action, `start` or `stop`, that is under way for a member in each of these states."""
+
+
+_ConfigValue = str | float | bool | Sequence[str | int] | None
+
+
+class ValueChangeDocument(TypedDict):
+    """A key of the configuration that changes."""
+
+    key: Annotated[str, Field(examples=["startupWaitSeconds", "environmentVariables.LOG_LEVEL"])]
+    """The key in the configuration file. A dot comes before a name within a mapping."""
+    before: _ConfigValue
+    """The value in force; null: it is not set. `***` replaces a secret."""
+    after: _ConfigValue
+    """The new value; null: it is no longer set. `*** (new)` replaces a secret that was not there before."""
+
+
+def _name_value_changes(changes: Iterable[tuple[str, object, object]]) -> list[object]:
+    return [{"key": key, "before": before, "after": after} for key, before, after in changes]
+
+
+class ActionFields(TypedDict):
+    """What an action does, and why."""
+
+    action: Annotated[str, Field("verb", examples=PlanActionKind)]
+    subject: str
+    """An agent, a member, the balancer, the registry or the cluster."""
+    reason: Annotated[str, Field("detail")]
+    """The reason, as readable text."""
+
+
+class PlanActionDocument(ActionFields, total=False):
+    """One action of a plan."""
+
+    host: Filled
+    """The host that would make the change, with --hosts."""
+    changes: Annotated[Sequence[ValueChangeDocument], Field(convert=_name_value_changes)]
+    """The values that change, complete. Empty where an agent, actor or balancer is added or removed."""
+    step: int
+    """The step in which the action begins, from 1; 0: it happens at once."""
+    effect: str
+    """What clients or data notice of it, as readable text; empty: nothing."""
+    has_gap: bool
+    """A process that serves stops before the next one serves."""
+
+
+class StepDocument(TypedDict):
+    """One step of a plan."""
+
+    step: int
+    """Its number on its host, from 1."""
+    text: str
+    """What happens in it, as readable text."""
+    host: NotRequired[Filled]
+    """The host that would take the step, with --hosts."""
+
+
+class PlanDocument(SchemaVersionAndClusterFields):
+    """`quaestor plan -o json`."""
+
+    actions: Sequence[PlanActionDocument]
+    steps: NotRequired[Sequence[StepDocument]]
+    """The steps of the change, in their order."""
+    digest: NotRequired[str]
+    """Confirms this plan to `apply --digest`, POST /v1/apply or POST /v1/rollback.
+
+    With several hosts, it has their digests in order, with dots between them.
+    """
+    under_way: NotRequired[Sequence[ActionFields]]
+    """Changes for the current configuration that the cluster has not finished."""
 
 
 def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
@@ -162,34 +231,17 @@ def _build_plan_document(
         "cluster": cluster,
         "actions": build_action_documents(plans),
         "steps": [
-            {"step": number, "text": text, **_build_optional_host_field(host)}
+            build_document(StepDocument, step=number, text=text, host=host)
             for host, plan in plans.items()
             for number, text in enumerate(plan.steps, 1)
         ],
         "digest": digest,
-        "under_way": [_build_action_fields(action) for action in unfinished_actions],
+        "under_way": [build_document(ActionFields, action) for action in unfinished_actions],
     }
 
 
 def build_action_documents(plans: Mapping[str, ChangePlan]) -> list[PlanActionDocument]:
     """Return the actions of the hosts' plans as JSON data."""
     return [
-        {
-            **_build_action_fields(action),
-            **_build_optional_host_field(host),
-            "changes": [{"key": key, "before": before, "after": after} for key, before, after in action.changes],
-            "step": action.step,
-            "effect": action.effect,
-            "has_gap": action.has_gap,
-        }
-        for host, plan in plans.items()
-        for action in plan.actions
+        build_document(PlanActionDocument, action, host=host) for host, plan in plans.items() for action in plan.actions
     ]
-
-
-def _build_optional_host_field(host: str) -> PlanEntryHostNameField:
-    return {"host": host} if host else {}
-
-
-def _build_action_fields(action: PlanAction) -> PlanActionFields:
-    return {"action": action.verb, "subject": action.subject, "reason": action.detail}

@@ -6,28 +6,27 @@ Pure functions.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
-from typing import TYPE_CHECKING
+from typing import Annotated, TypedDict
 
 from quaestor_actors.actors.messages.view import RegistrationView
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.store import NO_LEASE, KeyValue
+from quaestor_actors.operations.views.fields import (
+    Field,
+    Port,
+    build_document,
+)
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.status_documents import (
+    SchemaVersionField,
+)
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, escape_unprintable, format_state
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import (
-        EtcdLeaseDocument,
-        RegistryChangeDocument,
-        RegistryEntryDocument,
-        RegistryEntryFields,
-        RegistryListDocument,
-    )
 
 UNKNOWN_OWNER = "unknown"
 """The owner name for a registry entry that has no lease, or whose lease has no owner record."""
@@ -180,6 +179,76 @@ def diff_entry(before: RegistryEntry | None, after: RegistryEntry) -> RegistryEn
     return None
 
 
+class OwnerDocument(TypedDict):
+    """The process that holds a lease."""
+
+    cluster: str
+    host: str
+    pid: int
+
+
+class EntryFields(TypedDict):
+    """A registered location, and its owner."""
+
+    key: str
+    """The key of the registration in etcd, whether the registry is in etcd or not."""
+    scope: Annotated[str, Field("location.scope")]
+    """The scope of the registration; empty: it has none."""
+    service: Annotated[str, Field("location.service_name")]
+    host: Annotated[str, Field("location.host_name")]
+    port: Annotated[Port, Field("location.port")]
+    use_tls: Annotated[bool, Field("location.use_tls")]
+    owner: str
+    """The owner of the registration, as readable text; `unknown` if it has no record."""
+    owner_record: OwnerDocument | None
+    """The owner's record of itself; null: there is none."""
+
+
+class LeaseDocument(TypedDict):
+    """A lease of etcd."""
+
+    id: Annotated[str | None, Field("lease", convert="{:016x}".format)]
+    """The lease's number, in the form of etcdctl."""
+    left_s: float
+    ttl_s: float | None
+    """The lifetime of the lease, in seconds."""
+
+
+class EntryDocument(EntryFields):
+    """A registered location."""
+
+    lease: LeaseDocument | None
+    """The lease; null: there is none, or it is unknown (see has_leases)."""
+    health: Annotated[str | None, Field(convert=str, examples=HealthState)]
+    """The service's answer by gRPC's health protocol.
+
+    `unknown`: the server answers, but does not report its health; null: there was no time to ask.
+    """
+    health_reason: str | None
+    """The reason, as readable text; empty if it serves."""
+
+
+class RegistryListDocument(SchemaVersionField):
+    """`quaestor registry list -o json`."""
+
+    source: str
+    """The source of the list: `etcd at HOST:PORT`, or `cluster NAME`."""
+    has_leases: bool
+    """If true, an entry without `lease` has no lease. If false, leases are unknown."""
+    registrations: Sequence[EntryDocument]
+    strangers: Sequence[str]
+    """Keys below the registry's prefix that do not belong to a location."""
+
+
+class _ChangeFields(SchemaVersionField):
+    time: Annotated[str, Field(format="date-time")]
+    change: Annotated[str, Field(enum=RegistryChangeKind)]
+
+
+class RegistryChangeDocument(_ChangeFields, EntryFields):
+    """A line of `quaestor registry watch -o json`."""
+
+
 # As a list.
 
 
@@ -214,15 +283,23 @@ def build_registry_listing(
         remarks.append(
             f"the health of {left} of {len(contents.entries)} services is unknown: there was no time for more requests"
         )
-    return OutputListing(
-        columns=_COLUMNS,
-        rows=[
-            RegistryRow(entry=entry, has_lease_information=contents.has_leases, health=healths.get(entry.location))
-            for entry in contents.entries
-        ],
-        document=_build_document(contents, healths),
-        remarks=(*remarks, *extra_remarks),
-    )
+    rows = [
+        RegistryRow(entry=entry, has_lease_information=contents.has_leases, health=healths.get(entry.location))
+        for entry in contents.entries
+    ]
+    document: RegistryListDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "source": contents.source,
+        "has_leases": contents.has_leases,
+        "registrations": [_build_entry_document(row) for row in rows],
+        "strangers": list(contents.unparsable_etcd_keys),
+    }
+    return OutputListing(columns=_COLUMNS, rows=rows, document=document, remarks=(*remarks, *extra_remarks))
+
+
+def _build_entry_document(row: RegistryRow) -> EntryDocument:
+    state, reason = (None, None) if row.health is None else (row.health.state, row.health.reason)
+    return build_document(EntryDocument, row.entry, health=state, health_reason=reason)
 
 
 _HEALTH_COLOURS = {
@@ -283,49 +360,6 @@ def _format_lease(lease: RemainingLease | None, *, is_known: bool) -> str:
     return left if lease.ttl_s is None else f"{left} of {lease.ttl_s:g}s"
 
 
-def _build_document(contents: RegistryContents, healths: Mapping[Location, LocationHealth]) -> RegistryListDocument:
-    return {
-        "schemaVersion": SCHEMA_VERSION,
-        "source": contents.source,
-        "has_leases": contents.has_leases,
-        "registrations": [
-            _build_registration_document(entry, healths.get(entry.location)) for entry in contents.entries
-        ],
-        "strangers": list(contents.unparsable_etcd_keys),
-    }
-
-
-def _build_registration_document(entry: RegistryEntry, health: LocationHealth | None) -> RegistryEntryDocument:
-    return {
-        **_build_entry_fields(entry),
-        "lease": _build_lease_document(entry.lease),
-        "health": None if health is None else health.state.value,
-        "health_reason": None if health is None else health.reason,
-    }
-
-
-def _build_entry_fields(entry: RegistryEntry) -> RegistryEntryFields:
-    location, record = entry.location, entry.owner_record
-    return {
-        "key": entry.key,
-        "scope": location.scope,
-        "service": location.service_name,
-        "host": location.host_name,
-        "port": location.port,
-        "use_tls": location.use_tls,
-        "owner": entry.owner,
-        "owner_record": None if record is None else {"cluster": record.cluster, "host": record.host, "pid": record.pid},
-    }
-
-
-def _build_lease_document(lease: RemainingLease | None) -> EtcdLeaseDocument | None:
-    if lease is None:
-        return None
-    # etcdctl writes leases in this form, too.
-    lease_id = None if lease.lease is None else f"{lease.lease:016x}"
-    return {"id": lease_id, "left_s": lease.left_s, "ttl_s": lease.ttl_s}
-
-
 # As single lines.
 
 _SIGN_BY_CHANGE_KIND = {RegistryChangeKind.ADDED: "+", RegistryChangeKind.REMOVED: "-", RegistryChangeKind.CHANGED: "~"}
@@ -339,13 +373,8 @@ def format_registry_change(change: RegistryEntryChange, at: datetime) -> str:
 
 def format_registry_change_as_json(change: RegistryEntryChange, at: datetime) -> str:
     """Format a registry change as one line of JSON."""
-    document: RegistryChangeDocument = {
-        "schemaVersion": SCHEMA_VERSION,
-        "time": at.isoformat(timespec="milliseconds"),
-        "change": change.kind.value,
-        **_build_entry_fields(change.entry),
-    }
-    return json.dumps(document)
+    time = at.isoformat(timespec="milliseconds")
+    return json.dumps(build_document(RegistryChangeDocument, change.entry, time=time, change=change.kind.value))
 
 
 def format_location(location: Location) -> str:

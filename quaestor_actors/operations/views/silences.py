@@ -7,12 +7,18 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.core.alerts.silences import SilenceView, list_silences_in_force
 from quaestor_actors.core.duration import format_duration
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.fields import (
+    build_document,
+)
+from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.status_documents import (
+    SilenceCommandDocument,
+    SilenceDocument,
+)
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_clock_time, format_timestamp
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import HostView
-    from quaestor_actors.operations.views.documents.status import SilenceCommandDocument, SilenceDocument
 
 
 def collect_silence_versions(hosts: Iterable[HostView]) -> list[SilenceView]:
@@ -27,15 +33,7 @@ def build_silence_documents(hosts: Iterable[HostView], now: float) -> list[Silen
 
 def build_silence_document(silence: SilenceView) -> SilenceDocument:
     """Return a silence as JSON data."""
-    return {
-        "target": silence.target,
-        "agent": silence.agent,
-        "host": silence.host,
-        "since": format_timestamp(silence.changed_at),
-        "until": format_timestamp(silence.until),
-        "by": silence.by,
-        "comment": silence.comment,
-    }
+    return build_document(SilenceDocument, silence)
 
 
 def format_silence_lines(silences: Iterable[SilenceView], now: float) -> list[str]:
@@ -49,11 +47,7 @@ def format_silence_lines(silences: Iterable[SilenceView], now: float) -> list[st
 
 def build_silence_listing(cluster: str, silences: Sequence[SilenceView], now: float) -> OutputListing[SilenceView]:
     """Return the output of `quaestor silence`."""
-    document: SilenceCommandDocument = {
-        "schemaVersion": SCHEMA_VERSION,
-        "cluster": cluster,
-        "silences": list(map(build_silence_document, silences)),
-    }
+    document = build_document(SilenceCommandDocument, cluster=cluster, silences=silences)
     columns: tuple[Column[SilenceView], ...] = (
         Column(title="SILENCED", text=lambda one: one.target),
         Column(

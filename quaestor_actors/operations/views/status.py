@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field, replace
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.actors.messages.view import (
     UNKNOWN_MEMBER_STATE,
@@ -55,10 +54,12 @@ from quaestor_actors.core.states import (
 from quaestor_actors.operations.views import jobs
 from quaestor_actors.operations.views.changes import (
     CONFIG_OUTCOMES_DURING_TRIAL,
-    build_config_change_document,
     format_config_change_lines,
 )
-from quaestor_actors.operations.views.documents.status import QueueDocument
+from quaestor_actors.operations.views.fields import (
+    build_document,
+    build_optional_document,
+)
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
@@ -69,38 +70,34 @@ from quaestor_actors.operations.views.listing import (
     build_since_column,
     build_state_column,
 )
-from quaestor_actors.operations.views.next_step import RECENT_FAILURE_WINDOW_S, describe_state_reason
+from quaestor_actors.operations.views.member_documents import HostMemberDocument
+from quaestor_actors.operations.views.next_step import describe_state_reason, has_failed_recently
 from quaestor_actors.operations.views.problems import (
     MemberProblem,
+    collect_current_trees,
     find_member_problems,
     find_placement_problems,
     sort_problems,
 )
 from quaestor_actors.operations.views.silences import collect_silence_versions
+from quaestor_actors.operations.views.status_documents import (
+    ActorDocument,
+    ConfigurationDocument,
+    CoordinationDocument,
+    HostAgentDocument,
+    HostDocument,
+    OptionalClusterFields,
+    QueueDocument,
+    RegistryDocument,
+    TreeDocument,
+)
 from quaestor_actors.operations.views.text import (
     MISSING_VALUE_TEXT,
     format_optional_number,
-    format_optional_timestamp,
     format_state,
     format_timestamp,
 )
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import (
-        ActorFields,
-        AgentDocument,
-        HostCoordinationDocument,
-        HostInStatusDocument,
-        HostStateDocument,
-        MemberDocument,
-        MultiHostActorDocument,
-        MultiHostAgentDocument,
-        MultiHostMemberDocument,
-        RegistryStateDocument,
-        StateDurationFields,
-        SupervisionTreeDocument,
-    )
 
 IN_MEMORY_STORE_NAME = "memory"
 """The store name of a registry that is kept in memory and not shared with other machines."""
@@ -153,6 +150,19 @@ class ClusterStatus:
     """Those of all balancers."""
 
     @property
+    def all_hosts(self) -> tuple[HostView, ...]:
+        """The hosts. A single machine is one host with an empty name."""
+        here = HostConnectionState.HERE.value
+        return self.hosts or (
+            HostView(name="", address="", state=here, since=self.now, reason="", tree=self.tree, is_current=True),
+        )
+
+    @property
+    def current_trees(self) -> dict[str, TreeView]:
+        """The trees of the hosts that have just answered, by host."""
+        return collect_current_trees(self.all_hosts)
+
+    @property
     def output_heading(self) -> str:
         """The heading of the status output, with the cluster's name and any selectors."""
         return f"cluster {self.tree.cluster}" + (f", {', '.join(self.selectors)}" if self.selectors else "")
@@ -164,59 +174,54 @@ class ClusterStatus:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberWithHost:
-    """A member together with its host."""
+class MemberRow:
+    """A member as tables and the web page show it."""
 
     member: MemberView
-    host: HostView
-    agents: Mapping[str, AgentView]
-    """The agents of the host, by name."""
+    host: str
+    """The name of the member's host; empty if the cluster has a single host."""
+    state: str
+    """The member's state, or `unknown` if its host does not answer."""
+    since: float
+    """The time when that state began. An unknown state counts from the host's last answer."""
+    reason: str
 
-    @property
-    def state(self) -> str:
-        """The member's state, or `unknown` if its host does not answer."""
-        return self.member.state if self.host.is_current else UNKNOWN_MEMBER_STATE
 
-    @property
-    def since(self) -> float:
-        """The time when the member's state began.
+def build_member_row(member: MemberView, host: HostView, agents: Mapping[str, AgentView]) -> MemberRow:
+    """Return the row of a member. `agents` are those of its host, by name."""
+    if host.is_current:
+        state, since, reason = member.state, member.since, _describe_member_state_reason(member, agents)
+    else:
+        state, since = UNKNOWN_MEMBER_STATE, host.tree_at or host.since
+        reason = f"{host.name} {describe_silent_host(host)}; was {format_state(member.state)}"
+    return MemberRow(member=member, host=host.name, state=state, since=since, reason=reason)
 
-        An unknown state counts from the host's last answer.
-        """
-        return self.member.since if self.host.is_current else self.host.tree_at or self.host.since
 
-    @property
-    def reason(self) -> str:
-        """The reason why the member is in its current state."""
-        if self.host.is_current:
-            return _describe_member_state_reason(self.member, self.agents)
-        silence = (
-            "does not answer"
-            if self.host.state in {HostConnectionState.JOINED, HostConnectionState.HERE}
-            else f"is {format_state(self.host.state)}"
-        )
-        return f"{self.host.name} {silence}; was {format_state(self.member.state)}"
+def describe_silent_host(host: HostView) -> str:
+    """Return what is wrong with a host that has not answered: `does not answer`, `is lost`."""
+    is_there = host.state in {HostConnectionState.JOINED, HostConnectionState.HERE}
+    return "does not answer" if is_there else f"is {format_state(host.state)}"
 
 
 def with_member_loads(
     status: ClusterStatus, loads: Mapping[str, Sequence[LoadView]], *, is_complete: bool = True
 ) -> ClusterStatus:
     """Return a copy of the status with each host's loads and the members' error rates added."""
-
-    def add_error_rates_to_tree(tree: TreeView, host: str) -> TreeView:
-        return replace(tree, members=add_error_rates(tree.members, loads.get(host, ())))
-
-    hosts = tuple(
-        host if host.tree is None else replace(host, tree=add_error_rates_to_tree(host.tree, host.name))
-        for host in status.hosts
+    status = _map_trees(
+        status, lambda tree, host: replace(tree, members=add_error_rates(tree.members, loads.get(host, ())))
     )
-    tree = add_error_rates_to_tree(status.tree, status.own_host)
-    return replace(status, tree=tree, hosts=hosts, loads=loads, are_loads_missing=not is_complete)
+    return replace(status, loads=loads, are_loads_missing=not is_complete)
+
+
+def _map_trees(status: ClusterStatus, change: Callable[[TreeView, str], TreeView]) -> ClusterStatus:
+    """Return a status in which each tree has passed through `change`, with the name of its host."""
+    hosts = (host if host.tree is None else replace(host, tree=change(host.tree, host.name)) for host in status.hosts)
+    return replace(status, hosts=tuple(hosts), tree=change(status.tree, status.own_host))
 
 
 def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[ClusterStatus, list[str]]:
     """Filter a status by selectors, and return the result with the selectors that match nothing."""
-    names = [host.name for host in status.hosts] or [""]
+    names = [host.name for host in status.all_hosts]
     parsed_selectors = [(text, *split_selector(text, names)) for text in selectors]
     known: set[str] = set()
 
@@ -239,34 +244,24 @@ def filter_status(status: ClusterStatus, selectors: Sequence[str]) -> tuple[Clus
             agents=tuple(agent for agent in tree.agents if agent.agent in selected_agents),
         )
 
-    hosts = tuple(
-        host if host.tree is None else replace(host, tree=filter_tree(host.tree, host.name)) for host in status.hosts
-    )
-    part = replace(status, tree=filter_tree(status.tree, status.own_host), hosts=hosts, selectors=tuple(selectors))
+    part = replace(_map_trees(status, filter_tree), selectors=tuple(selectors))
     return part, [text for text, _, _ in parsed_selectors if text not in known]
 
 
-def build_status_listing(status: ClusterStatus) -> OutputListing[Any]:
+def build_status_listing(status: ClusterStatus) -> OutputListing[MemberRow]:
     """Build the status table with its summary lines and the members of all hosts."""
-    if status.hosts:
-        rows = list_members_of_all_hosts(status.hosts)
-        return OutputListing(
-            columns=_build_multi_host_columns(status.now, _choose_port_detail_level(row.member for row in rows)),
-            rows=rows,
-            document=partial(build_cluster_document, status),
-            header_lines=_build_multi_host_header_lines(status, rows),
-        )
+    rows = list_member_rows(status)
     return OutputListing(
-        columns=_build_columns(status.now, status.tree.agents, _choose_port_detail_level(status.tree.members)),
-        rows=sort_members(status.tree),
+        columns=_build_columns(status, rows),
+        rows=rows,
         document=partial(build_cluster_document, status),
-        header_lines=_build_single_host_header_lines(status),
+        header_lines=build_header_lines(status, rows),
     )
 
 
 def list_problems(status: ClusterStatus) -> list[MemberProblem]:
     """Return the problems on all hosts that answer."""
-    trees = [(host.name, host.tree) for host in status.hosts if host.is_current and host.tree] or [("", status.tree)]
+    trees = status.current_trees.items()
     found = (find_member_problems(sort_members(tree), tree.agents, tree.actors, host=name) for name, tree in trees)
     # With selectors, the other members are not there.
     return sort_problems(chain(*found, () if status.selectors else find_placement_problems(status.hosts)))
@@ -277,10 +272,11 @@ def format_recent_failures(status: ClusterStatus) -> str:
 
     They are easy to miss in a long table.
     """
-    trees = [(host.name, host.tree) for host in status.hosts if host.is_current] or [("", status.tree)]
-    members = [(one, host) for host, tree in trees if tree is not None for one in sort_members(tree)]
     found = [
-        append_host_to_member_name(one.member, host) for one, host in members if has_failed_recently(one, status.now)
+        append_host_to_member_name(one.member, host)
+        for host, tree in status.current_trees.items()
+        for one in sort_members(tree)
+        if has_failed_recently(one, status.now)
     ]
     return f"failed recently (marked {RECENT_FAILURE_SIGN}): {format_member_list(found)}" if found else ""
 
@@ -308,69 +304,48 @@ def find_moved_members(hosts: Sequence[HostView]) -> set[tuple[str, str]]:
     return moved
 
 
-def list_members_of_all_hosts(hosts: Sequence[HostView]) -> list[MemberWithHost]:
+def list_member_rows(status: ClusterStatus) -> list[MemberRow]:
     """Return the members of all hosts, sorted by agent, number and host, without those that have moved away."""
-    moved = find_moved_members(hosts)
-    found: list[MemberWithHost] = []
-    for host in hosts:
+    moved = find_moved_members(status.hosts)
+    found: list[MemberRow] = []
+    for host in status.all_hosts:
         if host.tree is not None:
             agents = {each.agent: each for each in host.tree.agents}
-            found += (
-                MemberWithHost(member=one, host=host, agents=agents)
-                for one in host.tree.members
-                if (host.name, one.member) not in moved
-            )
+            present = (one for one in host.tree.members if (host.name, one.member) not in moved)
+            found += (build_member_row(one, host, agents) for one in present)
     # Members of the same name keep the order of their hosts.
-    return sorted(found, key=lambda one: build_member_sort_key(one.member.member))
+    return sorted(found, key=lambda row: build_member_sort_key(row.member.member))
 
 
-def has_failed_recently(member: MemberView, now: float) -> bool:
-    """Return whether a member has been restarted after a failure within the last hour.
-
-    A job's failure counts until one of its runs succeeds.
-    """
-    if member.job is not None:
-        # Its failure counts until a run succeeds, which may be tomorrow.
-        return member.failed_at is not None
-    is_back = member.state not in {MemberState.BACKING_OFF, MemberState.FAILED, MemberState.STOPPED}
-    return is_back and member.failed_at is not None and now - member.failed_at < RECENT_FAILURE_WINDOW_S
-
-
-def _choose_table_state(member: MemberView, state: str) -> str:
+def _choose_table_state(row: MemberRow) -> str:
     """Return the state that a table shows. An idle job whose last run went wrong shows that instead."""
-    if state != member.state:
-        return state
+    member = row.member
+    if row.state != member.state:
+        return row.state
     if member.job is not None and member.display_state == JobDisplayState.IDLE and member.failed_at is not None:
         return jobs.choose_failure_state(member.job)
     return member.display_state
 
 
-def format_member_state(member: MemberView, state: str, now: float) -> str:
-    """Format a member's state for display, with `!` if the member has failed recently."""
-    state = _choose_table_state(member, state)
-    return f"{format_state(state)} {RECENT_FAILURE_SIGN}" if has_failed_recently(member, now) else format_state(state)
-
-
-def build_member_state_column(state: Callable[[Row], tuple[MemberView, str]], now: float) -> Column[Row]:
+def build_member_state_column(now: float) -> Column[MemberRow]:
     """Return the STATE column for a table of members.
 
-    Tables show the display states, such as those of jobs, and TSV output has the raw state.
+    Tables show the display states, such as those of jobs, and TSV output has the raw state. A terminal also gets `!`
+    if the member has failed recently.
     """
-    column: Column[Row] = build_state_column(
-        lambda row: _choose_table_state(*state(row)), text=lambda row: format_member_state(*state(row), now)
-    )
-    return replace(column, format_tsv_cell=lambda row: state(row)[1])
+
+    def format_for_terminal(row: MemberRow) -> str:
+        state = format_state(_choose_table_state(row))
+        return f"{state} {RECENT_FAILURE_SIGN}" if has_failed_recently(row.member, now) else state
+
+    column = build_state_column(_choose_table_state)
+    return replace(column, format_terminal_cell=format_for_terminal, format_tsv_cell=lambda row: row.state)
 
 
-def build_state_duration_column(
-    since: Callable[[Row], tuple[MemberView, float]], now: float, *, tier: TableDetailLevel
-) -> Column[Row]:
-    """Return the column that shows how long each member has been in its displayed state.
-
-    That state is the one in `build_member_state_column`.
-    """
-    for_people: Column[Row] = build_since_column(lambda row: since(row)[0].ejected_at or since(row)[1], now, tier=tier)
-    return replace(for_people, format_tsv_cell=lambda row: format_timestamp(since(row)[1]))
+def build_state_duration_column(now: float, *, tier: TableDetailLevel) -> Column[MemberRow]:
+    """Return the column that shows how long each member has been in the state of `build_member_state_column`."""
+    column: Column[MemberRow] = build_since_column(lambda row: row.member.ejected_at or row.since, now, tier=tier)
+    return replace(column, format_tsv_cell=lambda row: format_timestamp(row.since))
 
 
 def build_error_rate_column(error_rate: Callable[[Row], float | None]) -> Column[Row]:
@@ -403,115 +378,78 @@ def _describe_member_state_reason(member: MemberView, agents: Mapping[str, Agent
     return describe_state_reason(member, agents.get(member.agent))
 
 
-def _choose_port_detail_level(members: Iterable[MemberView]) -> TableDetailLevel:
-    """Return the level of the PORT column. It stays in a narrow table, where WHY may lose a taken port's number."""
-    is_needed = any(each.port is not None and _TAKEN_PORT_PATTERN.match(each.reason) for each in members)
-    return TableDetailLevel.MINI if is_needed else TableDetailLevel.FULL
-
-
-def _build_columns(
-    now: float, agents: Sequence[AgentView], port_level: TableDetailLevel
-) -> tuple[Column[MemberView], ...]:
-    agents_by_name = {each.agent: each for each in agents}
-    return (
-        Column(title="MEMBER", text=lambda one: one.member),
-        build_member_state_column(lambda one: (one, one.state), now),
-        build_state_duration_column(lambda one: (one, one.since), now, tier=TableDetailLevel.SMALL),
-        Column(title="PID", text=lambda one: format_optional_number(one.pid), min_detail_level=TableDetailLevel.FULL),
-        Column(title="HOST", text=lambda one: one.host, min_detail_level=TableDetailLevel.WIDE),
-        Column(title="PORT", text=lambda one: format_optional_number(one.port), min_detail_level=port_level),
-        Column(title="RESTARTS", text=lambda one: str(one.restarts), min_detail_level=TableDetailLevel.FULL),
-        Column(title="INCARNATION", text=lambda one: str(one.incarnation), min_detail_level=TableDetailLevel.WIDE),
-        build_error_rate_column(lambda one: one.error_rate),
-        Column(
-            title="WHY",
-            text=lambda one: _describe_member_state_reason(one, agents_by_name),
-            format_tsv_cell=lambda one: one.reason,
-            has_flexible_width=True,
-            get_must_show_text=lambda one: extract_cause(one.ejection or one.reason),
+def _build_columns(status: ClusterStatus, rows: Sequence[MemberRow]) -> tuple[Column[MemberRow], ...]:
+    # The PORT column stays in a narrow table, where WHY may lose a taken port's number.
+    needs_port = any(row.member.port is not None and _TAKEN_PORT_PATTERN.match(row.member.reason) for row in rows)
+    port_level = TableDetailLevel.MINI if needs_port else TableDetailLevel.FULL
+    host: Column[MemberRow] = Column(title="HOST", text=lambda row: row.host)
+    why: Column[MemberRow] = Column(
+        title="WHY",
+        text=lambda row: row.reason,
+        has_flexible_width=True,
+        get_must_show_text=lambda row: extract_cause(
+            row.reason if row.host else row.member.ejection or row.member.reason
         ),
+        # On a single machine, scripts get the reason without additions.
+        format_tsv_cell=lambda row: row.reason if row.host else row.member.reason,
     )
-
-
-def _build_multi_host_columns(now: float, port_level: TableDetailLevel) -> tuple[Column[MemberWithHost], ...]:
     return (
-        Column(title="MEMBER", text=lambda one: one.member.member),
-        Column(title="HOST", text=lambda one: one.host.name),
-        build_member_state_column(lambda one: (one.member, one.state), now),
-        build_state_duration_column(lambda one: (one.member, one.since), now, tier=TableDetailLevel.SMALL),
+        Column(title="MEMBER", text=lambda row: row.member.member),
+        *([host] if status.hosts else []),
+        build_member_state_column(status.now),
+        build_state_duration_column(status.now, tier=TableDetailLevel.SMALL),
         Column(
-            title="PID", text=lambda one: format_optional_number(one.member.pid), min_detail_level=TableDetailLevel.FULL
+            title="PID", text=lambda row: format_optional_number(row.member.pid), min_detail_level=TableDetailLevel.FULL
         ),
-        Column(title="ADDRESS", text=lambda one: one.member.host, min_detail_level=TableDetailLevel.WIDE),
         Column(
-            title="PORT",
-            text=lambda one: format_optional_number(one.member.port),
-            min_detail_level=port_level,
+            title="ADDRESS" if status.hosts else "HOST",
+            text=lambda row: row.member.host,
+            min_detail_level=TableDetailLevel.WIDE,
         ),
-        Column(title="RESTARTS", text=lambda one: str(one.member.restarts), min_detail_level=TableDetailLevel.FULL),
+        Column(title="PORT", text=lambda row: format_optional_number(row.member.port), min_detail_level=port_level),
+        Column(title="RESTARTS", text=lambda row: str(row.member.restarts), min_detail_level=TableDetailLevel.FULL),
         Column(
-            title="INCARNATION", text=lambda one: str(one.member.incarnation), min_detail_level=TableDetailLevel.WIDE
+            title="INCARNATION", text=lambda row: str(row.member.incarnation), min_detail_level=TableDetailLevel.WIDE
         ),
-        build_error_rate_column(lambda one: one.member.error_rate),
-        Column(
-            title="WHY",
-            text=lambda one: one.reason,
-            has_flexible_width=True,
-            get_must_show_text=lambda one: extract_cause(one.reason),
-        ),
+        build_error_rate_column(lambda row: row.member.error_rate),
+        why,
     )
 
 
 # The lines above the table.
 
 
-def _build_single_host_header_lines(status: ClusterStatus) -> tuple[str, ...]:
-    tree = status.tree
-    members = summarise_members(tree.members)
-    members += _summarise_recent_failures(tree.members, status.now)
-    balancer = f", balancer on {tree.balancer_address}" if tree.balancer_address else ""
-    lines = [f"{status.output_heading}: {members}{balancer}{_summarise_registry(tree.registry)}"]
+def build_header_lines(status: ClusterStatus, rows: Sequence[MemberRow]) -> tuple[str, ...]:
+    """Return the summary and the warnings above a table of members."""
+    trees = status.current_trees
+    current = [row.member for row in rows if row.host in trees]
+    summary = summarise_members(current, unknown=len(rows) - len(current))
+    if failed := sum(has_failed_recently(member, status.now) for member in current):
+        summary += f", {failed} failed recently (marked {RECENT_FAILURE_SIGN})"
+    lines = [f"{status.output_heading}: {summary}{_summarise_hosts(status)}"]
     if status.launcher_pid is None:
-        lines.append(format_launcher_killed_warning(status.launch_command))
-    lines += format_config_change_lines(tree.change, tree.agents, status.now, status.config_errors)
-    return (
-        *lines,
-        *list_tree_warnings(tree, status.now),
-        *list_floating_placement_warnings(tree.coordination),
-        *_list_balancer_lines(status),
-    )
-
-
-def _build_multi_host_header_lines(status: ClusterStatus, members: Sequence[MemberWithHost]) -> tuple[str, ...]:
-    current = [one.member for one in members if one.host.is_current]
-    summary = summarise_members(current, unknown=len(members) - len(current))
-    summary += _summarise_recent_failures(current, status.now)
-    answering = [host for host in status.hosts if host.is_current]
-    addresses = [host.tree.balancer_address for host in answering if host.tree is not None]
-    known = [address for address in addresses if address]
-    balancers = f", balancers on {', '.join(known)}" if known else ""
-    coordinator = find_coordinator(status)
-    coordinates = "" if coordinator is None else f", {coordinator} coordinates"
-    hosts = f"{len(answering)}/{len(status.hosts)} hosts answer"
-    lines = [f"{status.output_heading}: {summary}, {hosts}{coordinates}{balancers}"]
-    if status.launcher_pid is None:
-        again = f"`{status.launch_command}` adopts the members"
-        lines.append(f"the launcher of this host was killed; everything keeps running, and {again}")
+        launcher = "the launcher of this host" if status.hosts else "its launcher"
+        lines.append(format_launcher_killed_warning(status.launch_command, launcher))
     lines += [line for host in status.hosts if (line := _format_host_warning(host, status.now)) is not None]
     lines += describe_host_differences(status.hosts)
-    for host in answering:
-        if host.tree is not None:
-            is_elsewhere = host.name != status.own_host
-            refused = () if is_elsewhere else status.config_errors
-            found = format_config_change_lines(
-                host.tree.change, host.tree.agents, status.now, refused, is_elsewhere=is_elsewhere
-            )
-            lines += [f"{host.name}: {line}" for line in (*found, *list_tree_warnings(host.tree, status.now))]
-    return (
-        *lines,
-        *list_floating_placement_warnings(_select_best_coordination_view(status)),
-        *_list_balancer_lines(status),
-    )
+    for name, tree in trees.items():
+        is_elsewhere = name != status.own_host
+        refused = () if is_elsewhere else status.config_errors
+        found = format_config_change_lines(tree.change, tree.agents, status.now, refused, is_elsewhere=is_elsewhere)
+        lines += [f"{name}: {line}" if name else line for line in (*found, *list_tree_warnings(tree, status.now))]
+    lines += list_floating_placement_warnings(_select_best_coordination_view(status))
+    return (*lines, *_list_balancer_lines(status))
+
+
+def _summarise_hosts(status: ClusterStatus) -> str:
+    """Return the end of the summary line: the hosts, balancers and registry."""
+    addresses = ", ".join(filter(None, (tree.balancer_address for tree in status.current_trees.values())))
+    if not status.hosts:
+        return (f", balancer on {addresses}" if addresses else "") + _summarise_registry(status.tree.registry)
+    answering = f", {sum(host.is_current for host in status.hosts)}/{len(status.hosts)} hosts answer"
+    coordinator = find_coordinator(status)
+    coordinates = "" if coordinator is None else f", {coordinator} coordinates"
+    return answering + coordinates + (f", balancers on {addresses}" if addresses else "")
 
 
 def _list_balancer_lines(status: ClusterStatus) -> list[str]:
@@ -533,9 +471,9 @@ def build_queue_documents(queues: Iterable[QueueLength]) -> list[QueueDocument]:
     return list(found.values())
 
 
-def format_launcher_killed_warning(launch_command: str) -> str:
+def format_launcher_killed_warning(launch_command: str, launcher: str = "its launcher") -> str:
     """Return the warning that the launcher was killed while the cluster keeps running."""
-    return f"its launcher was killed; everything keeps running, and `{launch_command}` adopts the members"
+    return f"{launcher} was killed; everything keeps running, and `{launch_command}` adopts the members"
 
 
 def summarise_members(members: Iterable[MemberView], *, unknown: int = 0) -> str:
@@ -557,11 +495,6 @@ def summarise_members(members: Iterable[MemberView], *, unknown: int = 0) -> str
     parts += [f"{done} done"] if done else []
     parts += [f"{count} {'job' if count == 1 else 'jobs'} {state}" for state, count in of_jobs.items()]
     return ", ".join(parts)
-
-
-def _summarise_recent_failures(members: Iterable[MemberView], now: float) -> str:
-    count = sum(has_failed_recently(member, now) for member in members)
-    return f", {count} failed recently (marked {RECENT_FAILURE_SIGN})" if count else ""
 
 
 def list_tree_warnings(tree: TreeView, now: float) -> list[str]:
@@ -648,7 +581,7 @@ def find_coordinator(status: ClusterStatus) -> str | None:
     registry = status.tree.registry
     # With a store, the coordinator is known as soon as the coordinating actor has started.
     has_store = registry is None or registry.store != IN_MEMORY_STORE_NAME
-    return None if has_store else status.hosts[0].name
+    return None if has_store else status.all_hosts[0].name or None
 
 
 def _select_best_coordination_view(status: ClusterStatus) -> CoordinationView | None:
@@ -657,10 +590,9 @@ def _select_best_coordination_view(status: ClusterStatus) -> CoordinationView | 
     Each host reports what it has read from etcd. This host's report is preferred, unless it has an etcd error or no
     coordinator and another host's report is better. Return None if no host has a report.
     """
-    answering = [host for host in status.hosts if host.is_current and host.tree is not None]
-    answering.sort(key=lambda host: host.name != status.own_host)
-    views = [host.tree.coordination for host in answering if host.tree is not None]
-    known = [view for view in views if view is not None]
+    trees = status.current_trees
+    own_first = sorted(trees, key=lambda name: name != status.own_host)
+    known = [view for name in own_first if (view := trees[name].coordination) is not None]
     return min(known, key=lambda view: (bool(view.trouble), not view.coordinator), default=None)
 
 
@@ -692,7 +624,7 @@ def describe_host_differences(hosts: Sequence[HostView]) -> tuple[str, ...]:
     Args:
         hosts: of one cluster, in the order of the configuration.
     """
-    trees = {host.name: host.tree for host in hosts if host.tree is not None and host.is_current}
+    trees = collect_current_trees(hosts)
     return (
         *_describe_config_differences(trees),
         *_describe_host_version_differences(trees),
@@ -753,206 +685,55 @@ def _join_names(names: Sequence[str]) -> str:
     return f"{', '.join(others)} and {last}" if others else last
 
 
-# Everything as plain data, for JSON and YAML. Within a schema version fields are only added.
+# Everything as plain data, for JSON and YAML.
 
 
-def build_cluster_document(status: ClusterStatus) -> SupervisionTreeDocument:
+def build_cluster_document(status: ClusterStatus) -> TreeDocument:
     """Return the whole cluster status as JSON data.
 
     With several hosts the shape is the same, and each part also names its host.
     """
-    document = _build_multi_host_document(status) if status.hosts else _build_single_host_document(status)
+    tree, now = status.tree, status.now
+    trees = {host.name: host.tree for host in status.all_hosts if host.tree is not None}
+    document: TreeDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": tree.cluster,
+        **_build_several_hosts_fields(status),
+        "launcher_pid": status.launcher_pid,
+        "balancer_address": tree.balancer_address,
+        "registry": build_optional_document(RegistryDocument, tree.registry, now),
+        "members": [_build_member_document(row, now) for row in list_member_rows(status)],
+        "agents": [
+            build_document(HostAgentDocument, agent, cluster_host=name)
+            for name in trees
+            for agent in trees[name].agents
+        ],
+        "actors": [
+            build_document(ActorDocument, actor, now, cluster_host=name)
+            for name in trees
+            for actor in trees[name].actors
+        ],
+        "change": build_optional_document(ConfigurationDocument, tree.change),
+        "refused": list(status.config_errors),
+    }
+    if (coordination := _select_best_coordination_view(status)) is not None:
+        document["coordination"] = build_document(CoordinationDocument, coordination)
     if status.queues:
         document["queues"] = build_queue_documents(status.queues)
     return document
 
 
-def _build_single_host_document(status: ClusterStatus) -> SupervisionTreeDocument:
-    tree, now = status.tree, status.now
-    document: SupervisionTreeDocument = {
-        "schemaVersion": SCHEMA_VERSION,
-        "cluster": tree.cluster,
-        "launcher_pid": status.launcher_pid,
-        "balancer_address": tree.balancer_address,
-        "registry": None if tree.registry is None else _build_registry_document(tree.registry, now),
-        "members": [build_member_document(member, now) for member in sort_members(tree)],
-        "agents": [build_agent_document(agent) for agent in tree.agents],
-        "actors": [
-            {**build_actor_fields(actor), **_build_state_duration_fields(actor.since, now)} for actor in tree.actors
-        ],
-        "change": build_config_change_document(tree.change),
-        "refused": list(status.config_errors),
-    }
-    if tree.coordination is not None:
-        document["coordination"] = _build_coordination_document(tree.coordination)
-    return document
-
-
-def _build_multi_host_document(status: ClusterStatus) -> SupervisionTreeDocument:
-    documents = {
-        host.name: _build_single_host_document(
-            ClusterStatus(tree=replace(host.tree, members=()), launcher_pid=None, now=status.now)
-        )
-        for host in status.hosts
-        if host.tree is not None
-    }
-    hosts: list[HostInStatusDocument] = [
-        {
-            **build_host_document(host, status.now),
-            "balancer_address": documents[host.name]["balancer_address"] if host.name in documents else None,
-            "registry": documents[host.name]["registry"] if host.name in documents else None,
-            "change": documents[host.name]["change"] if host.name in documents else None,
-        }
-        for host in status.hosts
-    ]
-    members: list[MultiHostMemberDocument] = [
-        {
-            **build_member_document(one.member, status.now),
-            "cluster_host": one.host.name,
-            "is_current": one.state != UNKNOWN_MEMBER_STATE,
-        }
-        for one in list_members_of_all_hosts(status.hosts)
-    ]
-    agents: list[MultiHostAgentDocument] = [
-        {**each, "cluster_host": name} for name, tree in documents.items() for each in tree["agents"]
-    ]
-    actors: list[MultiHostActorDocument] = [
-        {**each, "cluster_host": name} for name, tree in documents.items() for each in tree["actors"]
-    ]
-    own = _build_single_host_document(replace(status, tree=replace(status.tree, members=(), agents=(), actors=())))
-    document: SupervisionTreeDocument = {
-        "schemaVersion": SCHEMA_VERSION,
-        "cluster": own["cluster"],
+def _build_several_hosts_fields(status: ClusterStatus) -> OptionalClusterFields:
+    if not status.hosts:
+        return {}
+    return {
         "host": status.own_host,
-        "hosts": hosts,
+        "hosts": [build_document(HostDocument, host, status.now) for host in status.hosts],
         "coordinator": find_coordinator(status),
         "differences": list(describe_host_differences(status.hosts)),
-        "launcher_pid": own["launcher_pid"],
-        "balancer_address": own["balancer_address"],
-        "registry": own["registry"],
-        "members": members,
-        "agents": agents,
-        "actors": actors,
-        "change": own["change"],
-        "refused": own["refused"],
-    }
-    if (coordination := _select_best_coordination_view(status)) is not None:
-        document["coordination"] = _build_coordination_document(coordination)
-    return document
-
-
-def build_host_document(host: HostView, now: float) -> HostStateDocument:
-    """Return a host's state as JSON data, without its members and actors."""
-    return {
-        "name": host.name,
-        "address": host.address,
-        "state": host.state,
-        **_build_state_duration_fields(host.since, now),
-        "reason": host.reason,
-        "is_current": host.is_current,
-        "answered": None if host.tree_at is None else format_timestamp(host.tree_at),
-        "configuration": None if host.tree is None else host.tree.configuration or None,
-        "version": None if host.tree is None else host.tree.version or None,
-        "scaled": [] if host.tree is None else list(host.tree.scaled),
-        "drained": host.tree is not None and host.tree.drain is not None,
     }
 
 
-def build_member_document(member: MemberView, now: float) -> MemberDocument:
-    """Return a member's status as JSON data."""
-    return {
-        "member": member.member,
-        "state": member.state,
-        "reason": member.reason,
-        "pid": member.pid,
-        "host": member.host,
-        "port": member.port,
-        "restarts": member.restarts,
-        "incarnation": member.incarnation,
-        "failures": member.failures,
-        "failed_starts": member.failed_starts,
-        "failed_checks": member.failed_checks,
-        "check": member.check,
-        "deadline": format_optional_timestamp(member.deadline),
-        "recycle_at": format_optional_timestamp(member.recycle_at),
-        "due": member.due,
-        "drained": member.drained,
-        "awaits_idle": member.awaits_idle,
-        "completed": member.completed,
-        "failed_at": format_optional_timestamp(member.failed_at),
-        "last_failure": member.last_failure,
-        "failing_since": format_optional_timestamp(member.failing_since),
-        "beside": member.beside,
-        "is_changed": member.is_changed,
-        "job": jobs.build_job_document(member.job),
-        "error_rate": member.error_rate,
-        "ejected_at": format_optional_timestamp(member.ejected_at),
-        "ejection": member.ejection,
-        **_build_state_duration_fields(member.since, now),
-        "has_failed_lately": has_failed_recently(member, now),
-    }
-
-
-def build_agent_document(agent: AgentView) -> AgentDocument:
-    """Return an agent's status as JSON data."""
-    return {
-        "agent": agent.agent,
-        "phase": agent.phase,
-        "reason": agent.reason,
-        "waits_for": agent.waits_for,
-        "startup_retries": agent.startup_retries,
-        "restart_limit": agent.restart_limit,
-        "restart_period_s": agent.restart_period_s,
-        "recent_restarts": [format_timestamp(at) for at in agent.recent_restarts],
-        "to_replace": agent.to_replace,
-        "aborted": agent.aborted,
-        "rolling_restarts": agent.rolling_restarts,
-        "affected": agent.affected,
-        "changed": agent.changed,
-        "settles_at": format_optional_timestamp(agent.settles_at),
-    }
-
-
-def build_actor_fields(actor: ActorView) -> ActorFields:
-    """Return an actor's status as JSON fields, without the timestamps."""
-    return {
-        "name": actor.name,
-        "parent": actor.parent,
-        "state": actor.state,
-        "reason": actor.reason,
-        "pid": actor.pid,
-        "restarts": actor.restarts,
-    }
-
-
-def _build_registry_document(registry: RegistryView, now: float) -> RegistryStateDocument:
-    return {
-        "store": registry.store,
-        "state": registry.state,
-        "reason": registry.reason,
-        "locations": registry.locations,
-        "registered": registry.registered,
-        "size_bytes": registry.size_bytes,
-        "used_bytes": registry.used_bytes,
-        "quota_bytes": registry.quota_bytes,
-        "has_alarm": registry.has_alarm,
-        "space_warning": registry.space_warning,
-        **_build_state_duration_fields(registry.since, now),
-    }
-
-
-def _build_coordination_document(view: CoordinationView) -> HostCoordinationDocument:
-    return {
-        "host": view.host,
-        "coordinator": view.coordinator,
-        "hosts": view.hosts,
-        "places": [{"member": each.member, "host": each.host, "claimed_by": each.claimed_by} for each in view.places],
-        "since": format_timestamp(view.since),
-        "trouble": view.trouble,
-        "unlisted": view.unlisted,
-        "withheld": view.withheld,
-    }
-
-
-def _build_state_duration_fields(since: float, now: float) -> StateDurationFields:
-    return {"since": format_timestamp(since), "for_s": round(max(0.0, now - since), 3)}
+def _build_member_document(row: MemberRow, now: float) -> HostMemberDocument:
+    is_current = row.state != UNKNOWN_MEMBER_STATE if row.host else None
+    return build_document(HostMemberDocument, row.member, now, cluster_host=row.host, is_current=is_current)

@@ -2,32 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
-from typing import TYPE_CHECKING
+from typing import Annotated, TypedDict
 
-from quaestor_actors.actors.messages.view import MemberView, map_loads_to_members
+from quaestor_actors.actors.messages.view import map_loads_to_members
 from quaestor_actors.adapters.members.usage import Usage
 from quaestor_actors.core.states import DisplayState, JobDisplayState, MemberState
+from quaestor_actors.operations.views.fields import (
+    Amount,
+    Count,
+    Field,
+    Percentage,
+    build_document,
+    rounded,
+)
 from quaestor_actors.operations.views.folding import extract_cause
 from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.member_documents import HostMemberDocument
+from quaestor_actors.operations.views.next_step import has_failed_recently
 from quaestor_actors.operations.views.status import (
     ClusterStatus,
+    MemberRow,
     build_cluster_document,
     build_error_rate_column,
+    build_header_lines,
     build_member_state_column,
     build_state_duration_column,
-    build_status_listing,
     choose_summary_state,
-    has_failed_recently,
-    list_members_of_all_hosts,
-    sort_members,
+    list_member_rows,
+)
+from quaestor_actors.operations.views.status_documents import (
+    ClusterFields,
 )
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_optional_number
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import TopCommandDocument, TopMemberDocument
 
 _STATES_WORST_FIRST = (
     *(MemberState.FAILED, DisplayState.UNKNOWN, MemberState.BACKING_OFF, MemberState.DEGRADED, DisplayState.EJECTED),
@@ -79,33 +88,61 @@ class TopMeasurements:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TopRow:
+class TopRow(MemberRow):
     """One row of `quaestor top`: a member with its resource usage."""
 
-    member: MemberView
-    host: str
-    """The name of the member's host; empty if the cluster has a single host."""
-    state: str
-    since: float
-    reason: str
     cpu_percent: float | None
     memory_bytes: int | None
     load: float | None
     has_failed_recently: bool
 
 
+class _UsageFields(TypedDict):
+    cpu_percent: Annotated[Amount | None, rounded(1)]
+    """Recent CPU time of the member and its child processes, in percent of one CPU; null: unknown, as for members on
+    other hosts.
+    """
+    memory_bytes: Count | None
+    """Resident memory of the member and its child processes; null: unknown, as for members on other hosts."""
+    load: Amount | None
+    """The load by which the balancer ranks the member, from 0 (idle) to 1 (full); null: clients do not get it, or there
+    is no balancer.
+    """
+
+
+class TopMemberDocument(HostMemberDocument, _UsageFields):
+    """A process of an agent."""
+
+
+class MachineDocument(TypedDict):
+    """The load and the memory of a machine."""
+
+    load_average: Amount
+    """The average number of processes in the last minute that ran or waited for a CPU."""
+    processors: Annotated[int, Field("cpu_count", minimum=1)]
+    memory_percent: Percentage | None
+    """The used part of the machine's memory, in percent; null: unknown."""
+
+
+class TopDocument(ClusterFields):
+    """`quaestor top -o json`."""
+
+    members: Sequence[TopMemberDocument]
+    machine: MachineDocument
+    """The machine on which the command was run."""
+
+
 def build_top_listing(
     status: ClusterStatus, measurements: TopMeasurements, order: TopSortOrder = TopSortOrder.WRONG
 ) -> OutputListing[TopRow]:
     """Build the output of `quaestor top`: status summary, machine load and the sorted members."""
-    summary = build_status_listing(status)
     rows = _build_rows(status, measurements)
     return OutputListing(
         columns=_build_columns(status.now),
         rows=sorted(rows, key=_SORT_KEYS[order]),
         document=lambda: _build_document(status, rows, measurements.machine_usage),
         header_lines=(
-            *summary.header_lines,
+            *build_header_lines(status, rows),
             _format_machine_load_line(measurements.machine_usage, rows),
             *measurements.errors,
         ),
@@ -113,28 +150,25 @@ def build_top_listing(
 
 
 def _build_rows(status: ClusterStatus, measurements: TopMeasurements) -> list[TopRow]:
-    trees = {host.name: host.tree for host in status.hosts if host.tree is not None} or {"": status.tree}
+    trees = {host.name: host.tree for host in status.all_hosts if host.tree is not None}
     loads = {host: map_loads_to_members(tree.members, status.loads.get(host, ())) for host, tree in trees.items()}
 
-    def build_row(member: MemberView, host: str, state: str, since: float, reason: str) -> TopRow:
-        is_local = not status.hosts or host == status.own_host
+    def add_usage(row: MemberRow) -> TopRow:
+        member, is_local = row.member, row.host == status.own_host
         usage = measurements.usage_by_pid.get(member.pid) if is_local and member.pid is not None else None
         return TopRow(
             member=member,
-            host=host,
-            state=state,
-            since=since,
-            reason=reason,
+            host=row.host,
+            state=row.state,
+            since=row.since,
+            reason=row.reason if row.host else member.ejection or member.reason,
             cpu_percent=None if usage is None else usage.cpu_percent,
             memory_bytes=None if usage is None else usage.memory_bytes,
-            load=loads[host].get(member.member),
+            load=loads[row.host].get(member.member),
             has_failed_recently=has_failed_recently(member, status.now),
         )
 
-    if status.hosts:
-        members = list_members_of_all_hosts(status.hosts)
-        return [build_row(one.member, one.host.name, one.state, one.since, one.reason) for one in members]
-    return [build_row(one, "", one.state, one.since, one.ejection or one.reason) for one in sort_members(status.tree)]
+    return [add_usage(row) for row in list_member_rows(status)]
 
 
 def _build_problems_first_sort_key(row: TopRow) -> tuple[int, bool, float]:
@@ -161,8 +195,8 @@ def _build_columns(now: float) -> tuple[Column[TopRow], ...]:
             text=lambda row: row.host or MISSING_VALUE_TEXT,
             row_has_content=lambda row: bool(row.host),
         ),
-        build_member_state_column(lambda row: (row.member, row.state), now),
-        build_state_duration_column(lambda row: (row.member, row.since), now, tier=TableDetailLevel.CONDENSED),
+        build_member_state_column(now),
+        build_state_duration_column(now, tier=TableDetailLevel.CONDENSED),
         Column(title="CPU%", text=lambda row: format_decimal(row.cpu_percent, digits=1)),
         Column(
             title="MEM",
@@ -210,28 +244,10 @@ def _format_machine_load_line(machine: MachineLoadAndMemory, rows: list[TopRow])
     return f"{here}: load {machine.load_average:.2f} on {cpus}{memory}; members: {members_cpu}{members_memory}"
 
 
-def _build_document(status: ClusterStatus, rows: list[TopRow], machine: MachineLoadAndMemory) -> TopCommandDocument:
+def _build_document(status: ClusterStatus, rows: list[TopRow], machine: MachineLoadAndMemory) -> TopDocument:
     # The document of the status has the same members in the same order.
     document = build_cluster_document(status)
     members: list[TopMemberDocument] = [
-        {
-            **member,
-            "cpu_percent": _round_to_one_decimal(row.cpu_percent),
-            "memory_bytes": row.memory_bytes,
-            "load": row.load,
-        }
-        for member, row in zip(document["members"], rows, strict=True)
+        {**member, **build_document(_UsageFields, row)} for member, row in zip(document["members"], rows, strict=True)
     ]
-    return {
-        **document,
-        "members": members,
-        "machine": {
-            "load_average": machine.load_average,
-            "processors": machine.cpu_count,
-            "memory_percent": machine.memory_percent,
-        },
-    }
-
-
-def _round_to_one_decimal(value: float | None) -> float | None:
-    return None if value is None else round(value, 1)
+    return {**document, "members": members, "machine": build_document(MachineDocument, machine)}

@@ -65,9 +65,7 @@ def build_tree_listing(status: ClusterStatus) -> OutputListing[TreeNode]:
 
     Each of several hosts has a tree of its own.
     """
-    nodes = list(
-        _iter_host_trees(status) if status.hosts else (_build_launcher_node(status), *_iter_actor_nodes(status.tree))
-    )
+    nodes = list(_iter_host_trees(status))
     return OutputListing(
         columns=_build_columns(status.now, has_hosts=bool(status.hosts)),
         rows=nodes,
@@ -77,8 +75,9 @@ def build_tree_listing(status: ClusterStatus) -> OutputListing[TreeNode]:
 
 
 def _iter_host_trees(status: ClusterStatus) -> Iterator[TreeNode]:
-    for host in status.hosts:
-        yield _build_host_node(host, status.now)
+    for host in status.all_hosts:
+        if host.name:
+            yield _build_host_node(host, status.now)
         if host.tree is None:
             continue
         if host.name == status.own_host:

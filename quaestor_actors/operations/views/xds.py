@@ -4,24 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from enum import StrEnum
-from typing import TYPE_CHECKING
+from typing import Annotated, NotRequired, TypedDict
 
 from quaestor_actors.actors.messages.view import RejectionView, XdsClientView
 from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.views.fields import (
+    Amount,
+    Field,
+    Filled,
+    Time,
+    build_document,
+    rounded,
+)
 from quaestor_actors.operations.views.listing import (
     SCHEMA_VERSION,
     Colour,
     Column,
     OutputListing,
     TableDetailLevel,
-    build_host_field,
     build_since_column,
 )
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_timestamp
+from quaestor_actors.operations.views.status_documents import (
+    SchemaVersionAndClusterFields,
+)
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import XdsClientDocument, XdsCommandDocument
 
 
 class XdsClientState(StrEnum):
@@ -69,6 +76,62 @@ class XdsClientRow:
         return "; ".join((*map(describe_rejection, self.client.rejections), *missing))
 
 
+class RejectionDocument(TypedDict):
+    """A resource that a client rejects."""
+
+    kind: Annotated[str, Field(examples=["listener", "route", "cluster", "endpoints"])]
+    resource: str
+    """The name of the rejected resource, which is that of the service; empty: not known."""
+    reason: str
+    """The reason, in the client's words."""
+
+
+class XdsClientDocument(TypedDict):
+    """A client that gets its services by xDS."""
+
+    address: str
+    """HOST:PORT from which the client has connected."""
+    cluster_host: NotRequired[Filled]
+    """The host whose balancer the client uses, in a cluster of several hosts; otherwise this is missing."""
+    state: Annotated[str, Field(examples=XdsClientState)]
+    """Current: it has accepted the newest version of everything."""
+    node_id: str
+    """The name of the client in its bootstrap; several clients may have the same."""
+    node_cluster: Annotated[str, Field("cluster")]
+    """The cluster of the client in its bootstrap."""
+    user_agent: str
+    """The client's library."""
+    user_agent_version: str
+    since: Annotated[Time, Field(lambda client, now: now - client.connected_s)]
+    """ISO 8601: the time at which the client connected."""
+    for_s: Annotated[Amount, Field("connected_s"), rounded(1)]
+    """Time since then, in seconds."""
+    services: Sequence[str]
+    """The services that the client follows, with a scope as SCOPE/SERVICE; *: all."""
+    services_without_location: Annotated[Sequence[str], Field("unserved")]
+    """Those of which clients get no location at the moment."""
+    is_current: bool
+    """The client has accepted the newest version of everything that it follows."""
+    rejections: Sequence[RejectionDocument]
+    """What the client rejects. It keeps the previous version, if there was one."""
+
+
+class XdsDocument(SchemaVersionAndClusterFields):
+    """`quaestor xds -o json`."""
+
+    addresses: Sequence[str]
+    """HOST:PORT on which the balancers serve xDS; empty: they do not."""
+    clients: Sequence[XdsClientDocument]
+    """Those with a rejection first, then those that have connected last."""
+
+
+def build_client_documents(rows: Iterable[XdsClientRow], now: float) -> list[XdsClientDocument]:
+    """Return xDS clients as JSON data."""
+    return [
+        build_document(XdsClientDocument, row.client, now, cluster_host=row.host, state=row.state.value) for row in rows
+    ]
+
+
 def describe_rejection(rejection: RejectionView) -> str:
     """Describe a resource that an xDS client rejects, with the client's reason."""
     return f"the {rejection.kind} {rejection.resource or '(not named)'}: {rejection.reason}"
@@ -112,11 +175,11 @@ def build_xds_clients_listing(
         now: seconds since the epoch.
         remarks: remarks beside the list.
     """
-    document: XdsCommandDocument = {
+    document: XdsDocument = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": cluster,
         "addresses": list(addresses),
-        "clients": [build_xds_client_document(row, now) for row in rows],
+        "clients": build_client_documents(rows, now),
     }
     return OutputListing(
         columns=_build_columns(now),
@@ -152,25 +215,3 @@ def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
             title="WHY", text=lambda one: one.reason, has_flexible_width=True, get_must_show_text=lambda one: one.reason
         ),
     )
-
-
-def build_xds_client_document(row: XdsClientRow, now: float) -> XdsClientDocument:
-    """Return an xDS client as JSON data."""
-    client = row.client
-    return {
-        "address": client.address,
-        **build_host_field(row.host),
-        "state": row.state.value,
-        "node_id": client.node_id,
-        "node_cluster": client.cluster,
-        "user_agent": client.user_agent,
-        "user_agent_version": client.user_agent_version,
-        "since": format_timestamp(now - client.connected_s),
-        "for_s": round(client.connected_s, 1),
-        "services": list(client.services),
-        "services_without_location": list(client.unserved),
-        "is_current": client.is_current,
-        "rejections": [
-            {"kind": each.kind, "resource": each.resource, "reason": each.reason} for each in client.rejections
-        ],
-    }

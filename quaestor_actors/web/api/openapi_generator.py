@@ -1,4 +1,4 @@
-"""Generates openapi.json from the API's operations and their JSON schemas.
+"""Writes openapi.json and the JSON schemas, from the API's operations and the declarations of the documents.
 
 The server never loads this module.
 
@@ -18,6 +18,8 @@ from quaestor_actors.web.api.app import OPERATIONS
 from quaestor_actors.web.api.guards import TOKEN_HEADER
 from quaestor_actors.web.api.openapi import OPENAPI_DOCUMENT_PATH
 from quaestor_actors.web.api.operations import JSON_MEDIA_TYPE, ApiOperation, ApiParameter
+from quaestor_actors.web.api.schema_generator import DOCUMENTS, build_schema
+from quaestor_actors.web.documents import ErrorDocument, RemarksFields
 
 _SELECT_PARAMETER = ApiParameter(
     name="select",
@@ -38,35 +40,13 @@ _ERROR_DESCRIPTIONS = {
     "503": "The cluster does not answer; try again.",
 }
 
-_ERROR_SCHEMA: JsonObject = {
-    "type": "object",
-    "properties": {
-        "error": {"type": "string", "description": "The reason, and usually the remedy, for people."},
-        "is_outdated": {"type": "boolean", "description": "The request had the digest of a plan that has changed."},
-    },
-    "required": ["error"],
-}
-_REMARKS_SCHEMA: JsonObject = {
-    "type": "object",
-    "properties": {
-        "remarks": {
-            "type": "array",
-            "description": "What the document lacks, for people; missing: nothing.",
-            "items": {"type": "string"},
-        }
-    },
-}
 
-
-def _build_openapi_document(schema_directory: Path) -> JsonObject:
+def _build_openapi_document() -> JsonObject:
     paths: dict[str, dict[str, Json]] = {}
     for each in OPERATIONS:
         paths.setdefault(each.path, {})[each.method.lower()] = _describe_operation(each)
-    schemas = {
-        each.schema_name: _read_schema(schema_directory / f"{each.schema_name}.json")
-        for each in OPERATIONS
-        if each.schema_name
-    }
+    names = sorted({each.schema_name for each in OPERATIONS if each.schema_name})
+    documents = {"error": ErrorDocument, "remarks": RemarksFields} | {name: DOCUMENTS[name] for name in names}
     return {
         "openapi": "3.1.0",
         "info": {
@@ -90,7 +70,7 @@ def _build_openapi_document(schema_directory: Path) -> JsonObject:
                 code: {"description": text, "content": {JSON_MEDIA_TYPE: {"schema": _build_schema_reference("error")}}}
                 for code, text in _ERROR_DESCRIPTIONS.items()
             },
-            "schemas": {"error": _ERROR_SCHEMA, "remarks": _REMARKS_SCHEMA, **dict(sorted(schemas.items()))},
+            "schemas": {name: build_schema(document) for name, document in documents.items()},
         },
     }
 
@@ -163,24 +143,23 @@ def _build_schema_reference(schema: str) -> dict[str, str]:
     return {"$ref": f"#/components/schemas/{schema}"}
 
 
-def _read_schema(path: Path) -> JsonObject:
-    schema: dict[str, Json] = json.loads(path.read_text(encoding="utf-8"))
-    # It names an older version of JSON schemas; the rules that are used here are the same in both.
-    del schema["$schema"]
-    # Tools would name classes after the title.
-    return {"description": schema.pop("title"), **schema}
-
-
-def render_openapi_document(schema_directory: Path) -> str:
-    """Return the text of openapi.json, given the directory with the schemas of the documents."""
-    return json.dumps(_build_openapi_document(schema_directory), indent=1) + "\n"
+def render_files(schema_directory: Path) -> dict[Path, str]:
+    """Return the texts of openapi.json and of the schemas, by their paths."""
+    files = {OPENAPI_DOCUMENT_PATH: json.dumps(_build_openapi_document(), indent=1) + "\n"}
+    for name, document in DOCUMENTS.items():
+        schema = build_schema(document)
+        # openapi.json has no titles, because tools would name classes after them.
+        head = {"$schema": "http://json-schema.org/draft-07/schema#", "title": schema.pop("description")}
+        files[schema_directory / f"{name}.json"] = json.dumps(head | schema, indent=2) + "\n"
+    return files
 
 
 def main() -> None:
-    """Write openapi.json into the package."""
-    parser = argparse.ArgumentParser(description=f"Write {OPENAPI_DOCUMENT_PATH}.")
+    """Write openapi.json into the package, and the schemas into the manual."""
+    parser = argparse.ArgumentParser(description=f"Write {OPENAPI_DOCUMENT_PATH} and the JSON schemas.")
     parser.add_argument("schemas", type=Path, help="the directory docs/reference/schemas of the repository")
-    OPENAPI_DOCUMENT_PATH.write_text(render_openapi_document(parser.parse_args().schemas), encoding="utf-8")
+    for path, text in render_files(parser.parse_args().schemas).items():
+        path.write_text(text, encoding="utf-8")
 
 
 if __name__ == "__main__":

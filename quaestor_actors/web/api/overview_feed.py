@@ -26,7 +26,7 @@ from quaestor_actors.web.overview import (
 )
 
 if TYPE_CHECKING:
-    from quaestor_actors.web.documents import OverviewDataSections, OverviewHeaderFields
+    from quaestor_actors.web.overview_documents import OverviewDataSections, OverviewHeaderFields
 
 MIN_HOST_POLL_INTERVAL_S = 0.03
 """The minimum seconds between two update requests to a host. Changes within that time are batched."""

@@ -31,7 +31,8 @@ from quaestor_actors.web.api.streams import FOLLOW_QUERY_PARAMETER, STREAM_MEDIA
 from quaestor_actors.web.observations import fetch_member_usage
 
 if TYPE_CHECKING:
-    from quaestor_actors.web.documents import OverviewDocument, OverviewHeaderFields, UsageHistoryDocument
+    from quaestor_actors.web.documents import UsageHistoryDocument
+    from quaestor_actors.web.overview_documents import OverviewDocument, OverviewHeaderFields
 
 
 @lru_cache(maxsize=1)

@@ -14,7 +14,7 @@ from quaestor_actors.operations.views.silences import build_silence_document
 from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_text
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.status import SilenceCommandDocument
+    from quaestor_actors.operations.views.status_documents import SilenceCommandDocument
 
 
 def handle_silence(api_request: ApiRequest) -> SilenceCommandDocument:

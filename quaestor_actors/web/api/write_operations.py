@@ -68,8 +68,8 @@ from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRe
 from quaestor_actors.web.api.responses import build_json_response
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import PlanActionDocument
-    from quaestor_actors.operations.views.documents.status import OptionalHostNameField
+    from quaestor_actors.operations.views.plan import PlanActionDocument
+    from quaestor_actors.operations.views.status_documents import OptionalHostNameField
     from quaestor_actors.util.json_types import Json
     from quaestor_actors.web.documents import (
         ClusterChangeResponseDocument,

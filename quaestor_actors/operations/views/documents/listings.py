@@ -1,376 +1,261 @@
-"""The types of the JSON output of all commands except `status`, `top`, `hosts` and `peers`."""
+"""The outputs that several views contribute to, and those of commands without a view.
+
+They are built as dict literals, which mypy checks. Import this module only under `TYPE_CHECKING`: it loads many views.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import NotRequired, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
-from quaestor_actors.operations.views.documents.status import (
+from quaestor_actors.core.diagnosis.problems import Severity
+from quaestor_actors.core.states import HealthCheckStatus
+from quaestor_actors.operations.views.canary import CanaryCohort
+from quaestor_actors.operations.views.events import EventDocument
+from quaestor_actors.operations.views.fields import Amount, Count, Field, Percentage, Port, Share, Time
+from quaestor_actors.operations.views.member_documents import MemberDocument
+from quaestor_actors.operations.views.peers import GroupDocument, PeerDocument
+from quaestor_actors.operations.views.status_documents import (
     ActorFields,
     AgentDocument,
     ConfigurationDocument,
-    MemberDocument,
+    LocationErrorsDocument,
     OptionalHostNameField,
-    SchemaVersionAndClusterFields,
     SchemaVersionField,
     SilenceDocument,
-    StateDurationFields,
+    TreeDocument,
 )
-from quaestor_actors.util.json_types import Json
+from quaestor_actors.operations.views.xds import XdsClientDocument
 
 
-class EventDocument(TypedDict):
-    """The JSON form of an `Event`."""
-
-    at: str
-    kind: str
-    subject: str
-    before: str | None
-    after: str
-    reason: str
-    pid: int | None
-    incarnation: int | None
-    failed: bool | None
-    restarts: int | None
-    run: int | None
-    exit_code: int | None
-    duration_s: float | None
-
-
-class EventWithHostDocument(EventDocument, OptionalHostNameField):
-    """The JSON form of an event together with the name of its host."""
-
-
-class EventsDocument(SchemaVersionAndClusterFields):
-    """The JSON output of `quaestor events`."""
-
-    events: Sequence[EventWithHostDocument]
-
-
-class LogLineMetadataFields(TypedDict):
-    """The JSON fields that precede the text in each line of `quaestor logs`."""
-
-    time: str | None
-    member: str
-
-
-class XdsRejectionDocument(TypedDict):
-    """The JSON form of a resource that an xDS client rejects. See `RejectionView`."""
-
-    kind: str
-    resource: str
-    reason: str
-
-
-class XdsClientDocument(OptionalHostNameField, StateDurationFields):
-    """The JSON form of one client of the xDS control plane."""
-
-    address: str
-    state: str
-    node_id: str
-    node_cluster: str
-    user_agent: str
-    user_agent_version: str
-    services: Sequence[str]
-    services_without_location: Sequence[str]
-    is_current: bool
-    rejections: Sequence[XdsRejectionDocument]
-
-
-class XdsCommandDocument(SchemaVersionAndClusterFields):
-    """The JSON output of `quaestor xds`."""
-
-    addresses: Sequence[str]
-    clients: Sequence[XdsClientDocument]
-
-
-class ErrorRateAndEjectionFields(TypedDict):
-    """The JSON fields for the error rate of a member or location, and for its ejection."""
-
-    error_rate: float | None
-    ejected_at: str | None
-    ejection: str
-
-
-class LocationErrorRateDocument(ErrorRateAndEjectionFields):
-    """The JSON form of the error rate of one location of a service."""
-
-    address: str
-
-
-class HostReachabilityFields(OptionalHostNameField, total=False):
-    """The JSON fields of `quaestor explain` that name a member's or actor's host and say if it answers.
-
-    Both fields are omitted if the cluster has a single host.
-    """
-
-    is_current: bool
-
-
-class CommonExplainFields(SchemaVersionAndClusterFields):
-    """The JSON fields that `quaestor explain` writes for every kind of subject."""
-
-    subject: str
-    member: MemberDocument | None
-    process_started: str | None
-    next: str | None
-    agent: AgentDocument | None
-    members: Sequence[MemberDocument]
-    supervisor: ActorFields | None
-    events: Sequence[EventDocument]
-    advice: Sequence[str]
-    output: Sequence[str]
-    output_path: str | None
-
-
-class ExplainActorDocument(CommonExplainFields, HostReachabilityFields):
-    """The JSON output of `quaestor explain` for an actor."""
-
-    change: ConfigurationDocument | None
-
-
-class ExplainMemberDocument(ExplainActorDocument):
-    """The JSON output of `quaestor explain` for a member or an agent."""
-
-    clients: Sequence[XdsClientDocument]
-
-
-class ExplainServiceDocument(CommonExplainFields):
-    """The JSON output of `quaestor explain` for a service."""
-
-    locations: Sequence[str]
-    errors: Sequence[LocationErrorRateDocument]
-    clients: Sequence[XdsClientDocument]
-
-
-class HistoryEntryDocument(TypedDict):
-    """The JSON form of one entry of the configuration history."""
-
-    number: int
-    at: str
-    by: str
-    how: str
-    in_force: bool
-    result: str
-    reason: str
-    judged_at: str | None
-    former: int | None
-    canary: str | None
-    actions: Sequence[str]
-    steps: Sequence[str]
-    files: Sequence[str]
-    links: Mapping[str, str]
-
-
-class HistoryDocument(SchemaVersionAndClusterFields):
-    """The JSON output of `quaestor history`."""
-
-    entries: Sequence[HistoryEntryDocument]
-    difference: NotRequired[Sequence[str]]
-
-
-class PlanEntryHostNameField(TypedDict, total=False):
-    """The JSON field that names the host of a plan's action or step.
-
-    It is missing if the plan is only for this host.
-    """
-
-    host: str
-
-
-class PlanActionFields(TypedDict):
-    """The JSON fields that say what an action of a plan does, and why."""
-
-    action: str
-    subject: str
-    reason: str
-
-
-class ConfigValueChangeDocument(TypedDict):
-    """The JSON form of a configuration key that an action changes, with its old and new value."""
-
-    key: str
-    before: Json
-    after: Json
-
-
-class PlanActionDocument(PlanActionFields, PlanEntryHostNameField):
-    """The JSON form of one action of a configuration plan."""
-
-    changes: Sequence[ConfigValueChangeDocument]
-    step: int
-    effect: str
-    has_gap: bool
-
-
-class PlanStepDocument(PlanEntryHostNameField):
-    """The JSON form of one step of a configuration plan."""
-
-    step: int
-    text: str
-
-
-class PlanDocument(SchemaVersionAndClusterFields):
-    """The JSON output of `quaestor plan`."""
-
-    actions: Sequence[PlanActionDocument]
-    steps: Sequence[PlanStepDocument]
-    digest: str
-    under_way: Sequence[PlanActionFields]
-
-
-class EtcdLeaseOwnerDocument(TypedDict):
-    """The JSON form of the process that holds an etcd lease. See `LeaseOwner`."""
+class OrphanDocument(TypedDict):
+    """A member that still runs although its cluster has stopped."""
 
     cluster: str
-    host: str
+    member: str
     pid: int
 
 
-class RegistryEntryFields(TypedDict):
-    """The JSON fields for a registered location and its owner."""
+class StatusDocument(TreeDocument, total=False):
+    """`quaestor status -o json`, `quaestor tree -o json`."""
 
-    key: str
-    scope: str
-    service: str
-    host: str
-    port: int
-    use_tls: bool
-    owner: str
-    owner_record: EtcdLeaseOwnerDocument | None
+    canary: Sequence[CanaryCohort]
+    """While a canary runs, both sides of each agent that it changes. Only in `status`."""
+    groups: Sequence[GroupDocument]
+    """The groups that services here have joined, as in `quaestor peers`. `quaestor tree` does not have them."""
+    without_cluster: Sequence[OrphanDocument]
+    """Members that keep running after their cluster has stopped. `quaestor tree` does not have them."""
+    restart_due: bool
+    """The package was replaced or removed on this host since the cluster started.
 
-
-class EtcdLeaseDocument(TypedDict):
-    """The JSON form of the etcd lease of a registered location."""
-
-    id: str | None
-    left_s: float
-    ttl_s: float | None
+    The cluster runs the previous code until it restarts. `quaestor tree` does not have this.
+    """
+    silences: Sequence[SilenceDocument]
+    """The silences in force, which hold back alerts."""
 
 
-class RegistryEntryDocument(RegistryEntryFields):
-    """The JSON form of a registered location with its lease and health."""
+class OptionalExplainFields(OptionalHostNameField, total=False):
+    """The parts of an explanation that only some subjects have."""
 
-    lease: EtcdLeaseDocument | None
-    health: str | None
-    health_reason: str | None
+    is_current: bool
+    """The host has just answered. Otherwise the values are from its last answer. Only in a cluster of several hosts."""
+    change: ConfigurationDocument | None
+    """The last configuration of the host; null: the cluster has no files."""
+    locations: Sequence[str]
+    """HOST:PORT of the registered locations. Only of a service."""
+    errors: Sequence[LocationErrorsDocument]
+    """The errors of the locations that are members of this cluster. Only of a service."""
+    clients: Sequence[XdsClientDocument]
+    """Of a service, the clients that follow it by xDS; otherwise those that reject something about the services of the
+    member or agent.
+    """
+    group: GroupDocument
+    """The group. Only if a group or one of its members is explained, as `peer`."""
+    peer: PeerDocument | None
+    """The explained member of the group, which is a process that has joined it; null: the group is explained."""
+    others: Sequence[Mapping[str, object]]
+    """The explanations of the others that a request to the HTTP API has named, in this form; missing: it has named one.
+    """
 
 
-class RegistryListDocument(SchemaVersionField):
-    """The JSON output of `quaestor registry list`."""
+class ExplainDocument(SchemaVersionField, OptionalExplainFields):
+    """`quaestor explain -o json`."""
 
-    source: str
-    has_leases: bool
-    registrations: Sequence[RegistryEntryDocument]
-    strangers: Sequence[str]
+    cluster: str
+    """The name of the cluster; empty: a group of services, or one of its members, is explained."""
+    subject: str
+    """The explained member, agent, actor or service, group or member of a group."""
+    member: MemberDocument | None
+    """The explained member, which is a process of an agent; null: something else is explained."""
+    process_started: Time | None
+    """ISO 8601: the start of the member's process."""
+    next: str | None
+    """The next step for the member without any command, as readable text."""
+    agent: AgentDocument | None
+    """The agent, which supervises the members of one type; null: an actor is explained."""
+    members: Sequence[MemberDocument]
+    """All members of the agent."""
+    supervisor: ActorFields | None
+    """The actor that supervises the agent's members; if an actor is explained, that actor.
+
+    An actor is one of quaestor's own processes.
+    """
+    events: Sequence[EventDocument]
+    """All changes, the newest first."""
+    advice: NotRequired[Sequence[str]]
+    """What an operator can do; empty if nothing fails."""
+    output: Sequence[str]
+    """The last lines that the member wrote."""
+    output_path: str | None
 
 
-class RegistryChangeDocument(SchemaVersionField, RegistryEntryFields):
-    """One JSON line of `quaestor registry watch`, which reports one change."""
+class LogLineMetadataFields(TypedDict):
+    """The fields that precede the text in each line of `quaestor logs`."""
 
-    time: str
-    change: str
+    time: Time | None
+    """The time of the last write in the same second, in ISO 8601; null: unknown."""
+    member: str
+    """AGENT/NUMBER, of several hosts AGENT/NUMBER@HOST; empty: the object has only remarks."""
 
 
 class DiscoveredLocationDocument(TypedDict):
-    """The JSON form of one location that a balancer has returned."""
+    """A location that a balancer has returned."""
 
     service: str
     scope: str
     host: str
-    port: int
+    port: Port
     use_tls: bool | None
+    """Whether the location uses TLS; null: the balancer does not say."""
 
 
 class DiscoverCommandDocument(SchemaVersionField):
-    """The JSON output of `quaestor discover`."""
+    """`quaestor discover -o json`."""
 
     balancer: str
+    """HOST:PORT of the balancer that answered."""
     service: str
     scope: str
     is_ranked: bool
+    """If true, the best location is first. If false, locations are sorted by address."""
     locations: Sequence[DiscoveredLocationDocument]
 
 
-class DoctorFindingDocument(TypedDict):
-    """The JSON form of one `Finding` of `quaestor doctor`."""
+_DOCTOR_CHECKS = (
+    *("alerts", "answer", "certificates", "clock", "configuration", "cookie", "descriptors", "etcd", "launcher"),
+    *("members", "orphans", "ports", "secrets", "stale", "suspended", "versions"),
+)
 
-    check: str
-    severity: str
+
+class DoctorFindingDocument(TypedDict):
+    """A finding."""
+
+    check: Annotated[str, Field(examples=_DOCTOR_CHECKS)]
+    severity: Annotated[str, Field(enum=Severity)]
     what: str
     where: str
     remedy: str
 
 
 class DoctorCommandDocument(SchemaVersionField):
-    """The JSON output of `quaestor doctor`."""
+    """`quaestor doctor -o json`."""
 
     findings: Sequence[DoctorFindingDocument]
+    """All findings, the worst first."""
 
 
 class HealthCheckDocument(TypedDict):
-    """The JSON form of the result of one health check."""
+    """The result of one health check."""
 
     address: str
     service: str
-    status: str
+    """The checked service; empty: the whole server."""
+    status: Annotated[str, Field(enum=HealthCheckStatus)]
     reason: str
+    """The reason of the status; empty if it is SERVING."""
 
 
 class HealthCommandDocument(SchemaVersionField):
-    """The JSON output of `quaestor health`."""
+    """`quaestor health -o json`."""
 
     checks: Sequence[HealthCheckDocument]
 
 
 class ServiceLoadDocument(TypedDict):
-    """The JSON form of the load that a server reports for one service."""
+    """The load that a server reports for one service."""
 
     address: str
     service: str
     scope: str
-    load: float | None
-    known_load_rate: float | None
-    current_requests: int
-    request_capacity: int
-    server_utilization: float
-    server_memory_usage_percent: float | None
-    started_requests: int | None
-    changed_at: str | None
+    load: Amount | None
+    """The load by which the balancer ranks the location; null: it takes no requests."""
+    known_load_rate: Amount | None
+    """The load that the service itself reports; null: it reports none."""
+    current_requests: Count
+    request_capacity: Count
+    server_utilization: Share
+    """The load of the machine's CPUs, from 0 to 1."""
+    server_memory_usage_percent: Percentage | None
+    started_requests: Count | None
+    """The number of started requests; null: the service does not count them."""
+    changed_at: Time | None
+    """The last change of the load report; null: there was none, or it is unknown."""
 
 
 class LoadCommandDocument(SchemaVersionField):
-    """The JSON output of `quaestor load`."""
+    """`quaestor load -o json`."""
 
     loads: Sequence[ServiceLoadDocument]
 
 
 class TestNotificationDocument(TypedDict):
-    """The JSON form of the result of sending a test notification."""
+    """What became of a test message."""
 
     arrived: bool
     problem: str
 
 
 class AlertReceiverDocument(TypedDict):
-    """The JSON form of one receiver of alert notifications."""
+    """A receiver of alerts."""
 
     name: str
-    by: str
-    unsent: int
+    by: Annotated[str, Field(enum=["program", "webhook", "mail"])]
+    unsent: Count
+    """How many messages have not arrived yet."""
     problem: str
+    """Why the last try was in vain; empty: there was none."""
     incidents: Sequence[str]
+    """The open incidents of which it knows."""
     trial: TestNotificationDocument | None
+    """The test message that --test sends."""
 
 
 class NotifyCommandDocument(SchemaVersionField):
-    """The JSON output of `quaestor notify`."""
+    """`quaestor notify -o json`."""
 
     receivers: Sequence[AlertReceiverDocument]
-    silences: Sequence[SilenceDocument]
+    """Those who hear of incidents, in the order of the configuration."""
+    silences: NotRequired[Sequence[SilenceDocument]]
+    """The silences in force, which hold back alerts."""
+
+
+_Version = Annotated[str | None, Field(description="The installed version; null: the package is missing.")]
+
+
+class Versions(TypedDict):
+    """The versions of quaestor, Python, the libraries and etcd."""
+
+    quaestor: _Version
+    python: _Version
+    grpc: _Version
+    protobuf: _Version
+    thespian: _Version
+    etcd_client: _Version
+    etcd: NotRequired[str | None]
+    """The version of the etcd that a new cluster or group gets; null: this machine has none."""
 
 
 class VersionsDocument(SchemaVersionField):
-    """The JSON output of `quaestor version`."""
+    """`quaestor version -o json`."""
 
-    versions: Mapping[str, str | None]
+    versions: Versions

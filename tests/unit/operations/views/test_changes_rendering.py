@@ -12,7 +12,6 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.operations.views.canary import (
     CanaryCohort,
     build_canary_cohorts,
-    build_cohort_documents,
     format_cohort_table,
 )
 from quaestor_actors.operations.views.changes import format_config_change_lines
@@ -165,22 +164,22 @@ def test__canary__both_sides__have_what_has_happened_with_their_configuration() 
     found = build_canary_cohorts({"": tree(CANARY, CHANGING, *members)}, {"": events}, {"": loads})
     old = CanaryCohort(
         agent="Worker",
-        host="",
-        configuration_number=2,
+        cluster_host=None,
+        configuration=2,
         is_canary=False,
-        members=("Worker/2", "Worker/3", "Worker/4"),
-        serving_count=2,
+        members=["Worker/2", "Worker/3", "Worker/4"],
+        serving=2,
         failures=1,
         restarts=0,
         load=0.375,
         error_rate=0.025,
     )
-    new = replace(
+    new = CanaryCohort(
         old,
-        configuration_number=3,
+        configuration=3,
         is_canary=True,
-        members=("Worker/1",),
-        serving_count=1,
+        members=["Worker/1"],
+        serving=1,
         failures=1,
         restarts=2,
         load=0.125,
@@ -192,13 +191,13 @@ def test__canary__both_sides__have_what_has_happened_with_their_configuration() 
         "2              2/3      1         0         0.38  2.5%    Worker/2, Worker/3 and Worker/4",
         "3 canary       1/1      1         2         0.12  40%     Worker/1",
     ]
-    assert [each["configuration"] for each in build_cohort_documents(found)] == [2, 3]
+    assert [each["configuration"] for each in found] == [2, 3]
 
 
 def test__canary__successor_that_still_proves_itself__is_no_restart_of_the_member() -> None:
     events = [event(1, "successor starting", "its configuration changed")]
     old, new = build_canary_cohorts({"": tree(CANARY, CHANGING, member(1))}, {"": events}, {})
-    assert (old.restarts, old.load, new.members) == (0, None, ())
+    assert (old["restarts"], old["load"], new["members"]) == (0, None, [])
     assert format_cohort_table([old, new], None)[2].split() == [
         "3",
         "canary",

@@ -1,87 +1,110 @@
-"""The types of the documents agree with docs/reference/schemas, and with the views that they are made from."""
+"""A document and its schema follow from its declaration, which has the fields of the view that it is made from."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Sequence
 from dataclasses import fields
-from typing import Any, get_args, get_origin, get_type_hints, is_typeddict
+from types import SimpleNamespace
+from typing import Annotated, NotRequired, TypedDict, final, get_type_hints
 
 import pytest
-from testbed.cluster import ROOT
 
 from quaestor_actors.actors.messages import view
 from quaestor_actors.core.diagnosis.problems import Finding
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.registry.owner_record import LeaseOwner
-from quaestor_actors.operations.views.documents import listings, status
-from quaestor_actors.web import documents as api
-
-TYPES_BY_SCHEMA = {
-    "change": [api.ClusterChangeResponseDocument],
-    "discover": [listings.DiscoverCommandDocument],
-    "doctor": [listings.DoctorCommandDocument],
-    "events": [listings.EventsDocument],
-    "explain": [listings.ExplainMemberDocument, listings.ExplainServiceDocument],
-    "health": [listings.HealthCommandDocument],
-    "history": [listings.HistoryDocument],
-    "hosts": [status.HostsCommandDocument],
-    "load": [listings.LoadCommandDocument],
-    "logs": [api.LogStreamRemarkDocument],
-    "notify": [listings.NotifyCommandDocument],
-    "overview": [api.OverviewDocument, api.OverviewChangedSections],
-    "plan": [listings.PlanDocument],
-    "registry-list": [listings.RegistryListDocument],
-    "registry-watch": [listings.RegistryChangeDocument],
-    "status": [status.StatusCommandDocument],
-    "top": [status.TopCommandDocument],
-    "usage": [api.UsageHistoryDocument],
-    "version": [listings.VersionsDocument],
-    "xds": [listings.XdsCommandDocument],
-}
-
-
-def iter_undescribed_keys(hint: Any, schema: dict[str, Any], path: str = "") -> Iterator[str]:
-    """Yield the paths of the keys of a type that its schema lacks, where the schema lists keys."""
-    for choice in (*schema.get("oneOf", ()), *schema.get("anyOf", ())):
-        yield from iter_undescribed_keys(hint, choice, path)
-    if is_typeddict(hint):
-        for key, value in get_type_hints(hint).items() if "properties" in schema else ():
-            if key in schema["properties"]:
-                yield from iter_undescribed_keys(value, schema["properties"][key], f"{path}.{key}")
-            else:
-                yield f"{path}.{key}"
-        return
-    inner = schema.get("additionalProperties") if get_origin(hint) is Mapping else schema.get("items", schema)
-    for argument in get_args(hint) if isinstance(inner, dict) else ():
-        yield from iter_undescribed_keys(argument, inner, path)
-
-
-@pytest.mark.parametrize("name", TYPES_BY_SCHEMA)
-def test__each_key_of_a_type__is_in_its_schema(name: str) -> None:
-    schema = json.loads((ROOT / "docs" / "reference" / "schemas" / f"{name}.json").read_text(encoding="utf-8"))
-    assert [key for each in TYPES_BY_SCHEMA[name] for key in iter_undescribed_keys(each, schema)] == []
+from quaestor_actors.operations.views import events, member_documents, registry, status_documents, xds
+from quaestor_actors.operations.views.documents import listings
+from quaestor_actors.operations.views.fields import Age, Count, Field, Filled, Time, build_document, rounded
+from quaestor_actors.web.api.schema_generator import build_schema
 
 
 @pytest.mark.parametrize(
     ("source", "document", "left_out"),
     [
-        (view.MemberView, status.MemberDocument, {"crashed_at", "is_step", "is_excused", "will_restart"}),
+        (view.MemberView, member_documents.MemberDocument, {"crashed_at", "is_step", "is_excused", "will_restart"}),
         (
             view.AgentView,
-            status.AgentDocument,
+            status_documents.AgentDocument,
             {"is_one_off", "strategy", "restart", "depends_on", "dependencies_away"},
         ),
-        (view.ActorView, status.ActorDocument, {"crashed_at", "last_failure"}),
-        (view.RegistryView, status.RegistryStateDocument, set()),
-        (view.ConfigurationView, status.ConfigurationDocument, {"digest"}),
-        (view.CoordinationView, status.HostCoordinationDocument, set()),
-        (view.PlaceView, status.FloatingPlacementDocument, set()),
-        (view.RejectionView, listings.XdsRejectionDocument, set()),
-        (Event, listings.EventDocument, set()),
+        (view.ActorView, status_documents.ActorDocument, {"crashed_at", "last_failure"}),
+        (view.RegistryView, status_documents.RegistryDocument, set()),
+        (view.ConfigurationView, status_documents.ConfigurationDocument, {"digest"}),
+        (view.CoordinationView, status_documents.CoordinationDocument, set()),
+        (view.PlaceView, status_documents.PlaceDocument, set()),
+        (view.RejectionView, xds.RejectionDocument, set()),
+        (Event, events.EventDocument, set()),
         (Finding, listings.DoctorFindingDocument, {"is_advice"}),
-        (LeaseOwner, listings.EtcdLeaseOwnerDocument, set()),
+        (LeaseOwner, registry.OwnerDocument, set()),
     ],
 )
 def test__each_field_of_a_view__is_in_its_document(source: type, document: type, left_out: set[str]) -> None:
     assert {each.name for each in fields(source)} - get_type_hints(document).keys() == left_out
+
+
+@final
+class Part(TypedDict):
+    """A part."""
+
+    share: Annotated[float, rounded(1)]
+
+
+class Head(TypedDict):
+    name: Annotated[str | None, Field("owner.name")]
+    """The first line.
+
+    The second.
+    """
+
+
+class Whole(Head):
+    """`quaestor whole`."""
+
+    since: Time
+    for_s: Age
+    parts: Sequence[Part]
+    host: NotRequired[Filled]
+    count: NotRequired[Count | None]
+
+
+VIEW = SimpleNamespace(owner=None, since=0.0, parts=(SimpleNamespace(share=0.26),), host="", count=None)
+
+
+def test__document__has_the_converted_attributes_in_the_declared_order() -> None:
+    assert list(build_document(Whole, VIEW, 2.5).items()) == [
+        ("name", None),
+        ("since", "1970-01-01T00:00:00.000+00:00"),
+        ("for_s", 2.5),
+        ("parts", [{"share": 0.3}]),
+        ("count", None),
+    ]
+
+
+def test__values__take_the_place_of_attributes() -> None:
+    document = build_document(Whole, VIEW, host="a1", parts=[SimpleNamespace(share=0.51)])
+    assert (document["host"], document["parts"]) == ("a1", [{"share": 0.5}])
+
+
+def test__unknown_value_or_missing_attribute__is_an_error() -> None:
+    with pytest.raises(TypeError, match="Whole has no field hots"):
+        build_document(Whole, VIEW, hots="a1")
+    with pytest.raises(AttributeError, match="share"):
+        build_document(Part, VIEW)
+
+
+def test__schema__has_the_types_and_docstrings() -> None:
+    part = {"properties": {"share": {"type": "number"}}, "required": ["share"], "additionalProperties": False}
+    assert build_schema(Whole) == {
+        "type": "object",
+        "description": "quaestor whole",
+        "properties": {
+            "name": {"type": ["string", "null"], "description": "The first line. The second."},
+            "since": {"type": "string", "format": "date-time"},
+            "for_s": {"type": "number", "minimum": 0},
+            "parts": {"type": "array", "items": {"type": "object", "description": "A part.", **part}},
+            "host": {"type": "string"},
+            "count": {"type": ["integer", "null"], "minimum": 0},
+        },
+        "required": ["name", "since", "for_s", "parts"],
+    }
