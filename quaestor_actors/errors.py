@@ -7,11 +7,24 @@ An error has its facts as fields, and builds its message from them. The command 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Any
 
 
 class QuaestorError(Exception):
     """The base class of all errors that a caller may want to handle."""
+
+
+class ConfigFaultKind(StrEnum):
+    """The errors in a configuration that a command handles in a way of its own."""
+
+    OTHER = "other"
+    NO_FILE = "no_file"
+    """No directory has the file under its right name."""
+    NO_HOSTS = "no_hosts"
+    """A host was chosen, and the configuration lists none."""
+    SEVERAL_OWN_HOSTS = "several_own_hosts"
+    """Several of the listed hosts are this machine, and none was chosen."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
@@ -36,6 +49,7 @@ class ConfigFault:
 
     When the cluster starts, such an error is only a warning.
     """
+    kind: ConfigFaultKind = ConfigFaultKind.OTHER
 
     def __str__(self) -> str:
         """Format the error as `file:line:column: path: message`, to which editors can jump."""
@@ -70,6 +84,10 @@ class ConfigError(QuaestorError):
         The errors may be in other files that it names.
         """
         return next(iter(self.read.files), self.faults[0].file) if self.read is not None else self.faults[0].file
+
+    def has_fault(self, kind: ConfigFaultKind) -> bool:
+        """Return whether one of the errors is of this kind."""
+        return any(problem.kind is kind for problem in self.faults)
 
     @property
     def may_pass(self) -> bool:

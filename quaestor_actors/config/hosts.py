@@ -13,6 +13,7 @@ from quaestor_actors.config.keys.sections import ConfigSection, read_entries, re
 from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.core.keys.cluster import ClusterKeys, HostKeys
 from quaestor_actors.core.spec import HostSpec
+from quaestor_actors.errors import ConfigFaultKind
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -124,7 +125,7 @@ def read_hosts(
             )
             own = next(spec for spec in specs if spec.name == name)
         except HostIdentificationError as error:
-            report.add_error(entry.value_place, str(error), may_be_temporary=error.may_be_temporary)
+            report.add_error(entry.value_place, str(error), may_be_temporary=error.may_be_temporary, kind=error.kind)
     claims = tuple(
         PortClaim(
             program_label=f"the actors of {name}",
@@ -159,7 +160,7 @@ def _report_multi_host_only_settings(
         message = (
             f"has no hosts, so --host {format_safe_excerpt(chosen_host)} means nothing; add hosts, or leave out --host"
         )
-        report.add_error(section.place, message)
+        report.add_error(section.place, message, kind=ConfigFaultKind.NO_HOSTS)
     for key in ("allowedNetworks", "cookieFile"):
         if key in section.entries:
             report.warn(section.entries[key].key_place, "has no effect without hosts")

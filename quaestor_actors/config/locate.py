@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.yaml.report import PlaceInFile, escape_unprintable
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, normalize_file_name
-from quaestor_actors.errors import ConfigError, ConfigFault, ConfigNotFoundError
+from quaestor_actors.errors import ConfigError, ConfigFault, ConfigFaultKind, ConfigNotFoundError
 from quaestor_actors.util.paths import is_file, require_responsive_file_system
 
 if TYPE_CHECKING:
@@ -97,9 +97,9 @@ def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, d
             break
     places = " or ".join(str(directory) for directory in searched)
     remedy = f"rename {alike[0]} to that" if alike else "name its directory with --config-dir"
-    raise _build_file_error(
-        file_name, f"not found in {places}; {remedy}", ConfigError if alike else ConfigNotFoundError
-    )
+    message = escape_unprintable(f"not found in {places}; {remedy}")
+    fault = ConfigFault(file=file_name, line=0, column=0, path="", message=message, kind=ConfigFaultKind.NO_FILE)
+    raise ConfigError((fault,)) if alike else ConfigNotFoundError((fault,))
 
 
 def find_main_config_file(explicit: Path | None, *, cwd: Path, defaults: Path | None = None) -> tuple[Path, str]:
@@ -235,8 +235,8 @@ def list_files_to_watch(files: tuple[Path, ...], *file_names: str) -> tuple[Path
     return tuple(dict.fromkeys((*files, *not_yet_there)))
 
 
-def _build_file_error(file: str, message: str, kind: type[ConfigError] = ConfigError) -> ConfigError:
-    return kind((ConfigFault(file=file, line=0, column=0, path="", message=escape_unprintable(message)),))
+def _build_file_error(file: str, message: str) -> ConfigError:
+    return ConfigError((ConfigFault(file=file, line=0, column=0, path="", message=escape_unprintable(message)),))
 
 
 def _list_file_names(directory: Path) -> list[str]:

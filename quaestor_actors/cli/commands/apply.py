@@ -17,7 +17,7 @@ from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
 from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_option, hosts_option
 from quaestor_actors.core.changes.verdict import Canary, parse_canary
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError
+from quaestor_actors.errors import ConfigError, ConfigFaultKind, ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.host_rollout import ConfigurationRefusedError, HostRollout, begin_host_rollout
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
@@ -173,7 +173,7 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
             partial(read_with_launcher_environment, read, file=file), file.parent
         ).wait_for_result(allow_missing=True)
     except ConfigError as error:
-        if previous is None or "has no hosts, so --host" not in str(error):
+        if previous is None or not error.has_fault(ConfigFaultKind.NO_HOSTS):
             raise
         raise ConflictError(
             f"that configuration has no hosts, and this machine is now the host {record.configured_host_name}; copy "

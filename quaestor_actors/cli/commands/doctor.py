@@ -16,7 +16,7 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli.options import add_config_and_cluster_options, host_option
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
-from quaestor_actors.errors import ConfigError
+from quaestor_actors.errors import ConfigError, ConfigFaultKind
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
@@ -28,9 +28,6 @@ from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Col
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.documents.listings import DoctorCommandDocument
-
-_NO_CONFIGURATION_TEXT = "not found in"
-"""The text by which the error for a missing configuration is recognised."""
 
 _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
 
@@ -116,7 +113,7 @@ def _try_read_configuration(
             partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), directory
         ).wait_for_result(), None
     except ConfigError as error:
-        if _NO_CONFIGURATION_TEXT not in str(error):
+        if not error.has_fault(ConfigFaultKind.NO_FILE):
             first = str(error).splitlines()[0]
             options = (*(("-c", str(directory)) if directory else ()), *(("--host", host) if host else ()))
             remedy = f"{shlex.join(('quaestor', 'check', *options))} lists all its errors"

@@ -33,7 +33,7 @@ from quaestor_actors.daemon.launcher.console import (
     create_console,
     log_errors_as_json,
 )
-from quaestor_actors.errors import ConfigError, QuaestorError
+from quaestor_actors.errors import ConfigError, ConfigFaultKind, QuaestorError
 from quaestor_actors.operations.exit_codes import choose_exit_code
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
@@ -180,7 +180,7 @@ def _read_config_and_launch(
         try:
             return reread(directory)
         except ConfigError as error:
-            if not own_names or "--host" not in str(error):
+            if not own_names or not error.has_fault(ConfigFaultKind.SEVERAL_OWN_HOSTS):
                 raise
             return reread(directory, host=own_names[-1])
 

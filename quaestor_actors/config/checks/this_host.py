@@ -7,6 +7,7 @@ import socket
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.keys.messages import format_name_list
+from quaestor_actors.errors import ConfigFaultKind
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -18,10 +19,12 @@ class HostIdentificationError(Exception):
     The text is the message for the user.
     """
 
-    def __init__(self, text: str, *, may_be_temporary: bool = False) -> None:
+    def __init__(
+        self, text: str, *, may_be_temporary: bool = False, kind: ConfigFaultKind = ConfigFaultKind.OTHER
+    ) -> None:
         """Store the message, and whether it depends on this machine's addresses or names, which may come late."""
         super().__init__(text)
-        self.may_be_temporary = may_be_temporary
+        self.may_be_temporary, self.kind = may_be_temporary, kind
 
 
 def list_local_addresses() -> tuple[str, ...]:
@@ -120,7 +123,8 @@ def _find_single_local_host(
     if running_host is not None and running_host in own:
         return running_host, own[running_host]
     if len(own) > 1:
-        raise HostIdentificationError(f"{' and '.join(own)} are all this machine; {remedy}")
+        message = f"{' and '.join(own)} are all this machine; {remedy}"
+        raise HostIdentificationError(message, kind=ConfigFaultKind.SEVERAL_OWN_HOSTS)
     return next(iter(own.items()))
 
 

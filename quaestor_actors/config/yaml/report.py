@@ -7,7 +7,7 @@ import unicodedata
 from dataclasses import field, replace
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.errors import ConfigError, ConfigFault
+from quaestor_actors.errors import ConfigError, ConfigFault, ConfigFaultKind
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -93,7 +93,13 @@ class ConfigReport:
     """
 
     def add_error(
-        self, place: PlaceInFile, message: str, *, may_be_temporary: bool = False, is_missing_prerequisite: bool = False
+        self,
+        place: PlaceInFile,
+        message: str,
+        *,
+        may_be_temporary: bool = False,
+        is_missing_prerequisite: bool = False,
+        kind: ConfigFaultKind = ConfigFaultKind.OTHER,
     ) -> None:
         """Add an error, which makes the file unusable.
 
@@ -103,6 +109,7 @@ class ConfigReport:
             may_be_temporary: the machine lacks something that may appear soon, and nothing can run without it.
             is_missing_prerequisite: the machine lacks something that only one part needs; see
                 `add_missing_prerequisite`.
+            kind: by which a command recognises the error.
 
         Raises:
             ConfigError: there are too many errors; it has those so far.
@@ -115,6 +122,7 @@ class ConfigReport:
             message=escape_unprintable(message),
             may_pass=may_be_temporary and self.is_tolerant,
             is_lack=is_missing_prerequisite,
+            kind=kind,
         )
         # Every agent reports an error in its defaults.
         if place.key_path.lower().startswith("agentdefaults") and error in self.errors:
