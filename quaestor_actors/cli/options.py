@@ -31,6 +31,21 @@ class SecondsParamType(click.FloatRange):
         return seconds
 
 
+def parse_with(parse: Callable[[str], object]) -> Callable[[click.Context, click.Parameter, str | None], object]:
+    """Return the callback of a parameter for a parser that raises `ValueError`.
+
+    As a `type`, the parser would lose its message in click 8.1.
+    """
+
+    def callback(_context: click.Context, _parameter: click.Parameter, text: str | None) -> object:
+        try:
+            return None if text is None else parse(text)
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
+
+    return callback
+
+
 def complete_cluster_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return the names of the running clusters for shell completion, or none if there is an error.
 
@@ -86,6 +101,11 @@ declare_lines_option = partial(
 )
 """Declares `-n`, given its help."""
 
+declare_timeout_option = partial(
+    click.option, "--timeout", "timeout_s", type=SecondsParamType(min=0, max=86400), metavar="S"
+)
+"""Declares `--timeout`, given its default and its help."""
+
 config_directory_option = declare_config_directory_option(
     "config_directory",
     type=click.Path(path_type=Path),
@@ -93,6 +113,13 @@ config_directory_option = declare_config_directory_option(
         "Directory of the configuration files. Default: the current directory if it has them, "
         "otherwise the built-in sample."
     ),
+)
+
+running_config_directory_option = declare_config_directory_option(
+    "config_directory",
+    type=click.Path(path_type=Path),
+    help="Directory of the configuration files. Default: the current directory if it has them, "
+    "otherwise that of the running cluster.",
 )
 
 
@@ -109,19 +136,13 @@ def add_config_and_cluster_options(command: Callable[..., Any]) -> Callable[...,
             config_directory = _find_config_directory_of_cluster(cluster)
         return command(config_directory=config_directory, **others)
 
-    directory = declare_config_directory_option(
-        "config_directory",
-        type=click.Path(path_type=Path),
-        help="Directory of the configuration files. Default: the current directory if it has them, "
-        "otherwise that of the running cluster.",
-    )
     cluster = click.option(
         "--cluster",
         metavar="NAME",
         shell_complete=complete_cluster_names,
         help="Read the configuration files of this running cluster.",
     )
-    return directory(cluster(call_with_directory))
+    return running_config_directory_option(cluster(call_with_directory))
 
 
 def _find_config_directory_of_cluster(name: str) -> Path:
@@ -167,19 +188,6 @@ copy_config_to_hosts_option = click.option(
 )
 
 
-class TimeParamType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer releases of click
-    """The click type of a time, in the formats that `parse_time` parses."""
-
-    name = "time"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> ParsedTime:
-        """Parse an option's value as a time, such as `10m` or `03:15`."""
-        try:
-            return parse_time_argument(value)
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
-
-
 def add_period_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options `--since` and `--until` to a command, which gets them as the argument `period`."""
 
@@ -197,11 +205,14 @@ def add_period_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     begin = click.option(
         "--since",
-        type=TimeParamType(),
+        callback=parse_with(parse_time_argument),
         metavar="WHEN",
         help="Show nothing before this time: 90s, 10m, 2h, 1d (ago), 03:15, yesterday, '2026-12-22 03:15'.",
     )
     end = click.option(
-        "--until", type=TimeParamType(), metavar="WHEN", help="Show nothing after this time. Same formats as --since."
+        "--until",
+        callback=parse_with(parse_time_argument),
+        metavar="WHEN",
+        help="Show nothing after this time. Same formats as --since.",
     )
     return begin(end(call_with_parsed_period))

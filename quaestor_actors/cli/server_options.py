@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.options import SecondsParamType
+from quaestor_actors.cli.options import SecondsParamType, declare_timeout_option
 from quaestor_actors.core.location import join_address
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
 
@@ -72,13 +72,10 @@ def add_server_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     decorated: Callable[..., Any] = with_connection_options
     for option in (
-        click.option(
-            "--timeout",
-            "timeout_s",
+        declare_timeout_option(
             type=SecondsParamType(min=0, min_open=True, max=86400),
             default=5.0,
             show_default=True,
-            metavar="S",
             help="Seconds to wait for the server's answer.",
         ),
         click.option(

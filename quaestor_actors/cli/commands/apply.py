@@ -14,7 +14,7 @@ from quaestor_actors.adapters.records import kept_secrets, runtime_directory
 from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAME_PATTERN
 from quaestor_actors.cli.commands.control import add_wait_options
 from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
-from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_option, hosts_option
+from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_option, hosts_option, parse_with
 from quaestor_actors.core.changes.verdict import Canary, parse_canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConfigError, ConfigFaultKind, ConflictError, NotRunningError, OperationError
@@ -30,14 +30,6 @@ from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.transport.running_clusters import format_launch_command
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal.")
-
-
-def _parse_canary_option(_context: click.Context, _parameter: click.Parameter, value: str | None) -> Canary | None:
-    """Parse the value of `--canary`, a number or percentage of members."""
-    try:
-        return None if value is None else parse_canary(value)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
 
 
 def _parse_digest_option(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str:
@@ -61,7 +53,7 @@ def _parse_digest_option(_context: click.Context, _parameter: click.Parameter, v
 @click.option(
     "--canary",
     metavar="N|N%",
-    callback=_parse_canary_option,
+    callback=parse_with(parse_canary),
     help="Change only this many members of each agent, until `quaestor promote` or `quaestor abort`.",
 )
 @hosts_option

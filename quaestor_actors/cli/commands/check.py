@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 
 import click
@@ -10,9 +9,7 @@ import click
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.cli.options import add_config_and_cluster_options, host_option
 from quaestor_actors.operations.queries.configuration import (
-    ConfigurationReader,
-    read_cluster_or_balancer_config,
-    read_with_launcher_environment,
+    read_for_command,
 )
 
 
@@ -28,9 +25,7 @@ def check(config_directory: Path | None, host: str | None) -> None:
     Example: quaestor check -c conf
     """
     require_system_calls()
-    reading = ConfigurationReader(
-        partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), config_directory
-    ).wait_for_result()
+    reading = read_for_command(config_directory, host=host)
     for line in reading.warnings:
         click.echo(line, err=True)
     for file in reading.loaded_file_paths:

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from quaestor_actors.actors.messages.agent import MemberCommand
-from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.options import cluster_option, declare_timeout_option
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, wait_for_change
 from quaestor_actors.errors import ConflictError, NotRunningError
@@ -28,13 +28,7 @@ selectors_argument = click.argument(
 def add_wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options `--no-wait` and `--timeout` to a command."""
     no_wait = click.option("--no-wait", is_flag=True, help="Exit as soon as the cluster has received the command.")
-    timeout = click.option(
-        "--timeout",
-        "timeout_s",
-        type=SecondsParamType(min=0, max=86400),
-        metavar="S",
-        help="Exit with 124 after this many seconds. The cluster continues the change.",
-    )
+    timeout = declare_timeout_option(help="Exit with 124 after this many seconds. The cluster continues the change.")
     return no_wait(timeout(command))
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,10 +18,8 @@ from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.errors import ConfigError, ConfigFaultKind
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.configuration import (
-    ConfigurationReader,
     ConfigurationReadResult,
-    read_cluster_or_balancer_config,
-    read_with_launcher_environment,
+    read_for_command,
 )
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TextSpan
 
@@ -109,9 +106,7 @@ def _try_read_configuration(
     directory: Path | None, host: str | None
 ) -> tuple[ConfigurationReadResult | None, Finding | None]:
     try:
-        return ConfigurationReader(
-            partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), directory
-        ).wait_for_result(), None
+        return read_for_command(directory, host=host), None
     except ConfigError as error:
         if not error.has_fault(ConfigFaultKind.NO_FILE):
             first = str(error).splitlines()[0]

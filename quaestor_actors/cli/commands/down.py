@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.options import cluster_option, declare_timeout_option
 from quaestor_actors.cli.terminal.following import create_stderr_progress
 from quaestor_actors.cli.terminal.progress_line import ProgressReporter
 from quaestor_actors.core.diagnosis.problems import describe_leftover_members
@@ -44,13 +44,7 @@ DELAY_BEFORE_SHOWING_PROGRESS_S = 1.0
 @click.command()
 @click.option("--members", "with_members", is_flag=True, help="Also stop the members that would keep running.")
 @click.option("--force", is_flag=True, help="Kill members at once, even if they are busy.")
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=SecondsParamType(min=0, max=86400),
-    metavar="S",
-    help="Exit with 124 after this many seconds. The cluster continues to stop. Default: no limit.",
-)
+@declare_timeout_option(help="Exit with 124 after this many seconds. The cluster continues to stop. Default: no limit.")
 @cluster_option
 def down(name: str | None, *, with_members: bool, force: bool, timeout_s: float | None) -> None:
     """Stop a running cluster on this machine, as Ctrl+C in its terminal does.

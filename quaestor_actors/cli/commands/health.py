@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -21,8 +22,6 @@ from quaestor_actors.operations.views.listing import (
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    import grpc
-
     from quaestor_actors.operations.views.documents.listings import HealthCommandDocument
 
 EXIT_CODES_BY_STATUS = {
@@ -110,51 +109,29 @@ def check_health(address: str, service: str, access: GrpcConnectionOptions) -> H
     Raises:
         OperationError: a file that the options name cannot be used.
     """
+    answer = partial(HealthAnswer, address=address, service=service)
     with access.open_channel(address) as channel:
         # This import comes after the channel is opened, which sets gRPC's environment variables.
         import grpc
         from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+        from quaestor_actors.operations.queries.grpc_failure import explain_rpc_error
+
         request = health_pb2.HealthCheckRequest(service=service)
         try:
             response = health_pb2_grpc.HealthStub(channel).Check(request, timeout=access.timeout_s)
         except grpc.RpcError as error:
-            return _classify_rpc_error(error, address=address, service=service, access=access)
-        if response.status == health_pb2.HealthCheckResponse.SERVING:
-            return HealthAnswer(address=address, service=service, status=HealthCheckStatus.SERVING, reason="")
-        if response.status == health_pb2.HealthCheckResponse.NOT_SERVING:
-            return HealthAnswer(
-                address=address, service=service, status=HealthCheckStatus.NOT_SERVING, reason="the server says so"
-            )
-        return HealthAnswer(
-            address=address,
-            service=service,
-            status=HealthCheckStatus.UNKNOWN,
-            reason=f"the server answers with {response.status}",
-        )
-
-
-def _classify_rpc_error(
-    error: grpc.RpcError, *, address: str, service: str, access: GrpcConnectionOptions
-) -> HealthAnswer:
-    import grpc
-
-    from quaestor_actors.operations.queries.grpc_failure import explain_rpc_error
-
-    match error.code():
-        case grpc.StatusCode.NOT_FOUND:
-            reason = f'the server does not know the service "{service}"'
-            return HealthAnswer(address=address, service=service, status=HealthCheckStatus.UNKNOWN, reason=reason)
-        case grpc.StatusCode.UNIMPLEMENTED:
-            reason = "the server does not implement grpc.health.v1.Health"
-            return HealthAnswer(address=address, service=service, status=HealthCheckStatus.UNKNOWN, reason=reason)
-        case _:
+            unknown = {
+                grpc.StatusCode.NOT_FOUND: f'the server does not know the service "{service}"',
+                grpc.StatusCode.UNIMPLEMENTED: "the server does not implement grpc.health.v1.Health",
+            }
+            if error.code() in unknown:
+                return answer(status=HealthCheckStatus.UNKNOWN, reason=unknown[error.code()])
             sentence = explain_rpc_error(error, address=address, access=access, service="grpc.health.v1.Health")
             reason, _, remedy = sentence.partition("; ")
-            return HealthAnswer(
-                address=address,
-                service=service,
-                status=HealthCheckStatus.UNREACHABLE,
-                reason=reason,
-                remedy=sentence if remedy else "",
-            )
+            return answer(status=HealthCheckStatus.UNREACHABLE, reason=reason, remedy=sentence if remedy else "")
+    if response.status == health_pb2.HealthCheckResponse.SERVING:
+        return answer(status=HealthCheckStatus.SERVING, reason="")
+    if response.status == health_pb2.HealthCheckResponse.NOT_SERVING:
+        return answer(status=HealthCheckStatus.NOT_SERVING, reason="the server says so")
+    return answer(status=HealthCheckStatus.UNKNOWN, reason=f"the server answers with {response.status}")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.options import cluster_option, declare_timeout_option
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import TimedOutError
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -22,13 +22,8 @@ if TYPE_CHECKING:
 
 
 def _add_maintenance_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    timeout = click.option(
-        "--timeout",
-        "timeout_s",
-        type=SecondsParamType(min=0, max=86400),
-        default=300.0,
-        metavar="S",
-        help="Exit with 124 after this many seconds; the same command then continues. Default: 300.",
+    timeout = declare_timeout_option(
+        default=300.0, help="Exit with 124 after this many seconds; the same command then continues. Default: 300."
     )
     # The API runs these commands for its clients, and gets any outcome but a refusal as JSON.
     client = click.option("--api-client", "by", default="", hidden=True)

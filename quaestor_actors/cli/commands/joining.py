@@ -12,20 +12,20 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quaestor_actors.cli.options import SecondsParamType, cluster_option, declare_config_directory_option
+from quaestor_actors.cli.options import (
+    SecondsParamType,
+    cluster_option,
+    declare_config_directory_option,
+    declare_timeout_option,
+)
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.waiting.command_run import CommandRun
 
-_timeout_option = click.option(
-    "--timeout",
-    "timeout_s",
-    type=SecondsParamType(min=1, max=86400),
-    default=300,
-    metavar="S",
-    help="Stop waiting after this many seconds. Default: 300.",
+_timeout_option = declare_timeout_option(
+    type=SecondsParamType(min=1, max=86400), default=300, help="Stop waiting after this many seconds. Default: 300."
 )
 
 

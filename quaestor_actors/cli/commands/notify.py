@@ -8,7 +8,6 @@ import select
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,9 +23,7 @@ from quaestor_actors.core.spec import ClusterSpec, ReceiverSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.configuration import (
-    ConfigurationReader,
-    read_cluster_or_balancer_config,
-    read_with_launcher_environment,
+    read_for_command,
 )
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableDetailLevel
 from quaestor_actors.operations.views.silences import build_silence_document, format_silence_lines
@@ -108,13 +105,7 @@ def notify(config_directory: Path | None, host: str | None, output: OutputOption
 
 
 def _inspect_receivers(directory: Path | None, host: str | None, *, is_test: bool) -> OutputListing[NotifyRow]:
-    spec = (
-        ConfigurationReader(
-            partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host)), directory
-        )
-        .wait_for_result(allow_missing=True)
-        .spec
-    )
+    spec = read_for_command(directory, host=host, allow_missing=True).spec
     logs = runtime_directory.find_log_directory(
         os.environ, runtime_directory.find_runtime_base_directory(os.environ) / spec.name
     )

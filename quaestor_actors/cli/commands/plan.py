@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import click
@@ -14,18 +13,16 @@ from quaestor_actors.cli.commands.apply import build_rollout
 from quaestor_actors.cli.options import (
     cluster_option,
     copy_config_to_hosts_option,
-    declare_config_directory_option,
     host_option,
     hosts_option,
+    running_config_directory_option,
 )
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
 from quaestor_actors.core.changes.plan import PlanAction
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.actions.host_rollout import fetch_plans
 from quaestor_actors.operations.queries.configuration import (
-    ConfigurationReader,
-    read_cluster_or_balancer_config,
-    read_with_launcher_environment,
+    read_for_command,
 )
 from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status, find_running_cluster
 from quaestor_actors.operations.views.changes import format_config_change_lines
@@ -34,14 +31,7 @@ from quaestor_actors.operations.views.plan import build_host_plans_listing, buil
 
 
 @click.command()
-@declare_config_directory_option(
-    "config_directory",
-    type=click.Path(path_type=Path),
-    help=(
-        "Directory of the configuration files. Default: the current directory if it has them, "
-        "otherwise that of the running cluster."
-    ),
-)
+@running_config_directory_option
 @host_option
 @hosts_option
 @copy_config_to_hosts_option
@@ -81,10 +71,7 @@ def plan(
                 fetch_plans(rollout), cluster=directory.name, width=output.measure_screen().width
             )
             return replace(found, remarks=(*(f"left out: {each}" for each in rollout.skipped_hosts), *found.remarks))
-        read = partial(
-            read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host), cluster=name
-        )
-        reading = ConfigurationReader(read, config_directory).wait_for_result(allow_missing=True)
+        reading = read_for_command(config_directory, host=host, cluster=name, allow_missing=True)
         directory = find_running_cluster(reading.spec.name if name is None else name)
         reply = ask_root(directory, lambda request_id: PlanRequest(request_id=request_id, spec=reading.spec), PlanReply)
         if reply.plan.refusal is not None:

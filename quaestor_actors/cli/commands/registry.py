@@ -14,6 +14,7 @@ import click
 from quaestor_actors.cli.options import cluster_option, declare_config_directory_option, pass_cluster_to_subcommand
 from quaestor_actors.cli.server_options import parse_address
 from quaestor_actors.cli.terminal.output_options import OutputFormatType, OutputOptions, add_output_options
+from quaestor_actors.cli.terminal.watch_mode import print_with_time
 from quaestor_actors.core.location import ClientTls, Location
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
@@ -63,21 +64,13 @@ Of the stores, the first that answers is used.
 """
 
 
-def find_registry_source(config_directory: Path | None, name: str | None) -> RegistrySource:
-    """Return the cluster or the etcd stores whose registry the `-c` and `--cluster` options select.
+def _find_source_and_spec(config_directory: Path | None, name: str | None) -> tuple[RegistrySource, ClusterSpec | None]:
+    """Return the cluster or the etcd stores that `-c` and `--cluster` select, and the configuration that `-c` names.
 
     Raises:
         ConfigError: the configuration cannot be used.
         NotRunningError: there is no store, and no such cluster runs.
         OperationError: there is no store, and several clusters run.
-    """
-    return _find_source_and_spec(config_directory, name)[0]
-
-
-def _find_source_and_spec(config_directory: Path | None, name: str | None) -> tuple[RegistrySource, ClusterSpec | None]:
-    """Return where to read the registry from, and the configuration that `-c` names, or None without `-c`.
-
-    See `find_registry_source` for the errors.
     """
     if config_directory is None:
         try:
@@ -189,7 +182,7 @@ def watch(config_directory: Path | None, name: str | None, form: OutputFormat) -
 
     Example: quaestor registry watch -c conf
     """
-    source = find_registry_source(config_directory, name)
+    source, _ = _find_source_and_spec(config_directory, name)
     line = format_registry_change_as_json if form is OutputFormat.JSON else format_registry_change
 
     def show(changes: Sequence[RegistryEntryChange]) -> None:
@@ -198,7 +191,7 @@ def watch(config_directory: Path | None, name: str | None, form: OutputFormat) -
 
     if isinstance(source, Path):
         poll_and_print_registry_changes(
-            lambda: fetch_registry_contents(source), print_changes=show, report=_print_timestamped
+            lambda: fetch_registry_contents(source), print_changes=show, report=print_with_time
         )
     asyncio.run(_watch_stores(source, show))
 
@@ -207,12 +200,8 @@ async def _watch_stores(
     specs: tuple[StoreSpec, ...], show: Callable[[Sequence[RegistryEntryChange]], None]
 ) -> NoReturn:
     async with query_first_available_store(specs, read_lease_owners) as (store, owners):
-        await EtcdRegistryWatcher(store, print_changes=show, report=_print_timestamped).run(owners)
+        await EtcdRegistryWatcher(store, print_changes=show, report=print_with_time).run(owners)
     raise AssertionError("only an error ends a watch")
-
-
-def _print_timestamped(text: str) -> None:
-    click.echo(f"{datetime.now().astimezone():%H:%M:%S} {text}", err=True)
 
 
 @registry.command("remove", short_help="Remove one entry.")
@@ -242,7 +231,7 @@ def remove_(
     Example: quaestor registry remove Worker 10.0.0.7:5161 -c conf
     """
     target = _parse_removal_target(what, scope=scope, use_tls=use_tls)
-    source = find_registry_source(config_directory, name)
+    source, _ = _find_source_and_spec(config_directory, name)
     if isinstance(source, Path):
         raise ConflictError(_explain_impossible_removal(source))
     key = asyncio.run(_remove_from_stores(source, target, is_forced=force))

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from quaestor_actors.adapters.records.cookie_file import read_cookie
-from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.options import cluster_option, declare_timeout_option
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 
 
@@ -19,14 +19,8 @@ from quaestor_actors.operations.queries.hosts import find_running_cluster
     metavar="FILE",
     help="Private file with the 32 bytes of the new cookie. Default: a random cookie.",
 )
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=SecondsParamType(min=0, max=86400),
-    default=600,
-    show_default=True,
-    metavar="S",
-    help="Exit with 124 after this many seconds. The same command resumes the change.",
+@declare_timeout_option(
+    default=600, show_default=True, help="Exit with 124 after this many seconds. The same command resumes the change."
 )
 @cluster_option
 def rotate_cookie(file: Path | None, timeout_s: float, name: str | None) -> None:

@@ -6,7 +6,7 @@ import click
 
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.cli.commands.control import selectors_argument
-from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.options import cluster_option, parse_with
 from quaestor_actors.operations.actions.signals import send_signal
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.hosts import find_running_cluster
@@ -19,16 +19,10 @@ def _complete_signal_names(_context: click.Context, _parameter: click.Parameter,
     return [name for name in names if name.startswith(incomplete.upper()) and "+" not in name]
 
 
-def _parse_signal(context: click.Context, _parameter: click.Parameter, text: str) -> str:
-    # As a `type`, the parser would lose its message in click 8.1.
-    try:
-        return text if context.resilient_parsing else parse_signal_name(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
-
-
 @click.command()
-@click.argument("signal_name", metavar="SIGNAL", callback=_parse_signal, shell_complete=_complete_signal_names)
+@click.argument(
+    "signal_name", metavar="SIGNAL", callback=parse_with(parse_signal_name), shell_complete=_complete_signal_names
+)
 @selectors_argument
 @cluster_option
 def signal(signal_name: str, selectors: tuple[str, ...], name: str | None) -> None:

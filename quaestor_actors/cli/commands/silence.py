@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from quaestor_actors.adapters.machine.user_name import find_user_name
-from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.options import cluster_option, parse_with
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.operations.actions.silences import add_silences, end_silences
@@ -14,20 +14,19 @@ from quaestor_actors.operations.queries.hosts import fetch_cluster_status, find_
 from quaestor_actors.operations.views.silences import build_silence_listing
 
 
-def _parse_duration(context: click.Context, _parameter: click.Parameter, text: str | None) -> float | None:
-    try:
-        return None if text is None or context.resilient_parsing else parse_duration_with_unit(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
-
-
 def _complete_targets(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     return [each for each in complete_selectors(context, parameter, incomplete) if "/" not in each]
 
 
 @click.command()
 @click.argument("selectors", nargs=-1, metavar="[NAME]...", shell_complete=_complete_targets)
-@click.option("--for", "duration_s", metavar="DURATION", callback=_parse_duration, help="How long: 30m, 2h, 1d.")
+@click.option(
+    "--for",
+    "duration_s",
+    metavar="DURATION",
+    callback=parse_with(parse_duration_with_unit),
+    help="How long: 30m, 2h, 1d.",
+)
 @click.option("--comment", default="", metavar="TEXT", help="Why, for other people.")
 @click.option("--end", "is_end", is_flag=True, help="End these silences now; `all` ends every one.")
 @cluster_option

@@ -8,7 +8,7 @@ from functools import partial
 
 import click
 
-from quaestor_actors.cli.options import SecondsParamType, cluster_option
+from quaestor_actors.cli.options import cluster_option, declare_timeout_option
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.following import DEFAULT_WAIT_TIMEOUT_S, create_stderr_progress
 from quaestor_actors.errors import NotRunningError
@@ -33,14 +33,8 @@ from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 @click.option(
     "--stopped", "outcome", flag_value=WantedState.STOPPED.value, help="Wait until they have stopped or are given up."
 )
-@click.option(
-    "--timeout",
-    "timeout_s",
-    type=SecondsParamType(min=0, max=86400),
-    default=DEFAULT_WAIT_TIMEOUT_S,
-    show_default=True,
-    metavar="S",
-    help="Exit with 124 after this many seconds.",
+@declare_timeout_option(
+    default=DEFAULT_WAIT_TIMEOUT_S, show_default=True, help="Exit with 124 after this many seconds."
 )
 @cluster_option
 def wait(selectors: tuple[str, ...], outcome: str, timeout_s: float, name: str | None) -> None:

@@ -26,11 +26,10 @@ from quaestor_actors.core.xds.bootstrap import (
 )
 from quaestor_actors.errors import ConfigError, ConfigFault
 from quaestor_actors.operations.queries.configuration import (
-    ConfigurationReader,
     ConfigurationReadResult,
-    read_cluster_or_balancer_config,
-    read_with_launcher_environment,
+    read_for_command,
 )
+from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.envoy_bootstrap import build_envoy_bootstrap
 from quaestor_actors.util.paths import make_absolute
 
@@ -114,8 +113,7 @@ def xds_bootstrap(
     """
     if is_for_envoy and is_for_java:
         raise click.UsageError("--envoy and --java exclude each other")
-    read = partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host), cluster=name)
-    reading = ConfigurationReader(read, config_directory).wait_for_result(allow_missing=True)
+    reading = read_for_command(config_directory, host=host, cluster=name, allow_missing=True)
     balancer, spec = _require_xds_specs(reading)
     if balancer.enforce_mutual_tls and tls.client_certificate is None:
         raise click.UsageError("the balancer asks clients for a certificate: name it with --client-certificate")
@@ -132,7 +130,7 @@ def xds_bootstrap(
         click.echo(yaml.safe_dump(build_envoy_bootstrap(plane), sort_keys=False), nl=False)
         return
     if len(servers) > 1 and (is_for_java or format_multi_address_target(plane) is None):
-        _print_warning(
+        emit_remark(
             "a running client stays with the balancer that it has reached first; to let it change, "
             "give all balancers one DNS name, and name that with --address"
         )
@@ -145,20 +143,16 @@ def _warn_about_missing_tls_files(spec: ClusterSpec, own: ClientTls) -> None:
         agent.agent_type for agent in list_tls_agents(spec) if agent.tls.client_certificate is not None
     ]
     if mutual_tls_agents and own.client_certificate is None:
-        _print_warning(
+        emit_remark(
             f"{format_name_list(mutual_tls_agents)} may ask clients for a certificate: "
             "name it with --client-certificate"
         )
     files = [file or "the system's" for file in list_service_ca_files(spec)]
     if len(files) > 1 and own.ca_certificate_file is None:
-        _print_warning(
+        emit_remark(
             f"services have certificates of {format_name_list(files)}: put all into one file, "
             "and name it with --ca-certificate"
         )
-
-
-def _print_warning(text: str) -> None:
-    click.echo(f"quaestor: {text}", err=True)
 
 
 def _find_system_ca_certificates_file() -> str | None:

@@ -9,14 +9,12 @@ from typing import TYPE_CHECKING
 from quaestor_actors.adapters.machine.package_version import get_package_version
 from quaestor_actors.cli.doctor.etcd import check_etcd_endpoints
 from quaestor_actors.cli.doctor.etcd_risks import check_database_space, check_etcd_exposure_and_space
-from quaestor_actors.cli.server_options import parse_address
 from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.etcd.majority import compute_majority, format_address_list
 from quaestor_actors.core.etcd.space import describe_built_in_space_warning, is_database_full_error
-from quaestor_actors.core.location import ClientTls
-from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import QuaestorError
+from quaestor_actors.operations.queries.backup_etcd import build_store_spec
 from quaestor_actors.operations.queries.peers import fetch_daemon_status, get_daemon_directory
 from quaestor_actors.operations.views.peers import (
     GroupView,
@@ -129,23 +127,8 @@ def _check_etcd_of_peers_daemon(store_document: DaemonEtcdSnapshot) -> Iterator[
         remedy = "start etcd there, or correct the firewall in between or the login; services continue by themselves"
         yield _build_store_error_finding(parse_group_etcd(store_document), remedy)
     else:
-        files = store_document["tls"]
-        tls = None
-        if files is not None:
-            tls = ClientTls(
-                ca_certificate_file=files["ca"],
-                client_certificate=files["cert"],
-                client_private_key_file=files["key"],
-            )
-        endpoints = tuple(parse_address(each) for each in store_document["endpoints"])
-        yield from check_etcd_endpoints(endpoints, tls)
-        spec = StoreSpec(
-            endpoints=endpoints,
-            use_tls=tls is not None,
-            tls=tls or ClientTls(),
-            user=store_document.get("user"),
-            password_file=store_document.get("password_file"),
-        )
+        spec = build_store_spec(store_document)
+        yield from check_etcd_endpoints(spec.endpoints, spec.tls if spec.use_tls else None)
         yield from check_etcd_exposure_and_space(spec, None)
 
 

@@ -33,21 +33,21 @@ def watch_listing(
         QuaestorError: the first poll failed. After a later failure, it tries again until a poll succeeds.
         KeyboardInterrupt: Ctrl+C.
     """
-    first = fetch_listing()
     if screen().is_terminal and form.is_human_readable:
-        _watch_by_redrawing_screen(first, fetch_listing, form, interval_s=interval_s, screen=screen)
-    _watch_by_appending(first, fetch_listing, form, interval_s=interval_s, screen=screen)
+        _watch_by_redrawing_screen(fetch_listing, form, interval_s=interval_s, screen=screen)
+    for listing in OutageReporter(lambda: "it", print_with_time).poll(fetch_listing, interval_s):
+        size = screen()
+        text = render_listing(listing, form, width=size.width, has_colours=size.has_colours, is_compact=True)
+        if form.is_human_readable:
+            text = _append_listing_remarks_to_text(text, listing, size.width)
+        click.echo(_add_separator_between_refreshes(text, form), color=size.has_colours)
+    raise AssertionError("only a signal ends the loop")
 
 
 def _watch_by_redrawing_screen(
-    first: OutputListing[Any],
-    fetch_listing: ListingFetcher,
-    form: OutputFormat,
-    *,
-    interval_s: float,
-    screen: Callable[[], TerminalProperties],
+    fetch_listing: ListingFetcher, form: OutputFormat, *, interval_s: float, screen: Callable[[], TerminalProperties]
 ) -> NoReturn:
-    listing, last_error = first, ""
+    listing, last_error = fetch_listing(), ""
     with FullScreenDisplay(sys.stdout) as canvas:
         while True:
             size = screen()
@@ -65,32 +65,6 @@ def _watch_by_redrawing_screen(
             except QuaestorError as error:
                 last_error = f"this is the last answer: {error}"
     raise AssertionError("only a signal ends the loop")
-
-
-def _watch_by_appending(
-    first: OutputListing[Any],
-    fetch_listing: ListingFetcher,
-    form: OutputFormat,
-    *,
-    interval_s: float,
-    screen: Callable[[], TerminalProperties],
-) -> NoReturn:
-    outage = OutageReporter(lambda: "it", _print_with_time)
-    listing: OutputListing[Any] | None = first
-    while True:
-        if listing is not None:
-            outage.report_recovered()
-            size = screen()
-            text = render_listing(listing, form, width=size.width, has_colours=size.has_colours, is_compact=True)
-            if form.is_human_readable:
-                text = _append_listing_remarks_to_text(text, listing, size.width)
-            click.echo(_add_separator_between_refreshes(text, form), color=size.has_colours)
-        time.sleep(interval_s)
-        try:
-            listing = fetch_listing()
-        except QuaestorError as error:
-            listing = None
-            outage.report_down(str(error))
 
 
 def _append_listing_remarks_to_text(text: str, listing: OutputListing[Any], width: int | None) -> str:
@@ -112,5 +86,6 @@ def _format_current_time() -> str:
     return f"{datetime.now().astimezone():%H:%M:%S}"
 
 
-def _print_with_time(text: str) -> None:
+def print_with_time(text: str) -> None:
+    """Print a line on standard error, after the time of day."""
     click.echo(f"{_format_current_time()} {text}", err=True)

@@ -118,7 +118,7 @@ def list_daemon_etcds() -> dict[str, EtcdToBackUpOrRestore]:
     return {
         store["etcd"]: EtcdToBackUpOrRestore(
             name=store["etcd"],
-            spec=_build_store_spec(store),
+            spec=build_store_spec(store),
             is_single_machine_etcd=store["is_own"] and not store["hosts"],
             group_names=frozenset(each["group"] for each in store["groups"]),
             outdated_peers_daemon_pid=0 if "offset" in store else daemon_status["pid"],
@@ -127,7 +127,8 @@ def list_daemon_etcds() -> dict[str, EtcdToBackUpOrRestore]:
     }
 
 
-def _build_store_spec(store: DaemonEtcdSnapshot) -> StoreSpec:
+def build_store_spec(store: DaemonEtcdSnapshot) -> StoreSpec:
+    """Return how a command reaches an etcd that the peers daemon uses."""
     if store["is_own"]:
         # Only these etcds need the daemon's modules.
         from quaestor_actors.peers import own_etcd, stores

@@ -203,6 +203,17 @@ def _read_config_and_send_to_parent(
         answer.send(outcome)
 
 
+def read_for_command(
+    directory: Path | None, *, host: str | None = None, cluster: str | None = None, allow_missing: bool = False
+) -> ConfigurationReadResult:
+    """Read the files of a cluster or a standalone balancer in a child process, as its launcher would.
+
+    The arguments are those of `read_with_launcher_environment`, `read_cluster_config` and `wait_for_result`.
+    """
+    read = partial(read_with_launcher_environment, partial(read_cluster_or_balancer_config, host=host), cluster=cluster)
+    return ConfigurationReader(read, directory).wait_for_result(allow_missing=allow_missing)
+
+
 def read_with_launcher_environment(
     read: Callable[[Path | None], ConfigurationReadResult],
     directory: Path | None,

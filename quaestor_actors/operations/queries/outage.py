@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
+from typing import TypeVar
 
+from quaestor_actors.errors import QuaestorError
+
+T = TypeVar("T")
 MessagePrinter = Callable[[str], None]
 
 
@@ -18,6 +23,19 @@ class OutageReporter:
         self._get_server_name = get_server_name
         self._print_message = report
         self._is_down = False
+
+    def poll(self, fetch: Callable[[], T], interval_s: float) -> Iterator[T]:
+        """Yield an answer at once, and another after each pause. Raise the first one's error, and report later ones."""
+        yield fetch()
+        while True:
+            time.sleep(interval_s)
+            try:
+                answer = fetch()
+            except QuaestorError as error:
+                self.report_down(str(error))
+            else:
+                self.report_recovered()
+                yield answer
 
     def report_down(self, reason: str) -> None:
         """Report that the server does not answer, unless this outage was already reported."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NoReturn
@@ -23,7 +22,6 @@ from quaestor_actors.core.store import (
     WatchBatch,
 )
 from quaestor_actors.core.store_requests import ClockAdvanced, ListOrWatchFailed
-from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.outage import MessagePrinter, OutageReporter
 from quaestor_actors.operations.queries.registry_store import read_lease_owners
 from quaestor_actors.operations.views.registry import (
@@ -157,25 +155,10 @@ def poll_and_print_registry_changes(
     Raises:
         NotRunningError: the cluster does not answer the first time.
     """
-    outage = OutageReporter(lambda: "the cluster", report)
     known: dict[str, RegistryEntry] = {}
-    contents: RegistryContents | None = ask()
-    while True:
-        if contents is not None:
-            outage.report_recovered()
-            current = {entry.key: entry for entry in contents.entries}
-            print_changes(diff_entries(known, current))
-            known = current
-        time.sleep(POLL_INTERVAL_S)
-        contents = _fetch_registry_or_report_outage(ask, outage)
-
-
-def _fetch_registry_or_report_outage(
-    ask: Callable[[], RegistryContents], outage: OutageReporter
-) -> RegistryContents | None:
-    try:
-        return ask()
-    except (NotRunningError, OperationError) as error:
-        # The launcher replaces a killed tree within a second. Meanwhile there may be no cookie, either.
-        outage.report_down(str(error))
-        return None
+    # The launcher replaces a killed tree within a second. Meanwhile there may be no cookie, either.
+    for contents in OutageReporter(lambda: "the cluster", report).poll(ask, POLL_INTERVAL_S):
+        current = {entry.key: entry for entry in contents.entries}
+        print_changes(diff_entries(known, current))
+        known = current
+    raise AssertionError("only a signal ends the loop")

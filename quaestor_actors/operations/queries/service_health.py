@@ -80,20 +80,12 @@ def read_tls_files_of_cluster_services(directory: Path) -> dict[str, ClientTls]:
     """
     # Most services are without TLS.
     from quaestor_actors.adapters.records.launchers import find_config_directory
-    from quaestor_actors.operations.queries.configuration import (
-        ConfigurationReader,
-        read_cluster_or_balancer_config,
-        read_with_launcher_environment,
-    )
+    from quaestor_actors.operations.queries.configuration import read_for_command
 
     config_directory = find_config_directory(os.environ, directory.name)
     if config_directory is None:
         return {}
-    return collect_tls_files_by_service(
-        ConfigurationReader(partial(read_with_launcher_environment, read_cluster_or_balancer_config), config_directory)
-        .wait_for_result(allow_missing=True)
-        .spec
-    )
+    return collect_tls_files_by_service(read_for_command(config_directory, allow_missing=True).spec)
 
 
 async def _check_health_of_servers(

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 import click
 import pytest
 
-from quaestor_actors.cli.options import TimeParamType
-from quaestor_actors.operations.periods import Period, build_period, parse_time
+from quaestor_actors.cli.options import parse_with
+from quaestor_actors.operations.periods import Period, build_period, parse_time, parse_time_argument
 
 NOW = datetime(2026, 12, 22, 10, 30)  # noqa: DTZ001 - by the clock of the machine that runs the test
 
@@ -64,7 +64,7 @@ def test__no_time__is_refused_with_the_forms(text: str) -> None:
     with pytest.raises(
         click.BadParameter, match=r"is not a time; write 10m \(ago\), 03:15, yesterday, or 2026-12-22 03:15"
     ):
-        TimeParamType().convert(text, None, None)
+        parse_with(parse_time_argument)(None, None, text)
 
 
 @pytest.mark.parametrize(
