@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Literal, TypeVar
+from typing import Any, Literal
 
 from quaestor_actors.actors.messages.observer import HostFacts, HostMeasurement, LeaderView
 from quaestor_actors.actors.messages.view import (
@@ -69,9 +69,6 @@ from quaestor_actors.web.overview_documents import (
     ProblemSeverity,
     UsageEntry,
 )
-
-TableEntryT = TypeVar("TableEntryT")
-
 
 _SEVERITY_RANKS: Mapping[str, int] = {severity: rank for rank, severity in enumerate(ProblemSeverity)}
 _WITHOUT_CALLS = LoadView(service="", address="", standing="", load=None)
@@ -153,19 +150,16 @@ def _has_same(before: HostOverview, view: HostView, table: Literal["actors", "ag
 def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSections:
     """Combine the entries of all hosts, given in configuration order, into the cluster overview."""
     views = [part.seen.view for part in parts]
-    trees = list(collect_current_trees(views).values())
+    coordination = next((tree.coordination for tree in collect_current_trees(views).values()), None)
+    differences = describe_host_differences(views) if len(views) > 1 else ()
     problems = [
         *(problem for part in parts for problem in part.problems),
         *map(_build_member_problem_entry, find_placement_problems(views)),
         *(
             _build_problem_entry(ProblemSeverity.WARNING, line)
-            for tree in trees[:1]
-            for line in list_floating_placement_warnings(tree.coordination)
+            for line in list_floating_placement_warnings(coordination)
         ),
-        *(
-            _build_problem_entry(ProblemSeverity.NOTE, line)
-            for line in (describe_host_differences(views) if len(views) > 1 else ())
-        ),
+        *(_build_problem_entry(ProblemSeverity.NOTE, line) for line in differences),
     ]
     members = {key: entry for part in parts for key, entry in part.members.items()}
     for host, member in find_moved_members(views):
@@ -186,26 +180,19 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
     }
 
 
-def diff_overviews(before: OverviewDataSections, after: OverviewDataSections) -> OverviewDataSections:
-    """Return the sections that differ between two cluster overviews."""
-    found: OverviewDataSections = {}
-    for name in ("hosts", "problems", "groups", "queues", "silences"):
-        if after[name] != before[name]:
-            found[name] = after[name]
-    if members := _diff_tables(before["members"], after["members"]):
-        found["members"] = members
-    if usage := _diff_tables(before["usage"], after["usage"]):
-        found["usage"] = usage
-    if locations := _diff_tables(before["locations"], after["locations"]):
-        found["locations"] = locations
-    if actors := _diff_tables(before["actors"], after["actors"]):
-        found["actors"] = actors
-    if agents := _diff_tables(before["agents"], after["agents"]):
-        found["agents"] = agents
+def diff_overviews(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, object]:
+    """Return the sections that differ between two overviews: a list as a whole, and of a table its changes."""
+    found: dict[str, object] = {}
+    for name, section in after.items():
+        if isinstance(section, Mapping):
+            if changed := _diff_tables(before[name], section):
+                found[name] = changed
+        elif section != before[name]:
+            found[name] = section
     return found
 
 
-def _diff_tables(old: Mapping[str, TableEntryT], new: Mapping[str, TableEntryT]) -> dict[str, TableEntryT | None]:
+def _diff_tables(old: Mapping[str, object], new: Mapping[str, object]) -> dict[str, object]:
     """Return the changed entries of a table, and None for each removed one."""
     changed = {key: each for key, each in new.items() if each is not old.get(key) and each != old.get(key)}
     return changed | dict.fromkeys(old.keys() - new.keys())
@@ -405,40 +392,30 @@ def _build_group_entry(group: LeaderView, part: HostOverview) -> GroupEntry:
 # Problems
 
 
-def _build_problem_entry(
-    severity: ProblemSeverity,
-    title: str,
-    *,
-    why: str = "",
-    remedy: str = "",
-    members: Sequence[str] = (),
-    is_given_up: bool = False,
-    is_host: bool = False,
-    host: str = "",
-) -> ProblemEntry:
+def _build_problem_entry(severity: ProblemSeverity, title: str, host: str = "") -> ProblemEntry:
+    """Return a problem that has only a title."""
     return {
         "severity": severity.value,
         "title": title,
-        "why": why,
-        "remedy": remedy,
-        "members": list(members),
-        "is_given_up": is_given_up,
-        "is_host": is_host,
+        "why": "",
+        "remedy": "",
+        "members": [],
+        "is_given_up": False,
+        "is_host": False,
         "is_configuration": False,
         "cluster_host": host,
     }
 
 
 def _build_member_problem_entry(problem: MemberProblem) -> ProblemEntry:
-    return _build_problem_entry(
-        ProblemSeverity.WARNING if problem.first.is_mild else ProblemSeverity.ERROR,
-        f"{problem.member_names_text} {problem.symptom}",
-        why=problem.reason,
-        remedy="" if problem.has_recovered else problem.remedy,
-        members=() if problem.first.member is None else problem.members,
-        is_given_up=problem.is_given_up,
-        host=problem.host,
-    )
+    severity = ProblemSeverity.WARNING if problem.first.is_mild else ProblemSeverity.ERROR
+    return {
+        **_build_problem_entry(severity, f"{problem.member_names_text} {problem.symptom}", problem.host),
+        "why": problem.reason,
+        "remedy": "" if problem.has_recovered else problem.remedy,
+        "members": [] if problem.first.member is None else list(problem.members),
+        "is_given_up": problem.is_given_up,
+    }
 
 
 def _build_problem_sort_key(problem: ProblemEntry) -> tuple[int, bool, int]:
@@ -481,11 +458,5 @@ def _build_unresponsive_host_problem(view: HostView) -> ProblemEntry:
     last = "" if view.tree_at is None else f"its last answer came at {format_clock_time(view.tree_at)}"
     remedy = "look at the machine and its network; `quaestor doctor` there checks the cluster"
     why = "; ".join(filter(None, (view.reason, last)))
-    return _build_problem_entry(
-        ProblemSeverity.ERROR,
-        f"{subject} {describe_silent_host(view)}",
-        why=why,
-        remedy=remedy,
-        is_host=True,
-        host=view.name,
-    )
+    entry = _build_problem_entry(ProblemSeverity.ERROR, f"{subject} {describe_silent_host(view)}", view.name)
+    return {**entry, "why": why, "remedy": remedy, "is_host": True}

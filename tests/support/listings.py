@@ -34,8 +34,8 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.states import HealthCheckStatus
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
-from quaestor_actors.operations.views.explain import MemberExplanation
-from quaestor_actors.operations.views.explain_service import ServiceExplanation, build_service_explain_listing
+from quaestor_actors.operations.views.explain import MemberExplanation, build_explain_listing
+from quaestor_actors.operations.views.explain_service import ServiceExplanation
 from quaestor_actors.operations.views.hosts import build_hosts_listing
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.plan import build_plan_listing
@@ -483,7 +483,7 @@ def listings() -> dict[str, OutputListing[Any]]:
         "silence": build_silence_listing("demo", SILENCES, NOW),
         "version": build_version_listing(),
         "hosts": build_hosts_listing(ON_HOSTS),
-        "explain-service": build_service_explain_listing(SERVICE, zone=UTC),
+        "explain-service": build_explain_listing(SERVICE, zone=UTC),
         "xds": build_xds_clients_listing(XDS_CLIENTS, cluster="demo", addresses=["localhost:18000"], now=NOW),
         "status-of-hosts": build_status_listing(ON_HOSTS),
         "top": build_top_listing(with_member_loads(TROUBLED, {"": LOADS}, is_complete=False), MEASURED),

@@ -33,12 +33,12 @@ from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.explain import (
     ActorExplanation,
     MemberExplanation,
-    build_actor_explain_listing,
     build_explain_listing,
     find_actor,
 )
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.status import sort_members
+from quaestor_actors.operations.views.text import format_count
 from quaestor_actors.util.bounded import UnresponsiveError
 
 if TYPE_CHECKING:
@@ -96,20 +96,15 @@ def fetch_explain_listing(
         explanation = fetch_explanation(directory, subject)
     except (NotRunningError, ConflictError, OperationError) as error:
         if isinstance(error, ConflictError) and (service := _fetch_service_explanation(directory, subject)) is not None:
-            # Explaining a member of a cluster does not need this.
-            from quaestor_actors.operations.views.explain_service import build_service_explain_listing
-
-            return build_service_explain_listing(service, width=width.width, is_wide=width.is_wide)
+            return build_explain_listing(service, width=width.width, is_wide=width.is_wide)
         if not has_groups:
             raise
         return fetch_group_explain_listing(subject, error, width)
-    if isinstance(explanation, ActorExplanation):
-        return build_actor_explain_listing(explanation, width=width.width, is_wide=width.is_wide)
-    more = (
-        f"{other_problems} more {'problem' if other_problems == 1 else 'problems'}: {format_advised_command('status')}"
-    )
     listing = build_explain_listing(explanation, width=width.width, is_wide=width.is_wide)
-    return replace(listing, remarks=("", more) if other_problems else ())
+    if not other_problems or isinstance(explanation, ActorExplanation):
+        return listing
+    more = f"{format_count(other_problems, 'more problem')}: {format_advised_command('status')}"
+    return replace(listing, remarks=("", more))
 
 
 def fetch_group_explain_listing(
@@ -127,11 +122,8 @@ def fetch_group_explain_listing(
     """
     if not (groups := fetch_groups()):
         raise error
-    from quaestor_actors.operations.views.explain_group import build_group_explain_listing
-
-    return build_group_explain_listing(
-        _build_group_explanation(subject, groups, error), width=width.width, is_wide=width.is_wide
-    )
+    explanation = _build_group_explanation(subject, groups, error)
+    return build_explain_listing(explanation, width=width.width, is_wide=width.is_wide)
 
 
 def _fetch_service_explanation(directory: Path, subject: str) -> ServiceExplanation | None:
@@ -154,17 +146,14 @@ def _fetch_service_explanation(directory: Path, subject: str) -> ServiceExplanat
     loads = [load for of_host in add_member_loads(directory, status).loads.values() for load in of_host]
     # A load has no scope, and a server may have services of several names.
     names = {entry.location.service_name for entry in entries}
+    events = ClusterEventReader(require_log_directory(directory)).read_new_events([subject], count=EVENTS_TO_FETCH)
     return ServiceExplanation(
         cluster=directory.name,
         service=subject,
         entries=entries,
         loads={load.address: load for load in loads if load.service in names},
         subscribed_xds_clients=clients,
-        events=tuple(
-            reversed(
-                ClusterEventReader(require_log_directory(directory)).read_new_events([subject], count=EVENTS_TO_FETCH)
-            )
-        ),
+        events=tuple(reversed(events)),
         now=time.time(),
         suggested_service_name=None if entries else find_nearest_name(subject, services),
     )
@@ -220,15 +209,11 @@ def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | Acto
         raise OperationError(f"nothing is known of {explain_unreachable_host(host)}")
     subject = _match_name_ignoring_case(host.tree, subject)
     explanation = _build_explanation(host.tree, subject)
-    subject = (
-        explanation.member.member
-        if isinstance(explanation, MemberExplanation) and explanation.member is not None
-        else subject
-    )
-    if isinstance(explanation, MemberExplanation) and host.tree.xds_address is not None:
-        explanation = replace(
-            explanation, rejecting_xds_clients=_find_rejecting_xds_clients(directory, explanation, status)
-        )
+    if isinstance(explanation, MemberExplanation):
+        subject = subject if explanation.member is None else explanation.member.member
+        if host.tree.xds_address is not None:
+            clients = _find_rejecting_xds_clients(directory, explanation, status)
+            explanation = replace(explanation, rejecting_xds_clients=clients)
     if host.name:
         explanation = replace(explanation, host=host)
     if host.name == status.own_host:
@@ -296,7 +281,7 @@ def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | Acto
     )
     agent = _find_agent(tree, subject.removesuffix("/*") if member is None else member.agent)
     if agent is None and (actor := find_actor(tree, subject)) is not None:
-        return ActorExplanation(cluster=tree.cluster, actor=actor, events=(), now=time.time())
+        return ActorExplanation(cluster=tree.cluster, actor=actor, now=time.time())
     if agent is None:
         actors = [each.name.removeprefix("actor/") for each in tree.actors if each.name.startswith("actor/")]
         names = [each.member for each in sort_members(tree)]
@@ -308,10 +293,6 @@ def _build_explanation(tree: TreeView, subject: str) -> MemberExplanation | Acto
         member=member,
         members=tuple(each for each in sort_members(tree) if each.agent == agent.agent),
         supervisor=next((each for each in tree.actors if each.name == f"agent/{agent.agent}"), None),
-        process_started_at=None,
-        events=(),
-        output=(),
-        output_path=None,
         now=time.time(),
         change=tree.change,
     )

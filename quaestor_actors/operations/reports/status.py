@@ -31,8 +31,8 @@ from quaestor_actors.transport.running_clusters import find_all_orphans
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.canary import CanaryCohort
-    from quaestor_actors.operations.views.documents.listings import OrphanDocument, StatusDocument
     from quaestor_actors.operations.views.peers import GroupDocument
+    from quaestor_actors.operations.views.report_documents import OrphanDocument, StatusDocument
 
 
 def fetch_status_listing(

@@ -17,9 +17,8 @@ from quaestor_actors.operations.views.fields import (
     Count,
     Share,
 )
-from quaestor_actors.operations.views.listing import Column, TableDetailLevel, render_table
+from quaestor_actors.operations.views.listing import Column, TableDetailLevel, build_host_column, render_table
 from quaestor_actors.operations.views.status import build_error_rate_column, sort_members
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.operations.views.top import format_decimal
 
 _STARTING_STATES = frozenset({MemberState.STARTING, f"successor {MemberState.STARTING}"})
@@ -141,11 +140,7 @@ _COLUMNS: tuple[Column[CanaryCohort], ...] = (
         title="CONFIGURATION",
         text=lambda one: f"{one['configuration']} canary" if one["is_canary"] else str(one["configuration"]),
     ),
-    Column(
-        title="HOST",
-        text=lambda one: one["cluster_host"] or MISSING_VALUE_TEXT,
-        row_has_content=lambda one: bool(one["cluster_host"]),
-    ),
+    build_host_column(lambda one: one["cluster_host"]),
     Column(
         title="SERVING",
         text=lambda one: f"{one['serving']}/{len(one['members'])}",

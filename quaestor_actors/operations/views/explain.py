@@ -5,7 +5,7 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Sequence
 from datetime import tzinfo
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from quaestor_actors.actors.messages.view import (
     ActorView,
@@ -38,7 +38,6 @@ from quaestor_actors.operations.views.fields import (
     build_optional_document,
 )
 from quaestor_actors.operations.views.folding import (
-    FoldedEvent,
     count_repeated_tail_lines,
     extract_cause,
     fold_repeated_failures,
@@ -60,7 +59,6 @@ from quaestor_actors.operations.views.next_step import (
 )
 from quaestor_actors.operations.views.problems import (
     MAX_DISPLAYED_PROBLEMS,
-    MemberProblem,
     find_member_problems,
     wrap_text,
 )
@@ -77,12 +75,13 @@ from quaestor_actors.operations.views.text import (
     format_clock_time,
     format_optional_timestamp,
     format_state,
+    label_first,
 )
 from quaestor_actors.operations.views.xds import XdsClientRow, build_client_documents, list_rejection_facts
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import ExplainDocument, OptionalExplainFields
+    from quaestor_actors.operations.views.report_documents import ExplainDocument, OptionalExplainFields
 
 _LABEL_WIDTH = 12
 MAX_DISPLAYED_EVENTS = 10
@@ -103,6 +102,27 @@ StyledLine = tuple[TextSpan, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ExplainPage:
+    """What `quaestor explain` shows about any subject, from top to bottom."""
+
+    title: StyledLine
+    facts: list[tuple[str, str]]
+    """Pairs of a label and a text."""
+    event_lines: Sequence[StyledLine]
+    output_lines: Sequence[StyledLine] = ()
+    rows: Sequence[Event]
+    """The events for the formats `wide` and `tsv`."""
+    document: ExplainDocument
+
+
+class Explanation(Protocol):
+    """The data about a subject of `quaestor explain`."""
+
+    def build_page(self) -> ExplainPage:
+        """Describe the subject."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class MemberExplanation:
     """The data that `quaestor explain` shows about a member or an agent, at one moment."""
 
@@ -114,13 +134,13 @@ class MemberExplanation:
     members: tuple[MemberView, ...]
     """All members of the agent."""
     supervisor: ActorView | None
-    process_started_at: float | None
+    process_started_at: float | None = None
     """The start time of the member's process in epoch seconds, or None if there is none or it is unknown."""
-    events: tuple[Event, ...]
+    events: tuple[Event, ...] = ()
     """The recent events, newest first."""
-    output: tuple[str, ...]
+    output: tuple[str, ...] = ()
     """The last lines that the member wrote."""
-    output_path: str | None
+    output_path: str | None = None
     now: float
     """The current time, in seconds since the epoch."""
     host: HostView | None = None
@@ -135,6 +155,18 @@ class MemberExplanation:
         """The name of the host; empty if the cluster has a single host."""
         return "" if self.host is None else self.host.name
 
+    def build_page(self) -> ExplainPage:
+        """Describe the member or the agent."""
+        facts = _list_agent_facts(self) if self.member is None else _list_member_facts(self, self.member)
+        return ExplainPage(
+            title=_format_title(self),
+            facts=[*_list_host_facts(self.host, self.now), *facts],
+            event_lines=format_event_lines(self.events, self.now, has_subjects=self.member is None),
+            output_lines=_format_output_lines(self),
+            rows=self.events[:MAX_DISPLAYED_EVENTS],
+            document=_build_explain_document(self),
+        )
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActorExplanation:
@@ -142,48 +174,66 @@ class ActorExplanation:
 
     cluster: str
     actor: ActorView
-    events: tuple[Event, ...]
+    events: tuple[Event, ...] = ()
     """The actor's recent events, newest first."""
     now: float
     """The current time, in seconds since the epoch."""
     host: HostView | None = None
     """The actor's host, if the cluster has several hosts."""
 
+    def build_page(self) -> ExplainPage:
+        """Describe the actor. The document has its status under the key `supervisor`."""
+        actor, next_step = self.actor, _WHAT_HAPPENS_NEXT_BY_ACTOR_STATE.get(self.actor.state, "nothing")
+        name = append_host_to_member_name(
+            actor.name.removeprefix("actor/"), "" if self.host is None else self.host.name
+        )
+        return ExplainPage(
+            title=_format_state_title(f"actor {name}", actor.state, f" for {format_duration(self.now - actor.since)}"),
+            facts=[
+                *_list_host_facts(self.host, self.now),
+                ("why", actor.reason or "started with the cluster"),
+                ("process", "none" if actor.pid is None else f"pid {actor.pid}"),
+                ("restarts", str(actor.restarts)),
+                ("next", next_step),
+            ],
+            event_lines=format_event_lines(self.events, self.now, has_subjects=False),
+            rows=self.events,
+            document={
+                **build_bare_explanation(self.cluster, actor.name, self.events, self.host),
+                "next": next_step,
+                "supervisor": build_document(ActorFields, actor),
+                "change": None,
+            },
+        )
+
 
 def build_explain_listing(
-    explanation: MemberExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
+    explanation: Explanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
 ) -> OutputListing[Event]:
-    """Build the output of `quaestor explain` for a member or an agent.
-
-    The rows of the listing are the events.
+    """Build the output of `quaestor explain`. The rows of the listing are the events.
 
     Args:
-        explanation: about the member or the agent.
+        explanation: about the subject.
         width: at which reasons continue on the next line; None: a reason is one line.
         is_wide: the events are a table with all columns, and nothing is cut.
         zone: of the times for people; None: of this machine.
     """
-    facts = (
-        _list_member_facts(explanation, explanation.member)
-        if explanation.member is not None
-        else _list_agent_facts(explanation)
-    )
-    facts = [*_list_host_facts(explanation.host, explanation.now), *facts]
-    above = [_format_title(explanation), *format_labelled_facts(facts, None if is_wide else width)]
-    below = [*_format_output_lines(explanation), *_format_advice_lines(explanation, None if is_wide else width)]
+    page, width = explanation.build_page(), None if is_wide else width
+    above = [page.title, *format_labelled_facts(page.facts, width)]
+    advice = [line for text in page.document["advice"] for line in wrap_text(text, width, first="  ")]
+    below = [*page.output_lines, *(format_plain_lines("", "what to do", *advice) if advice else ())]
     return OutputListing(
         columns=build_event_columns(zone),
-        rows=explanation.events[:MAX_DISPLAYED_EVENTS],
-        document=_build_explain_document(explanation),
+        rows=page.rows,
+        document=page.document,
         header_lines=tuple("".join(text for text, _ in line) for line in (*above, *below)) if is_wide else (),
-        lines_instead_of_table=None
-        if is_wide
-        else (
-            *above,
-            *format_event_lines(explanation.events, explanation.now, has_subjects=explanation.member is None),
-            *below,
-        ),
+        lines_instead_of_table=None if is_wide else (*above, *page.event_lines, *below),
     )
+
+
+def format_plain_lines(*texts: str) -> list[StyledLine]:
+    """Return lines without colours."""
+    return [((text, None),) for text in texts]
 
 
 def find_actor(tree: TreeView, name: str) -> ActorView | None:
@@ -194,55 +244,17 @@ def find_actor(tree: TreeView, name: str) -> ActorView | None:
     return next((each for each in tree.actors if each.name in {name, f"actor/{name}"}), None)
 
 
-def build_actor_explain_listing(
-    explanation: ActorExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
-) -> OutputListing[Event]:
-    """Build the output of `quaestor explain` for an actor.
-
-    `build_explain_listing` does the same for a member.
-    """
-    actor = explanation.actor
-    name = append_host_to_member_name(
-        actor.name.removeprefix("actor/"), "" if explanation.host is None else explanation.host.name
-    )
-    title = (
-        (f"actor {name}: ", None),
-        (format_state(actor.state), choose_state_colour(actor.state)),
-        (f" for {format_duration(explanation.now - actor.since)}", None),
-    )
-    facts = [
-        *_list_host_facts(explanation.host, explanation.now),
-        ("why", actor.reason or "started with the cluster"),
-        ("process", "none" if actor.pid is None else f"pid {actor.pid}"),
-        ("restarts", str(actor.restarts)),
-        ("next", _WHAT_HAPPENS_NEXT_BY_ACTOR_STATE.get(actor.state, "nothing")),
-    ]
-    above = [title, *format_labelled_facts(facts, None if is_wide else width)]
-    return OutputListing(
-        columns=build_event_columns(zone),
-        rows=explanation.events,
-        document=_build_actor_document(explanation),
-        header_lines=tuple("".join(text for text, _ in line) for line in above) if is_wide else (),
-        lines_instead_of_table=None
-        if is_wide
-        else (*above, *format_event_lines(explanation.events, explanation.now, has_subjects=False)),
-    )
-
-
 def _format_title(explanation: MemberExplanation) -> StyledLine:
-    one = explanation.member
-    if one is not None:
-        return (
-            (f"{append_host_to_member_name(one.member, explanation.host_name)}: ", None),
-            (format_state(one.display_state), choose_state_colour(one.display_state)),
-            (f" for {format_duration(explanation.now - one.display_state_since)}", None),
-        )
-    phase = explanation.agent.phase
-    return (
-        (f"agent {append_host_to_member_name(explanation.agent.agent, explanation.host_name)}: ", None),
-        (format_state(phase), choose_state_colour(phase)),
-        (f", {summarise_members(explanation.members)}", None),
-    )
+    one, agent, host = explanation.member, explanation.agent, explanation.host_name
+    if one is None:
+        name = f"agent {append_host_to_member_name(agent.agent, host)}"
+        return _format_state_title(name, agent.phase, f", {summarise_members(explanation.members)}")
+    age = format_duration(explanation.now - one.display_state_since)
+    return _format_state_title(append_host_to_member_name(one.member, host), one.display_state, f" for {age}")
+
+
+def _format_state_title(name: str, state: str, end: str) -> StyledLine:
+    return (f"{name}: ", None), (format_state(state), choose_state_colour(state)), (end, None)
 
 
 def _list_host_facts(host: HostView | None, now: float) -> list[tuple[str, str]]:
@@ -295,11 +307,8 @@ def _describe_next_step(explanation: MemberExplanation, one: MemberView) -> str:
 def _describe_process(explanation: MemberExplanation, one: MemberView) -> str:
     if one.pid is None:
         return f"none; {one.incarnation} started so far" if one.incarnation else "none yet"
-    up = (
-        f", up for {format_duration(explanation.now - explanation.process_started_at)}"
-        if explanation.process_started_at is not None
-        else ""
-    )
+    started_at = explanation.process_started_at
+    up = "" if started_at is None else f", up for {format_duration(explanation.now - started_at)}"
     port = f", {join_address(one.host, one.port)}" if one.port is not None else ""
     return f"pid {one.pid}{port}, incarnation {one.incarnation}{up}"
 
@@ -339,17 +348,17 @@ def _list_agent_facts(explanation: MemberExplanation) -> list[tuple[str, str]]:
     ordered = sorted(
         explanation.members, key=lambda one: (one.display_state == MemberState.SERVING, -(one.error_rate or 0.0))
     )
-    for number, one in enumerate(ordered[:_MAX_DISPLAYED_MEMBERS]):
-        label = "" if number else "members"
-        state = (
-            f"{format_state(one.display_state if one.job is None else one.state)} for "
-            f"{format_duration(explanation.now - one.display_state_since)}"
-        )
-        errors = "" if one.error_rate is None else f", errors {describe_error_rate(one.error_rate)}"
-        facts.append((label, f"{one.member} {state}{errors}: {describe_state_reason(one, agent)}"))
+    members = [_describe_member(one, agent, explanation.now) for one in ordered[:_MAX_DISPLAYED_MEMBERS]]
     if len(ordered) > _MAX_DISPLAYED_MEMBERS:
-        facts.append(("", f"and {len(ordered) - _MAX_DISPLAYED_MEMBERS} more"))
-    return facts
+        members.append(f"and {len(ordered) - _MAX_DISPLAYED_MEMBERS} more")
+    return facts + label_first("members", members)
+
+
+def _describe_member(one: MemberView, agent: AgentView, now: float) -> str:
+    state = format_state(one.display_state if one.job is None else one.state)
+    age = format_duration(now - one.display_state_since)
+    errors = "" if one.error_rate is None else f", errors {describe_error_rate(one.error_rate)}"
+    return f"{one.member} {state} for {age}{errors}: {describe_state_reason(one, agent)}"
 
 
 def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> list[StyledLine]:
@@ -366,66 +375,32 @@ def format_labelled_facts(facts: list[tuple[str, str]], width: int | None) -> li
 
 def format_event_lines(events: Sequence[Event], now: float, *, has_subjects: bool) -> list[StyledLine]:
     """Format the latest events with their ages under a title, collapsing repeated failures into one line."""
-    lines: list[StyledLine] = [(("", None),), (("events, the newest first", None),)]
+    lines = format_plain_lines("", "events, the newest first")
     for each in fold_repeated_failures(events)[:MAX_DISPLAYED_EVENTS]:
         event = each.newest_event
-        if each.has_repeated_failures:
-            lines.append(_format_repeated_failures(each, now, has_subjects=has_subjects))
-            continue
-        subject = f"{event.subject}  " if has_subjects else ""
-        before = f"{format_event_state(event, event.before)} -> " if event.before else ""
         when = f"{format_duration(now - event.at)} ago"
-        lines.append(
-            (
-                (f"  {when:{_LABEL_WIDTH}}{subject}{before}", None),
-                (format_event_state(event, event.after), choose_event_colour(event)),
-                (f"  {format_event_reason(event)}", None),
-            )
-        )
-    return lines if events else [*lines, (("  none", None),)]
-
-
-def _format_repeated_failures(each: FoldedEvent, now: float, *, has_subjects: bool) -> StyledLine:
-    subject = f"{each.newest_event.subject}  " if has_subjects else ""
-    when = f"{format_duration(now - each.newest_event.at)} ago"
-    return (
-        (f"  {when:{_LABEL_WIDTH}}{subject}", None),
-        (f"failed {each.failures} times since {format_clock_time(each.since)}", Colour.RED),
-        (f"  {extract_cause(each.newest_event.reason)}", None),
-    )
-
-
-def _format_advice_lines(explanation: MemberExplanation, width: int | None) -> list[StyledLine]:
-    """Format the "what to do" section that ends the output of `quaestor explain`."""
-    lines = [line for text in _list_what_to_do_advice(explanation) for line in wrap_text(text, width, first="  ")]
-    return [(("", None),), (("what to do", None),), *(((line, None),) for line in lines)] if lines else []
+        start = f"  {when:{_LABEL_WIDTH}}" + (f"{event.subject}  " if has_subjects else "")
+        if each.has_repeated_failures:
+            failed = f"failed {each.failures} times since {format_clock_time(each.since)}"
+            lines.append(((start, None), (failed, Colour.RED), (f"  {extract_cause(event.reason)}", None)))
+        else:
+            before = f"{format_event_state(event, event.before)} -> " if event.before else ""
+            after = (format_event_state(event, event.after), choose_event_colour(event))
+            lines.append(((start + before, None), after, (f"  {format_event_reason(event)}", None)))
+    return lines if events else lines + format_plain_lines("  none")
 
 
 def _list_what_to_do_advice(explanation: MemberExplanation) -> list[str]:
+    agent, host, events = explanation.agent, explanation.host_name, explanation.events
     if explanation.member is not None:
-        return list_troubleshooting_advice(
-            explanation.member,
-            explanation.agent,
-            explanation.now,
-            host=explanation.host_name,
-            events=explanation.events,
-        )
-    found = find_member_problems(explanation.members, [explanation.agent], host=explanation.host_name)[
-        :MAX_DISPLAYED_PROBLEMS
-    ]
-
-    def suggest(problem: MemberProblem) -> str:
-        member, _ = split_selector(problem.members[0], [explanation.host_name])
-        return describe_fatal_signal(member, problem.reason, explanation.events) or problem.remedy
-
-    return [
-        text
-        for problem in found
-        for text in (
-            f"{problem.member_names_text}: {suggest(problem)}",
-            f"more about it: {format_advised_command('explain', problem.members[0])}",
-        )
-    ]
+        return list_troubleshooting_advice(explanation.member, agent, explanation.now, host=host, events=events)
+    advice = []
+    for problem in find_member_problems(explanation.members, [agent], host=host)[:MAX_DISPLAYED_PROBLEMS]:
+        member, _ = split_selector(problem.members[0], [host])
+        remedy = describe_fatal_signal(member, problem.reason, events) or problem.remedy
+        advice.append(f"{problem.member_names_text}: {remedy}")
+        advice.append(f"more about it: {format_advised_command('explain', problem.members[0])}")
+    return advice
 
 
 def _format_output_lines(explanation: MemberExplanation) -> list[StyledLine]:
@@ -433,12 +408,10 @@ def _format_output_lines(explanation: MemberExplanation) -> list[StyledLine]:
         return []
     repeated = count_repeated_tail_lines(explanation.output)
     title = "output (repeated)" if repeated else "output"
-    lines: list[StyledLine] = [(("", None),), ((f"{title}, the last lines of {explanation.output_path}", None),)]
-    lines += [
-        ((f"  {line}", None),)
-        for line in explanation.output[-min(repeated or MAX_DISPLAYED_OUTPUT_LINES, MAX_DISPLAYED_OUTPUT_LINES) :]
-    ]
-    return lines if explanation.output else [*lines, (("  none", None),)]
+    last = explanation.output[-min(repeated or MAX_DISPLAYED_OUTPUT_LINES, MAX_DISPLAYED_OUTPUT_LINES) :] or ["none"]
+    return format_plain_lines(
+        "", f"{title}, the last lines of {explanation.output_path}", *(f"  {line}" for line in last)
+    )
 
 
 def build_bare_explanation(
@@ -482,13 +455,4 @@ def _build_explain_document(explanation: MemberExplanation) -> ExplainDocument:
         "output_path": explanation.output_path,
         "change": build_optional_document(ConfigurationDocument, explanation.change),
         "clients": build_client_documents(explanation.rejecting_xds_clients, now),
-    }
-
-
-def _build_actor_document(explanation: ActorExplanation) -> ExplainDocument:
-    return {
-        **build_bare_explanation(explanation.cluster, explanation.actor.name, explanation.events, explanation.host),
-        "next": _WHAT_HAPPENS_NEXT_BY_ACTOR_STATE.get(explanation.actor.state, "nothing"),
-        "supervisor": build_document(ActorFields, explanation.actor),
-        "change": None,
     }

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from datetime import tzinfo
-from typing import TYPE_CHECKING
-
 from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.event import Event
-from quaestor_actors.operations.views.events import build_event_columns
-from quaestor_actors.operations.views.explain import build_bare_explanation, format_event_lines, format_labelled_facts
+from quaestor_actors.operations.views.explain import (
+    ExplainPage,
+    build_bare_explanation,
+    format_event_lines,
+    format_plain_lines,
+)
 from quaestor_actors.operations.views.fields import (
     build_document,
     build_optional_document,
 )
-from quaestor_actors.operations.views.listing import Colour, OutputListing, TextSpan
+from quaestor_actors.operations.views.listing import Colour
 from quaestor_actors.operations.views.peers import (
     GroupDocument,
     GroupView,
@@ -28,11 +29,8 @@ from quaestor_actors.operations.views.peers import (
     summarise_group,
 )
 from quaestor_actors.operations.views.peers_etcd import describe_etcd_error, describe_etcd_host
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, label_first
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import ExplainDocument
 
 MAX_DISPLAYED_PEERS = 10
 """The maximum number of members that `quaestor explain` lists for a group."""
@@ -52,10 +50,29 @@ class GroupExplanation:
     now: float
     """The current time, in seconds since the epoch."""
 
-    @property
-    def group_or_member_name(self) -> str:
-        """The group's or member's name in the form that `quaestor explain` accepts, such as `shop/server_a`."""
-        return self.group.group if self.peer is None else f"{self.group.group}/{self.peer.identifier}"
+    def build_page(self) -> ExplainPage:
+        """Describe the group or its member."""
+        group, peer, now = self.group, self.peer, self.now
+        name = group.group if peer is None else f"{group.group}/{peer.identifier}"
+        if peer is None:
+            (title,) = format_plain_lines(f"group {name}: {summarise_group(group, now)}")
+        else:
+            role = (peer.role, Colour.GREEN if peer.role == PeerRole.LEADS else None)
+            title = ((f"{name}: ", None), role, (_describe_role_age(peer, now), None))
+        facts = _list_group_facts(group, now) if peer is None else _list_peer_facts(group, peer, now)
+        return ExplainPage(
+            title=title,
+            facts=facts + _list_etcd_facts(group, now),
+            event_lines=format_event_lines(
+                self.events, now, has_subjects=any(each.subject != name for each in self.events)
+            ),
+            rows=self.events,
+            document={
+                **build_bare_explanation("", name, self.events),
+                "group": build_document(GroupDocument, group, now),
+                "peer": build_optional_document(PeerDocument, peer, now),
+            },
+        )
 
 
 def is_event_about_group_or_peer(event: Event, group: GroupView, peer: PeerView | None) -> bool:
@@ -68,56 +85,15 @@ def is_event_about_group_or_peer(event: Event, group: GroupView, peer: PeerView 
     return event.subject == group.group and peer.identifier in {event.before, event.after}
 
 
-def build_group_explain_listing(
-    explanation: GroupExplanation, *, width: int | None = None, is_wide: bool = False, zone: tzinfo | None = None
-) -> OutputListing[Event]:
-    """Build the output of `quaestor explain` for a peer group or one of its members.
-
-    `build_explain_listing` does the same for a member of a cluster.
-    """
-    facts = (
-        _list_group_facts(explanation) if explanation.peer is None else _list_peer_facts(explanation, explanation.peer)
-    )
-    above = [_format_title(explanation), *format_labelled_facts(facts, None if is_wide else width)]
-    has_subjects = any(event.subject != explanation.group_or_member_name for event in explanation.events)
-    return OutputListing(
-        columns=build_event_columns(zone),
-        rows=explanation.events,
-        document=_build_explain_document(explanation),
-        header_lines=tuple("".join(text for text, _ in line) for line in above) if is_wide else (),
-        lines_instead_of_table=None
-        if is_wide
-        else (*above, *format_event_lines(explanation.events, explanation.now, has_subjects=has_subjects)),
-    )
-
-
-def _format_title(explanation: GroupExplanation) -> tuple[TextSpan, ...]:
-    peer = explanation.peer
-    if peer is None:
-        return (
-            (f"group {explanation.group_or_member_name}: {summarise_group(explanation.group, explanation.now)}", None),
-        )
-    since = "" if peer.since is None else f" for {format_duration(explanation.now - peer.since)}"
-    return (
-        (f"{explanation.group_or_member_name}: ", None),
-        (peer.role, Colour.GREEN if peer.role == PeerRole.LEADS else None),
-        (since, None),
-    )
-
-
-def _list_group_facts(explanation: GroupExplanation) -> list[tuple[str, str]]:
-    group = explanation.group
-    facts = _list_election_facts(explanation)
+def _list_group_facts(group: GroupView, now: float) -> list[tuple[str, str]]:
     peers = sort_peers(group)
-    for number, peer in enumerate(peers[:MAX_DISPLAYED_PEERS]):
-        facts.append(("" if number else "members", _describe_peer(peer, explanation.now)))
+    members = [f"{peer.name} {peer.role}{_describe_role_age(peer, now)}" for peer in peers[:MAX_DISPLAYED_PEERS]]
     if len(peers) > MAX_DISPLAYED_PEERS:
-        facts.append(("", f"and {len(peers) - MAX_DISPLAYED_PEERS} more: quaestor peers {group.group}"))
-    return [*facts, *_list_etcd_facts(group, explanation.now)]
+        members.append(f"and {len(peers) - MAX_DISPLAYED_PEERS} more: quaestor peers {group.group}")
+    return _list_election_facts(group) + label_first("members", members)
 
 
-def _list_election_facts(explanation: GroupExplanation) -> list[tuple[str, str]]:
-    group = explanation.group
+def _list_election_facts(group: GroupView) -> list[tuple[str, str]]:
     if not has_elections(group):
         return [("leader", "none: its members have joined without elections")]
     if group.leader is None:
@@ -136,13 +112,9 @@ def _describe_leader_candidates(group: GroupView) -> str:
     return f"when it ends, one of these leads: {', '.join(followers)}" if followers else "no other member may lead"
 
 
-def _list_peer_facts(explanation: GroupExplanation, peer: PeerView) -> list[tuple[str, str]]:
-    group = explanation.group
+def _list_peer_facts(group: GroupView, peer: PeerView, now: float) -> list[tuple[str, str]]:
     if peer.joined_at is None:
-        return [
-            ("why", "another program takes part in the election through etcd itself"),
-            *_list_etcd_facts(group, explanation.now),
-        ]
+        return [("why", "another program takes part in the election through etcd itself")]
     leader = "none" if group.leader is None else group.leader.name
     reasons: dict[str, str] = {
         PeerRole.LEADS: group.leader_change_reason or ALREADY_LEADER_REASON,
@@ -152,32 +124,19 @@ def _list_peer_facts(explanation: GroupExplanation, peer: PeerView) -> list[tupl
     }
     return [
         ("why", reasons.get(peer.role, "the group has no elections")),
-        (
-            "process",
-            f"pid {peer.pid} on {peer.machine}, joined {format_duration(explanation.now - peer.joined_at)} ago",
-        ),
+        ("process", f"pid {peer.pid} on {peer.machine}, joined {format_duration(now - peer.joined_at)} ago"),
         *([] if format_peer_address(peer) == MISSING_VALUE_TEXT else [("address", format_peer_address(peer))]),
         ("metadata", format_metadata(peer.metadata)),
-        *_list_etcd_facts(group, explanation.now),
     ]
 
 
-def _describe_peer(peer: PeerView, now: float) -> str:
-    since = "" if peer.since is None else f" for {format_duration(now - peer.since)}"
-    return f"{peer.name} {peer.role}{since}"
+def _describe_role_age(peer: PeerView, now: float) -> str:
+    return "" if peer.since is None else f" for {format_duration(now - peer.since)}"
 
 
 def _list_etcd_facts(group: GroupView, now: float) -> list[tuple[str, str]]:
     store = group.store
     left = "" if store.lease_left_s is None else f", {store.lease_left_s:.1f}s of {store.lease_s:g}s left of the lease"
     status = describe_etcd_error(store) if store.last_error else f"answers{left}"
-    hosts = [("" if number else "hosts", describe_etcd_host(host, now)) for number, host in enumerate(store.hosts)]
+    hosts = label_first("hosts", (describe_etcd_host(host, now) for host in store.hosts))
     return [("etcd", f"{store.name} {status}"), *hosts]
-
-
-def _build_explain_document(explanation: GroupExplanation) -> ExplainDocument:
-    return {
-        **build_bare_explanation("", explanation.group_or_member_name, explanation.events),
-        "group": build_document(GroupDocument, explanation.group, explanation.now),
-        "peer": build_optional_document(PeerDocument, explanation.peer, explanation.now),
-    }

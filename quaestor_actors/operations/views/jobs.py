@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.job.formatting import summarize_run
 from quaestor_actors.core.job.record import JobRunOutcome
-from quaestor_actors.operations.views.text import format_clock_time
+from quaestor_actors.operations.views.text import format_clock_time, label_first
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import JobView
@@ -22,7 +22,7 @@ def list_job_facts(job: JobView, now: float) -> list[tuple[str, str]]:
     return [
         ("schedule", schedule),
         ("succeeded", f"{succeeded}; in all: {totals}" if totals else succeeded),
-        *(("" if number else "runs", line) for number, line in enumerate(runs)),
+        *label_first("runs", runs),
     ]
 
 

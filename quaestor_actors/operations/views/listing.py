@@ -209,6 +209,13 @@ def build_state_column(state: Callable[[Row], str]) -> Column[Row]:
     )
 
 
+def build_host_column(host: Callable[[Row], str | None]) -> Column[Row]:
+    """Return the HOST column, which a table omits on a single machine."""
+    return Column(
+        title="HOST", text=lambda row: host(row) or MISSING_VALUE_TEXT, row_has_content=lambda row: bool(host(row))
+    )
+
+
 def build_since_column(since: Callable[[Row], float | None], now: float, *, tier: TableDetailLevel) -> Column[Row]:
     """Return the SINCE column, which shows how long a state has lasted.
 

@@ -35,7 +35,7 @@ from quaestor_actors.operations.views.peers_etcd import (
 from quaestor_actors.operations.views.status_documents import (
     SchemaVersionField,
 )
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_count
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -312,7 +312,7 @@ def summarise_group(group: GroupView, now: float) -> str:
     """Summarise a group in one line: `server_a@a1 has led for 3m12s, 3 members, 1 standby`."""
     members = [peer for peer in group.peers if peer.joined_at is not None]
     standby = sum(peer.role == PeerRole.STANDBY for peer in members)
-    parts = [f"{len(members)} member{'' if len(members) == 1 else 's'}", *([f"{standby} standby"] if standby else [])]
+    parts = [format_count(len(members), "member"), *([f"{standby} standby"] if standby else [])]
     if has_elections(group):
         parts.insert(0, _describe_leader(group, now))
     return ", ".join(parts)

@@ -17,7 +17,7 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.states import MemberState
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.folding import extract_cause
-from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time
+from quaestor_actors.operations.views.text import escape_unprintable, format_clock_time, format_count
 from quaestor_actors.util.data_classes import dataclass
 
 MAX_DISPLAYED_PROBLEMS = 3
@@ -98,11 +98,8 @@ def find_placement_problems(hosts: Iterable[HostView]) -> list[MemberProblem]:
     """Return the problems of the floating members that run nowhere."""
     trees = collect_current_trees(hosts)
     informed = (tree for tree in trees.values() if tree.floating)
-    if (
-        best := min(
-            informed, key=lambda tree: tree.coordination is None or bool(tree.coordination.trouble), default=None
-        )
-    ) is None:
+    best = min(informed, key=lambda tree: tree.coordination is None or bool(tree.coordination.trouble), default=None)
+    if best is None:
         return []
     present = {one.member for tree in trees.values() for one in tree.members}
     problems = (
@@ -163,7 +160,7 @@ def format_problem_lines(problems: Sequence[MemberProblem], width: int | None) -
         lines += ["", *wrap_text(f"{problem.member_names_text} {problem.symptom}", width)]
         lines += [line for label, text in facts for line in wrap_text(text, width, first=f"  {label:{_LABEL_WIDTH}}  ")]
     if (more := len(problems) - MAX_DISPLAYED_PROBLEMS) > 0:
-        those = "1 more problem" if more == 1 else f"{more} more problems"
+        those = format_count(more, "more problem")
         lines += ["", *wrap_text(f"{those}: {format_advised_command('top')} shows them first", width)]
     return tuple(lines)
 

@@ -8,6 +8,7 @@ Commands print untrusted text, which comes from anybody who can write to the reg
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import lru_cache
 
@@ -95,3 +96,13 @@ def format_state(state: str) -> str:
 def format_optional_number(value: int | None) -> str:
     """Format a number, or return the placeholder if it is None."""
     return MISSING_VALUE_TEXT if value is None else str(value)
+
+
+def format_count(count: int, noun: str) -> str:
+    """Format a number of things: `1 key`, `2 keys`."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def label_first(label: str, texts: Iterable[str]) -> list[tuple[str, str]]:
+    """Return texts as (label, text) pairs, of which only the first has the label."""
+    return [("" if number else label, text) for number, text in enumerate(texts)]

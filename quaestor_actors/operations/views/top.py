@@ -18,7 +18,7 @@ from quaestor_actors.operations.views.fields import (
     rounded,
 )
 from quaestor_actors.operations.views.folding import extract_cause
-from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel, build_host_column
 from quaestor_actors.operations.views.member_documents import HostMemberDocument
 from quaestor_actors.operations.views.next_step import has_failed_recently
 from quaestor_actors.operations.views.status import (
@@ -190,11 +190,7 @@ _SORT_KEYS: Mapping[TopSortOrder, Callable[[TopRow], float | tuple[int, bool, fl
 def _build_columns(now: float) -> tuple[Column[TopRow], ...]:
     return (
         Column(title="MEMBER", text=lambda row: row.member.member),
-        Column(
-            title="HOST",
-            text=lambda row: row.host or MISSING_VALUE_TEXT,
-            row_has_content=lambda row: bool(row.host),
-        ),
+        build_host_column(lambda row: row.host),
         build_member_state_column(now),
         build_state_duration_column(now, tier=TableDetailLevel.CONDENSED),
         Column(title="CPU%", text=lambda row: format_decimal(row.cpu_percent, digits=1)),

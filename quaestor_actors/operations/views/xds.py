@@ -22,12 +22,13 @@ from quaestor_actors.operations.views.listing import (
     Column,
     OutputListing,
     TableDetailLevel,
+    build_host_column,
     build_since_column,
 )
 from quaestor_actors.operations.views.status_documents import (
     SchemaVersionAndClusterFields,
 )
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, label_first
 from quaestor_actors.util.data_classes import dataclass
 
 
@@ -156,11 +157,8 @@ def list_rejection_facts(rows: Sequence[XdsClientRow]) -> list[tuple[str, str]]:
         for each in row.client.rejections
     ]
     if len(facts) > _MAX_LISTED_ITEMS:
-        facts = [
-            *facts[:_MAX_LISTED_ITEMS],
-            f"and {len(facts) - _MAX_LISTED_ITEMS} more: {format_advised_command('xds')}",
-        ]
-    return [("" if number else "clients", text) for number, text in enumerate(facts)]
+        facts[_MAX_LISTED_ITEMS:] = [f"and {len(facts) - _MAX_LISTED_ITEMS} more: {format_advised_command('xds')}"]
+    return label_first("clients", facts)
 
 
 def build_xds_clients_listing(
@@ -181,22 +179,13 @@ def build_xds_clients_listing(
         "addresses": list(addresses),
         "clients": build_client_documents(rows, now),
     }
-    return OutputListing(
-        columns=_build_columns(now),
-        rows=rows,
-        document=document,
-        remarks=remarks,
-    )
+    return OutputListing(columns=_build_columns(now), rows=rows, document=document, remarks=remarks)
 
 
 def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
     return (
         Column(title="CLIENT", text=lambda one: one.client.address),
-        Column(
-            title="HOST",
-            text=lambda one: one.host or MISSING_VALUE_TEXT,
-            row_has_content=lambda one: bool(one.host),
-        ),
+        build_host_column(lambda one: one.host),
         Column(
             title="NODE",
             text=lambda one: one.client.node_id or MISSING_VALUE_TEXT,

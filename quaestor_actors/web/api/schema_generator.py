@@ -14,7 +14,18 @@ from itertools import pairwise
 from types import ModuleType, UnionType
 from typing import Any, Union, get_args, get_origin, is_typeddict
 
-from quaestor_actors.operations.views import events, history, hosts, peers, plan, registry, status_documents, top, xds
+from quaestor_actors.operations.views import (
+    events,
+    history,
+    hosts,
+    peers,
+    plan,
+    registry,
+    report_documents,
+    status_documents,
+    top,
+    xds,
+)
 from quaestor_actors.operations.views.documents import listings
 from quaestor_actors.operations.views.fields import Shape, read_shape, read_shapes
 from quaestor_actors.web import documents, overview_documents
@@ -24,7 +35,7 @@ DOCUMENTS: Mapping[str, type] = {
     "discover": listings.DiscoverCommandDocument,
     "doctor": listings.DoctorCommandDocument,
     "events": events.EventsDocument,
-    "explain": listings.ExplainDocument,
+    "explain": report_documents.ExplainDocument,
     "health": listings.HealthCommandDocument,
     "history": history.HistoryDocument,
     "hosts": hosts.HostsDocument,
@@ -39,7 +50,7 @@ DOCUMENTS: Mapping[str, type] = {
     "registry-watch": registry.RegistryChangeDocument,
     "signal": documents.SignalResponseDocument,
     "silence": status_documents.SilenceCommandDocument,
-    "status": listings.StatusDocument,
+    "status": report_documents.StatusDocument,
     "top": top.TopDocument,
     "usage": documents.UsageHistoryDocument,
     "version": listings.VersionsDocument,

@@ -8,7 +8,8 @@ from typing import Any
 from support.listings import NOW
 
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.operations.views.explain_group import GroupExplanation, build_group_explain_listing
+from quaestor_actors.operations.views.explain import build_explain_listing
+from quaestor_actors.operations.views.explain_group import GroupExplanation
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.peers import build_peers_listing, parse_groups
 from quaestor_actors.operations.views.peers_etcd import parse_group_etcds
@@ -133,7 +134,7 @@ def peers_listings() -> dict[str, OutputListing[Any]]:
     return {
         "peers": build_peers_listing(parse_groups(TROUBLED), parse_group_etcds(TROUBLED), now=NOW),
         "peers-of-hosts": build_peers_listing(parse_groups(ON_HOSTS), parse_group_etcds(ON_HOSTS), now=NOW),
-        "explain-group-of-hosts": build_group_explain_listing(explained("shop", answer=ON_HOSTS), zone=UTC),
-        "explain-group": build_group_explain_listing(explained("shop"), zone=UTC),
-        "explain-peer": build_group_explain_listing(explained("shop", member="Worker/2@a2"), zone=UTC),
+        "explain-group-of-hosts": build_explain_listing(explained("shop", answer=ON_HOSTS), zone=UTC),
+        "explain-group": build_explain_listing(explained("shop"), zone=UTC),
+        "explain-peer": build_explain_listing(explained("shop", member="Worker/2@a2"), zone=UTC),
     }

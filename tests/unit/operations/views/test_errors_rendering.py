@@ -14,7 +14,6 @@ from support.listings import EXPLAINED, MEASURED, NOW, ON_HOSTS, SERVICE, TROUBL
 from quaestor_actors.actors.messages.view import LoadView, add_error_rates, describe_error_rate
 from quaestor_actors.core.balancing.ejection import CallCounts, Ejection
 from quaestor_actors.operations.views.explain import build_explain_listing
-from quaestor_actors.operations.views.explain_service import build_service_explain_listing
 from quaestor_actors.operations.views.listing import (
     OutputFormat,
     OutputListing,
@@ -114,9 +113,7 @@ def test__explain__member_and_agent__have_the_rate_the_reason_and_a_remedy() -> 
 
 def test__explain__service__has_ejected_locations_first() -> None:
     address = SERVICE.entries[1].location.address
-    found = build_service_explain_listing(
-        replace(SERVICE, loads={**SERVICE.loads, address: replace(EJECTED, address=address)})
-    )
+    found = build_explain_listing(replace(SERVICE, loads={**SERVICE.loads, address: replace(EJECTED, address=address)}))
     first = render_listing(found, OutputFormat.TABLE).splitlines()[1]
     assert first.startswith(f"  locations   {address} ")
     assert first.endswith(f": ejected, load 0.00, errors 90%: {REASON}")
