@@ -1,7 +1,4 @@
-"""The documents that only the HTTP API writes, except for the overview. `operations.views.fields` has the rules.
-
-They are built as dict literals, which mypy checks, so import this module under `TYPE_CHECKING`.
-"""
+"""The documents that only the HTTP API writes, except for the overview. `operations.views.fields` has the rules."""
 
 from __future__ import annotations
 
@@ -20,8 +17,7 @@ from quaestor_actors.operations.views.status_documents import (
 from quaestor_actors.operations.waiting.goals import GoalProgress
 from quaestor_actors.web.overview_documents import UsageFields
 
-_Progress = Annotated[str, Field(enum=GoalProgress)]
-_MemberName = Annotated[str, Field(examples=["Worker/2"])]
+_Progress = Annotated[str, Field(convert=str, enum=GoalProgress)]
 
 
 class ErrorDocument(TypedDict):
@@ -50,10 +46,13 @@ class LogStreamRemarkDocument(LogLineMetadataFields):
     """
 
 
-class MemberGoalProgressDocument(OptionalHostNameField):
+class _MemberField(TypedDict):
+    member: Annotated[str, Field(examples=["Worker/2"])]
+
+
+class MemberGoalProgressDocument(_MemberField, OptionalHostNameField):
     """The progress of a member towards the state that a request has asked for."""
 
-    member: _MemberName
     goal: Annotated[str, Field(examples=["serving", "stopped", "restarted", "drained", "gone", "ran"])]
     """What is wanted of it."""
     progress: _Progress
@@ -63,7 +62,7 @@ class MemberGoalProgressDocument(OptionalHostNameField):
     """The reason of the state, as readable text."""
 
 
-class HostConfigurationDocument(ConfigurationDocument, OptionalHostNameField):
+class HostConfigurationDocument(OptionalHostNameField, ConfigurationDocument):
     """The configuration that a request has applied to one host."""
 
 
@@ -96,11 +95,10 @@ class MaintenanceResponseDocument(SchemaVersionAndClusterFields):
     """Present unless `progress` is `reached`."""
 
 
-class SignalResultDocument(OptionalHostNameField):
+class SignalResultDocument(_MemberField, OptionalHostNameField):
     """What became of a signal for one member."""
 
-    member: _MemberName
-    outcome: Annotated[str, Field(enum=SignalOutcome)]
+    outcome: Annotated[str, Field(convert=str, enum=SignalOutcome)]
     """`unknown`: its host or supervisor got the request, or may have, and did not answer."""
     pid: int | None
     """The process that got the signal."""

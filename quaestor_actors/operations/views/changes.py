@@ -14,12 +14,6 @@ from quaestor_actors.core.states import (
     ConfigurationOutcome,
 )
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.views.fields import (
-    build_optional_document,
-)
-from quaestor_actors.operations.views.status_documents import (
-    ConfigurationDocument,
-)
 
 CONFIG_OUTCOMES_DURING_TRIAL = frozenset({ConfigurationOutcome.TRIAL, ConfigurationOutcome.CANARY})
 """The results that a configuration has while it is on trial or a canary, when only some members may run it."""
@@ -110,8 +104,3 @@ def describe_settle_time(agents: Iterable[AgentView], now: float) -> str:
     """
     settles_at = find_earliest_settle_time_end(agents)
     return "" if settles_at is None else f"the first successor must serve for {max(1, ceil(settles_at - now))}s more"
-
-
-def build_config_change_document(change: ConfigurationView | None) -> ConfigurationDocument | None:
-    """Return the last configuration change as JSON data."""
-    return build_optional_document(ConfigurationDocument, change)

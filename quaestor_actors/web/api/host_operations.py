@@ -11,7 +11,13 @@ from starlette.responses import Response
 from quaestor_actors.core.access.api_access import ApiPermission
 from quaestor_actors.operations.waiting.goals import GoalProgress
 from quaestor_actors.web.api.command_subprocess import COMMAND_TIMEOUT_S, run_command
-from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
+from quaestor_actors.web.api.operations import (
+    ApiOperation,
+    ApiParameter,
+    ApiRequest,
+    define_flag,
+    parse_text,
+)
 from quaestor_actors.web.api.responses import build_json_response
 from quaestor_actors.web.api.write_operations import (
     HTTP_STATUS_CHANGE_DONE,
@@ -62,16 +68,8 @@ def _build_operation(command: str, summary: str, *parameters: ApiParameter) -> A
     )
 
 
-_HOST_PARAMETER = ApiParameter(
-    name="host", description="The host's name.", schema={"type": "string"}, parse=_parse_host_name, is_required=True
-)
-_FORCE_PARAMETER = ApiParameter(
-    name="force",
-    description="Drain it even if etcd or a service needs it, or a moved member fails.",
-    schema={"type": "boolean"},
-    parse=parse_boolean,
-    default=False,
-)
+_HOST_PARAMETER = ApiParameter(name="host", description="The host's name.", parse=_parse_host_name, is_required=True)
+_FORCE_PARAMETER = define_flag("force", "Drain it even if etcd or a service needs it, or a moved member fails.")
 
 OPERATIONS = (
     _build_operation("drain", "Empty a host, until it may be switched off.", _HOST_PARAMETER, _FORCE_PARAMETER),

@@ -24,8 +24,6 @@ from quaestor_actors.web.documents import ErrorDocument, RemarksFields
 _SELECT_PARAMETER = ApiParameter(
     name="select",
     description="Members (`Worker/2`), agents (`Worker`) or `all`. To name one host, write `Worker/2@a3`.",
-    schema={"type": "string"},
-    parse=str,
     is_repeatable=True,
 )
 

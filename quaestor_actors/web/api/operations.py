@@ -7,6 +7,7 @@ declaration.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import field
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias, TypedDict
 
@@ -22,23 +23,45 @@ if TYPE_CHECKING:
 JSON_MEDIA_TYPE = "application/json"
 
 
+def parse_text(value: Json) -> str:
+    """Return the value of a text parameter; raise ValueError if it is not a string."""
+    if not isinstance(value, str):
+        raise ValueError(f"{value!r} is no text")  # noqa: TRY004 - it is the client's error
+    return value
+
+
+def _parse_boolean(value: Json) -> bool:
+    """Return the value of a parameter that is true or false; raise ValueError if it is neither."""
+    try:
+        return {"true": True, "1": True, "false": False, "0": False}[str(value).lower()]
+    except KeyError as error:
+        raise ValueError(f"{value!r} is neither true nor false") from error
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApiParameter:
     """The definition of one parameter of an API operation.
 
-    A client sends it in the query string or, with POST, also as a field of a JSON object.
+    A client sends it in the query string or, with POST, also as a field of a JSON object. By default it is a text.
     """
 
     name: str
     description: str
-    schema: JsonObject
+    schema: JsonObject = field(default_factory=lambda: {"type": "string"})
     """The JSON schema of the parameter's value."""
-    parse: Callable[[Json], object]
+    parse: Callable[[Json], object] = parse_text
     """The function that parses the parameter's value, and raises ValueError if it is invalid."""
     default: Json = None
     is_repeatable: bool = False
     """Whether the client may send the parameter several times."""
     is_required: bool = False
+
+
+def define_flag(name: str, description: str, *, default: bool = False) -> ApiParameter:
+    """Return a parameter that is true or false."""
+    return ApiParameter(
+        name=name, description=description, schema={"type": "boolean"}, parse=_parse_boolean, default=default
+    )
 
 
 class ParameterValues(TypedDict, total=False):
@@ -176,18 +199,3 @@ class ApiOperation:
 
     Such a response needs no filtering for tokens that are limited to some agents.
     """
-
-
-def parse_text(value: Json) -> str:
-    """Return the value of a text parameter; raise ValueError if it is not a string."""
-    if not isinstance(value, str):
-        raise ValueError(f"{value!r} is no text")  # noqa: TRY004 - it is the client's error
-    return value
-
-
-def parse_boolean(value: Json) -> bool:
-    """Return the value of a parameter that is true or false; raise ValueError if it is neither."""
-    try:
-        return {"true": True, "1": True, "false": False, "0": False}[str(value).lower()]
-    except KeyError as error:
-        raise ValueError(f"{value!r} is neither true nor false") from error

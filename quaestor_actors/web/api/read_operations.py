@@ -25,7 +25,12 @@ from quaestor_actors.operations.views.listing import resolve_listing_document
 from quaestor_actors.operations.views.registry import build_registry_listing
 from quaestor_actors.operations.views.status import list_problems
 from quaestor_actors.web.api.command_subprocess import run_json_command
-from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
+from quaestor_actors.web.api.operations import (
+    ApiOperation,
+    ApiParameter,
+    ApiRequest,
+    define_flag,
+)
 from quaestor_actors.web.api.responses import coalesce_requests
 from quaestor_actors.web.api.rights import limit_member_selectors_to_token
 
@@ -163,13 +168,7 @@ OPERATIONS = (
                 schema={"type": "integer", "minimum": 1},
                 parse=_parse_configuration_number,
             ),
-            ApiParameter(
-                name="host",
-                description="The host whose history it is. Default: this one.",
-                schema={"type": "string"},
-                parse=parse_text,
-                default="",
-            ),
+            ApiParameter(name="host", description="The host whose history it is. Default: this one.", default=""),
         ),
         schema_name="history",
     ),
@@ -179,11 +178,9 @@ OPERATIONS = (
         summary="The registered services, and whether they are serving.",
         handler=coalesce_requests(handle_registry),
         parameters=(
-            ApiParameter(
-                name="health",
-                description="Send each service a health check. Turning this off makes the request much cheaper.",
-                schema={"type": "boolean"},
-                parse=parse_boolean,
+            define_flag(
+                "health",
+                "Send each service a health check. Turning this off makes the request much cheaper.",
                 default=True,
             ),
         ),
@@ -194,9 +191,7 @@ OPERATIONS = (
         path="/v1/peers",
         summary="The groups that local services have joined: the members on all hosts, the leader, and the metadata.",
         handler=coalesce_requests(handle_peers),
-        parameters=(
-            ApiParameter(name="group", description="Only this group.", schema={"type": "string"}, parse=parse_text),
-        ),
+        parameters=(ApiParameter(name="group", description="Only this group."),),
         schema_name="peers",
     ),
     ApiOperation(
@@ -204,15 +199,7 @@ OPERATIONS = (
         path="/v1/xds",
         summary="The xDS clients, and what each has received.",
         handler=coalesce_requests(handle_xds),
-        parameters=(
-            ApiParameter(
-                name="service",
-                description="Only clients of this service.",
-                schema={"type": "string"},
-                parse=parse_text,
-                is_repeatable=True,
-            ),
-        ),
+        parameters=(ApiParameter(name="service", description="Only clients of this service.", is_repeatable=True),),
         schema_name="xds",
     ),
 )

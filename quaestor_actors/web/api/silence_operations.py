@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from quaestor_actors.core.access.api_access import ApiPermission
 from quaestor_actors.core.alerts.silences import SilenceView
 from quaestor_actors.operations.actions.silences import add_silences, end_silences
 from quaestor_actors.operations.periods import parse_duration_with_unit
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION
-from quaestor_actors.operations.views.silences import build_silence_document
-from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_text
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.status_documents import SilenceCommandDocument
+from quaestor_actors.operations.views.fields import build_document
+from quaestor_actors.operations.views.status_documents import SilenceCommandDocument
+from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest
 
 
 def handle_silence(api_request: ApiRequest) -> SilenceCommandDocument:
@@ -33,11 +29,7 @@ def handle_unsilence(api_request: ApiRequest) -> SilenceCommandDocument:
 
 
 def _build_document(api_request: ApiRequest, silences: Iterable[SilenceView]) -> SilenceCommandDocument:
-    return {
-        "schemaVersion": SCHEMA_VERSION,
-        "cluster": api_request.directory.name,
-        "silences": list(map(build_silence_document, silences)),
-    }
+    return build_document(SilenceCommandDocument, cluster=api_request.directory.name, silences=silences)
 
 
 OPERATIONS = (
@@ -53,17 +45,10 @@ OPERATIONS = (
             ApiParameter(
                 name="duration",
                 description="How long the silence holds: `30m`, `2h`, `1d`.",
-                schema={"type": "string"},
                 parse=lambda value: parse_duration_with_unit(str(value)),
                 is_required=True,
             ),
-            ApiParameter(
-                name="comment",
-                description="Why, for other people.",
-                schema={"type": "string"},
-                parse=parse_text,
-                default="",
-            ),
+            ApiParameter(name="comment", description="Why, for other people.", default=""),
         ),
         schema_name="silence",
         success_statuses=((200, "The new silences."),),

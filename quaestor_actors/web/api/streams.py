@@ -57,8 +57,7 @@ from quaestor_actors.web.api.operations import (
     StreamChunk,
     StreamResult,
     StreamResumePoint,
-    parse_boolean,
-    parse_text,
+    define_flag,
 )
 from quaestor_actors.web.api.received_events import ReceivedEventTracker, parse_received_events
 from quaestor_actors.web.api.rights import limit_log_selectors_to_token
@@ -497,25 +496,15 @@ def _parse_line_count(value: Json) -> int:
     return int(str(value))
 
 
-FOLLOW_QUERY_PARAMETER = ApiParameter(
-    name="follow",
-    description="Keep sending new data until the client closes the connection.",
-    schema={"type": "boolean"},
-    parse=parse_boolean,
-    default=False,
-)
+FOLLOW_QUERY_PARAMETER = define_flag("follow", "Keep sending new data until the client closes the connection.")
 _TIME_PARAMETERS = (
     ApiParameter(
         name="since",
         description="Send nothing before this time: `10m` (ago), `03:15`, `yesterday`, `2026-12-22 03:15`.",
-        schema={"type": "string"},
         parse=parse_time_argument,
     ),
     ApiParameter(
-        name="until",
-        description="Send nothing after this time. Same formats as `since`.",
-        schema={"type": "string"},
-        parse=parse_time_argument,
+        name="until", description="Send nothing after this time. Same formats as `since`.", parse=parse_time_argument
     ),
     FOLLOW_QUERY_PARAMETER,
 )
@@ -566,22 +555,9 @@ OPERATIONS = (
                 description="Send only the lines that match this regular expression, in Python's syntax. "
                 "`lines` and `limit` then count matching lines.",
                 schema={"type": "string", "maxLength": MAX_PATTERN_CHARS},
-                parse=parse_text,
             ),
-            ApiParameter(
-                name="ignore_case",
-                description="With `grep`: ignore the case of letters.",
-                schema={"type": "boolean"},
-                parse=parse_boolean,
-                default=False,
-            ),
-            ApiParameter(
-                name="fixed_strings",
-                description="With `grep`: search for its text as it stands.",
-                schema={"type": "boolean"},
-                parse=parse_boolean,
-                default=False,
-            ),
+            define_flag("ignore_case", "With `grep`: ignore the case of letters."),
+            define_flag("fixed_strings", "With `grep`: search for its text as it stands."),
             *_TIME_PARAMETERS,
         ),
         schema_name="logs",

@@ -48,7 +48,7 @@ from quaestor_actors.operations.queries.history import read_history, require_his
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_local_status, read_own_host_name
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
-from quaestor_actors.operations.views.changes import build_config_change_document
+from quaestor_actors.operations.views.fields import build_document
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, resolve_listing_document
 from quaestor_actors.operations.views.plan import (
     build_action_documents,
@@ -64,19 +64,27 @@ from quaestor_actors.operations.waiting.outcome import (
 )
 from quaestor_actors.operations.waiting.polling import follow_change
 from quaestor_actors.util.signal_names import parse_signal_name
-from quaestor_actors.web.api.operations import ApiOperation, ApiParameter, ApiRequest, parse_boolean, parse_text
+from quaestor_actors.web.api.operations import (
+    ApiOperation,
+    ApiParameter,
+    ApiRequest,
+    define_flag,
+    parse_text,
+)
 from quaestor_actors.web.api.responses import build_json_response
+from quaestor_actors.web.documents import (
+    ClusterChangeResponseDocument,
+    ErrorDocument,
+    HostConfigurationDocument,
+    MemberGoalProgressDocument,
+    SignalResponseDocument,
+    SignalResultDocument,
+)
 
 if TYPE_CHECKING:
     from quaestor_actors.operations.views.plan import PlanActionDocument
-    from quaestor_actors.operations.views.status_documents import OptionalHostNameField
     from quaestor_actors.util.json_types import Json
-    from quaestor_actors.web.documents import (
-        ClusterChangeResponseDocument,
-        ErrorDocument,
-        MemberGoalProgressDocument,
-        SignalResponseDocument,
-    )
+
 
 HTTP_STATUS_CHANGE_DONE, HTTP_STATUS_CHANGE_IN_PROGRESS, HTTP_STATUS_CHANGE_TIMED_OUT, HTTP_STATUS_CHANGE_FAILED = (
     200,
@@ -164,9 +172,13 @@ def _build_change_response(
         "progress": last.progress.value,
         "members": [_build_goal_document(state, own) for outcome in outcomes for state in outcome.member_goal_results],
         "configurations": [
-            {**_build_optional_host_name_field(outcome.change.reconfigured_host, own), **configuration}
-            for outcome in outcomes
-            if (configuration := build_config_change_document(outcome.configuration)) is not None
+            build_document(
+                HostConfigurationDocument,
+                each.configuration,
+                cluster_host=_name_host(each.change.reconfigured_host, own),
+            )
+            for each in outcomes
+            if each.configuration is not None
         ],
     }
     if actions is not None:
@@ -177,21 +189,16 @@ def _build_change_response(
 
 
 def _build_goal_document(state: GoalCheckResult, own: str) -> MemberGoalProgressDocument:
-    outcome = state.goal.outcome
-    return {
-        "member": state.goal.member,
-        **_build_optional_host_name_field(state.goal.host, own),
-        # A member that is replaced if necessary serves in the end, and so does a new one.
-        "goal": (WantedState.SERVING if outcome is WantedState.REPLACED else outcome).value,
-        "progress": state.progress.value,
-        "state": state.state,
-        "reason": state.reason,
-    }
+    goal = state.goal
+    # A member that is replaced if necessary serves in the end, and so does a new one.
+    wanted = WantedState.SERVING if goal.outcome is WantedState.REPLACED else goal.outcome
+    host = _name_host(goal.host, own)
+    return build_document(MemberGoalProgressDocument, state, member=goal.member, cluster_host=host, goal=wanted.value)
 
 
-def _build_optional_host_name_field(host: str, own: str) -> OptionalHostNameField:
-    """Return the `cluster_host` field of a document; empty if the cluster has only one host."""
-    return {"cluster_host": host or own} if own else {}
+def _name_host(host: str, own: str) -> str:
+    """Return the `cluster_host` of a document, which is empty if the cluster has only one host."""
+    return (host or own) if own else ""
 
 
 # Members
@@ -219,13 +226,7 @@ def handle_signal(api_request: ApiRequest) -> Response:
         "cluster": directory.name,
         "signal": signal,
         "members": [
-            {
-                "member": each.member,
-                **_build_optional_host_name_field(host, own),
-                "outcome": each.outcome.value,
-                "pid": each.pid,
-                "reason": each.reason,
-            }
+            build_document(SignalResultDocument, each, cluster_host=_name_host(host, own))
             for host, results in report.results_by_host.items()
             for each in results
         ],
@@ -408,8 +409,6 @@ WAIT_PARAMETER = ApiParameter(
 _HOSTS_PARAMETER = ApiParameter(
     name="hosts",
     description="Host names, or `all`. Each host reads its own files. Default: only the host that gets the request.",
-    schema={"type": "string"},
-    parse=parse_text,
     default=(),
     is_repeatable=True,
 )
@@ -472,12 +471,8 @@ OPERATIONS = (
         "/v1/restart",
         "Stop members gracefully, and start them again. Stopped members start too.",
         MemberCommand.RESTART,
-        ApiParameter(
-            name="rolling",
-            description="Restart one member after another. Each waits until the previous replacement is serving.",
-            schema={"type": "boolean"},
-            parse=parse_boolean,
-            default=False,
+        define_flag(
+            "rolling", "Restart one member after another. Each waits until the previous replacement is serving."
         ),
     ),
     _build_member_command_operation(
@@ -515,13 +510,7 @@ OPERATIONS = (
         "/v1/scale",
         "Change the number of members of a running agent, until the configuration is read again.",
         handle_scale,
-        ApiParameter(
-            name="agent",
-            description="The agent. To name another host, write `Worker@a3`.",
-            schema={"type": "string"},
-            parse=parse_text,
-            is_required=True,
-        ),
+        ApiParameter(name="agent", description="The agent. To name another host, write `Worker@a3`.", is_required=True),
         ApiParameter(
             name="count",
             description="The new number of members.",
@@ -538,13 +527,7 @@ OPERATIONS = (
         handler=handle_plan,
         parameters=(
             _HOSTS_PARAMETER,
-            ApiParameter(
-                name="rollback",
-                description="Return the plan of /v1/rollback, and not that of the files.",
-                schema={"type": "boolean"},
-                parse=parse_boolean,
-                default=False,
-            ),
+            define_flag("rollback", "Return the plan of /v1/rollback, and not that of the files."),
             _CONFIG_NUMBER_PARAMETER,
         ),
         schema_name="plan",
