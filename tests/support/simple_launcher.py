@@ -19,7 +19,7 @@ from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher import configuration_source, scale_file, start_configuration
+from quaestor_actors.daemon.launcher import change_queue, configuration_source, scale_file, start_configuration
 from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.file_polls import POLL_INTERVAL_S
@@ -85,7 +85,8 @@ class SimpleLauncher:
         self._patch = pytest.MonkeyPatch()
         for variable, value in self._environ.items():
             self._patch.setenv(variable, value)
-        self._patch.setattr(configuration_source, "time", SimpleNamespace(monotonic=clock, time_ns=time.time_ns))
+        for module in (configuration_source, change_queue):
+            self._patch.setattr(module, "time", SimpleNamespace(monotonic=clock, time_ns=time.time_ns))
         self._patch.setattr(runtime_directory, "find_launcher_pid", lambda _: LAUNCHER_PID if self.is_running else None)
         read_without_forking(self._patch)
         # This launcher opens no endpoint, so its process may have no transport.
@@ -147,7 +148,7 @@ class SimpleLauncher:
         files.write_and_maintain(runtime_directory.ACTOR_SYSTEM_PID_FILE_NAME, own.encode())
         files.publish_system_record(
             self._setup.actor_system_endpoint.build_system_record(
-                1, "", configuration=self._deploys.config_watcher.main_config_file, logs=self._setup.directories.logs
+                1, "", configuration=self._deploys.source.main_file, logs=self._setup.directories.logs
             )
         )
 
@@ -177,19 +178,19 @@ class SimpleLauncher:
     @property
     def wake_at(self) -> float | None:
         """When `tick` is due."""
-        return 0.0 if self._deploys.fds else self._next_poll_at
+        return 0.0 if self._deploys.queue.fds else self._next_poll_at
 
     def end_rest(self) -> None:
         """Poll the files again, as after an event of the kernel."""
         self._next_poll_at = self._next_poll_at or self._clock() + POLL_INTERVAL_S
 
     def tick(self) -> None:
-        watcher = self._deploys.config_watcher
+        watcher = self._deploys.watcher
         if self._next_poll_at is not None and self._clock() >= self._next_poll_at:
             watcher.poll_files()
             self._next_poll_at = None
         watcher.tick()
-        self._deploys.tick()
+        self._deploys.queue.tick()
         if watcher.needs_polling:
             self.end_rest()
 

@@ -80,6 +80,10 @@ class FileChangeDetector:
         """Make `has_changed` report the files once, as if they had just been created."""
         self._last_reported_file_state = (), frozenset()
 
+    def differs(self) -> bool:
+        """Return whether the files have changed, even if they are not stable yet."""
+        return self._read_state() != self._last_reported_file_state
+
     def has_changed(self) -> bool:
         """Return whether the files have changed and are stable again, once for each change.
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
-from quaestor_actors.core.changes.verdict import Canary, ChangeStep
+from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind
 from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.util.data_classes import dataclass
 
@@ -27,7 +29,7 @@ class HistoryEntry:
     by: str
     """The name of the user who applied the configuration."""
     how: str
-    """How the configuration was applied, in words: `launched`, `the file was saved`, `rollback to 5`."""
+    """How the configuration was applied, in words that begin with a `ChangeOrigin`."""
     configuration: Configuration
     actions: tuple[str, ...] = ()
     """Readable descriptions of the changes that the configuration made, without secrets."""
@@ -66,6 +68,16 @@ class ConfigurationHistory:
         return next((each for each in self.entries if each.number == number), None)
 
     @property
+    def latest_entry(self) -> HistoryEntry | None:
+        """The newest entry, whatever its outcome, or None if there is none."""
+        return self.entries[-1] if self.entries else None
+
+    @property
+    def latest_number(self) -> int:
+        """The number of the newest entry, or 0 if there is none."""
+        return self.entries[-1].number if self.entries else 0
+
+    @property
     def last_good_entry(self) -> HistoryEntry | None:
         """The entry to which a failed change rolls back, or None if no configuration was proven yet."""
         return next((each for each in reversed(self.entries) if each.result is ConfigurationOutcome.GOOD), None)
@@ -83,5 +95,64 @@ class ConfigurationHistory:
         It is not stored, but derived from the entries' outcomes. So writing one file changes both the outcome and the
         entry in force, and a crash cannot leave them inconsistent.
         """
-        latest = self.entries[-1] if self.entries else None
+        latest = self.latest_entry
         return self.last_good_entry if latest is not None and latest.result in _REVERTED_OUTCOMES else latest
+
+    @property
+    def rolled_back_entry(self) -> HistoryEntry | None:
+        """The entry that the files still have, although it has failed or an operator has gone back from it."""
+        latest = self.latest_entry
+        if latest is not None and latest.rolled_back_from_number is not None:
+            return self.find_entry(latest.rolled_back_from_number)
+        return None if latest is self.entry_in_force else latest
+
+    def is_in_force(self, configuration: Configuration) -> bool:
+        """Return whether a configuration is in force or on trial.
+
+        None is while a failed change is paused, because the members then run different ones.
+        """
+        entry = self.entry_in_force
+        if entry is None or entry.result is ConfigurationOutcome.PAUSED:
+            return False
+        return entry.configuration.is_equivalent_to(configuration)
+
+    def with_entry(self, entry: HistoryEntry) -> ConfigurationHistory:
+        """Return the history with a new entry, or with a new state of one."""
+        by_number = {each.number: each for each in (*self.entries, entry)}
+        return ConfigurationHistory(entries=tuple(by_number[number] for number in sorted(by_number)))
+
+    def without_old_entries(self) -> ConfigurationHistory:
+        """Return only the entries that decide what is in force, good and rolled back."""
+        needed = (self.latest_entry, self.last_good_entry, self.rolled_back_entry)
+        return ConfigurationHistory(entries=tuple(each for each in self.entries if each in needed))
+
+    def without_reverted_entry(self) -> ConfigurationHistory:
+        """Return the history up to the entry in force."""
+        number = 0 if self.entry_in_force is None else self.entry_in_force.number
+        return ConfigurationHistory(entries=tuple(each for each in self.entries if each.number <= number))
+
+    def with_files_in_force(self) -> ConfigurationHistory:
+        """Return the history as it counts once the files have the configuration in force again."""
+        if (entry := self.entry_in_force) is None:
+            return self
+        return self.without_reverted_entry().with_entry(replace(entry, rolled_back_from_number=None))
+
+
+def explain_unapplied_files(history: ConfigurationHistory) -> str:
+    """Return why the configuration of the files is not in force, or an empty text if the history knows no reason."""
+    entry, good, files = history.latest_entry, history.last_good_entry, history.rolled_back_entry
+    if entry is None:
+        return ""
+    again = "" if good is None else f", and {good.number} is in force again"
+    ran = [name for step in entry.steps or () if step.kind is ChangeStepKind.RUN for name in step.agents]
+    stays = f"; a rollback does not undo what {format_member_list(ran)} may have done" if ran else ""
+    if entry.result is ConfigurationOutcome.ROLLED_BACK:
+        return f"configuration {entry.number} failed{again}: {entry.reason}{stays}"
+    if entry.result is ConfigurationOutcome.ABORTED:
+        return f"configuration {entry.number} was {entry.reason}{again}{stays}"
+    if entry.result is ConfigurationOutcome.PAUSED:
+        return f"configuration {entry.number} failed, and the change is paused: {entry.reason}"
+    if files is None:
+        return ""
+    why = "which failed" if files.result is ConfigurationOutcome.ROLLED_BACK else f"but {entry.by} has rolled it back"
+    return f"the files still have configuration {files.number}, {why}"

@@ -1,60 +1,32 @@
-"""Tracks which configuration is in force and which is on trial, and rolls back a failed one.
+"""Puts configurations on trial, records their outcomes, and rolls back a failed one.
 
-The launcher records each configuration in the history, so its successor continues from there if it is killed.
+The launcher records each configuration in the history, so its successor continues from there if it is killed. Which
+one is in force, which was the last good one, and which was rolled back follows from the history alone.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
 
 from quaestor_actors.actors.messages.view import ConfigurationView
-from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.adapters.machine.user_name import find_user_name
-from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
+from quaestor_actors.adapters.records.history import ConfigurationHistoryStore
 from quaestor_actors.core.changes import plan, scaling
 from quaestor_actors.core.changes.conflicts import map_fixed_ports
-from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
+from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry, explain_unapplied_files
 from quaestor_actors.core.changes.host_list import have_same_hosts
 from quaestor_actors.core.changes.planning import PlannedChange, RunningMember, plan_change_from_last_good_spec
-from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind, ChangeVerdict, ConfigurationChange
+from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
+from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.hosts.selector import format_member_list
-from quaestor_actors.core.secrets.secret_values import select_secrets
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.daemon.launcher.event_source import EventSource
-from quaestor_actors.errors import OperationError
-from quaestor_actors.util.data_classes import dataclass
-
-LAUNCH_ORIGIN = "launched"
+from quaestor_actors.daemon.launcher.saved_secrets import SavedSecrets
 
 HistorySpecReader = Callable[[Configuration], ClusterSpec | None]
 """A function that loads a configuration from the history, or returns None if it is no longer usable."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChangeRequest:
-    """Who requested a configuration change, and by what means."""
-
-    requested_by: str
-    origin_description: str
-    canary: Canary | None = None
-    is_rollback: bool = False
-    """Whether the configuration comes from the history instead of the files."""
-    has_passed_earlier_trial: bool = False
-    """Whether the configuration passed a trial earlier, so that its one-off steps have completed."""
-
-
-def _find_entry_of_rolled_back_files(past: ConfigurationHistory) -> HistoryEntry | None:
-    """Return the history entry of the configuration on disk if it was rolled back, or else None."""
-    latest = past.entries[-1]
-    if latest.rolled_back_from_number is not None:
-        return past.find_entry(latest.rolled_back_from_number)
-    return None if latest is past.entry_in_force else latest
 
 
 def _plan_change_at_launch(
@@ -80,198 +52,87 @@ def _may_stand_in_at_launch(first: ClusterSpec, second: ClusterSpec) -> bool:
     return have_same_hosts(first, second) and plan.build_plan(first, second).refusal is None
 
 
-def _describe_planned_actions(planned: PlannedChange) -> tuple[str, ...]:
-    return tuple(map(str, plan.summarize_actions(planned.plan.actions)))
+def _build_launch_request() -> ChangeRequest:
+    return ChangeRequest(origin=ChangeOrigin.LAUNCH, by=find_user_name())
 
 
 class ConfigurationTracker(EventSource):
-    """Tracks a cluster's configuration in force, its trial and its rollback target, and records them."""
+    """Writes a cluster's history, and holds the specifications that belong to it."""
 
     def __init__(
-        self,
-        logs: Path,
-        print_line: Callable[[str], None],
-        *,
-        runtime: Path | None = None,
-        persistent_directory: Path | None = None,
+        self, store: ConfigurationHistoryStore, secrets: SavedSecrets, print_line: Callable[[str], None]
     ) -> None:
-        """Create the tracker without reading the history yet.
-
-        Args:
-            logs: the cluster's log directory.
-            print_line: gets a line for the user.
-            runtime: the cluster's runtime directory, which keeps secrets; None: none are kept.
-            persistent_directory: the directory that keeps secrets over a boot; None: there is none.
-        """
-        self._runtime_directory = runtime
-        self._persistent_directory = persistent_directory
-        self._secret_files: kept_secrets.SecretFiles = {}
-        self._history = ConfigurationHistoryStore(logs / HISTORY_DIRECTORY_NAME, runtime=runtime)
-        self._print_line = print_line
-        self._last_history_error = ""
-        self._latest_entry: HistoryEntry | None = None
-        """The history entry of the latest configuration, or None if the cluster has no configuration files."""
-        self._last_history_number_before_launch = 0
-        """The number of the last history entry that existed before this launcher started."""
+        self._store, self._secrets, self._print_line = store, secrets, print_line
+        self._last_store_error = ""
+        self._last_number_before_launch = 0
+        self.history = ConfigurationHistory()
+        """The entries that this launcher has taken over or added, and still needs. Without files there are none."""
         self._last_good_spec: ClusterSpec | None = None
         """The last good specification as its files define it, without manual scaling."""
-        self._last_good_entry: HistoryEntry | None = None
-        self._history_entry_of_rolled_back_files: HistoryEntry | None = None
-        """The history entry of the configuration on disk if it failed or was rolled back, or else None."""
         self.change: ConfigurationChange | None = None
         """The configuration change that is on trial, or None if the specification in force is good."""
-        self.why_config_files_are_not_applied = ""
+        self._waiting_files_remark = ""
+        """The remark that changed files wait for an operator, of which the history knows nothing."""
+
+    @property
+    def why_config_files_are_not_applied(self) -> str:
         """The reason why the configuration files are not in force, or empty if they are."""
-
-    def read_history(self) -> ConfigurationHistory:
-        """Return the history, with the entries that could not be written yet."""
-        return self._history.read()
-
-    @property
-    def _entry_in_force(self) -> HistoryEntry | None:
-        """The history entry of the configuration in force, or None if there is none.
-
-        It is also None while a failed change is paused, because the members then run different configurations.
-        """
-        if self._latest_entry is None or self._latest_entry.result in {
-            ConfigurationOutcome.TRIAL,
-            ConfigurationOutcome.CANARY,
-            ConfigurationOutcome.GOOD,
-        }:
-            return self._latest_entry
-        return None if self._latest_entry.result is ConfigurationOutcome.PAUSED else self._last_good_entry
-
-    @property
-    def are_files_rolled_back(self) -> bool:
-        """Whether the files have a configuration that has failed, or from which an operator has gone back."""
-        return self._history_entry_of_rolled_back_files is not None
-
-    def _read_history(self) -> ConfigurationHistory:
-        """Read the configuration history, and fill in the secrets that are still stored for its entries."""
-        past, runtime = self._history.read(), self._runtime_directory
-        if runtime is None:
-            return past
-        entries = (
-            replace(each, configuration=kept_secrets.fill_in_saved_secrets(each.configuration, runtime))
-            for each in past.entries
-        )
-        return replace(past, entries=tuple(entries))
-
-    def _store_secrets(self, spec: ClusterSpec, previous: HistoryEntry | None = None) -> None:
-        """Save the secrets of a configuration, and keep those that a rollback may still need.
-
-        The secrets of a failed change and of the previous entry stay, too: they must be masked in their members'
-        output.
-        """
-        if self._runtime_directory is None or spec.origin is None:
-            return
-        values = select_secrets({variable for agent in spec.agents for variable in agent.secrets})
-        good = self._last_good_entry
-        # Without secrets the history is not read.
-        is_needed = (
-            good is not None
-            and good.former is not None
-            and (self._runtime_directory / kept_secrets.SECRETS_DIRECTORY_NAME).is_dir()
-        )
-        before = self._history.read().find_entry(good.former or 0) if good is not None and is_needed else None
-        entries = (good, before, self._history_entry_of_rolled_back_files, previous)
-        needed = {each.configuration.secrets_digest for each in entries if each is not None}
-        try:
-            self._secret_files = kept_secrets.save_secrets(
-                spec.origin, values, self._runtime_directory, digests_to_keep=needed
-            )
-        except (OSError, OperationError) as error:
-            self._print_line(f"the secrets cannot be kept, so a rollback will use those of the files: {error}")
-            return
-        if self._persistent_directory is not None:
-            try:
-                kept_secrets.copy_secrets_to_disk(self._secret_files, self._persistent_directory)
-            except (OSError, OperationError) as error:
-                self._print_line(
-                    f"the secrets cannot be kept over a reboot, so the next boot will use those in the files: {error}"
-                )
+        return self._waiting_files_remark or explain_unapplied_files(self.history)
 
     # The start of the launcher
 
-    def choose_start_spec(
-        self, spec: ClusterSpec, read_previous: HistorySpecReader, *, has_members: Callable[[], bool]
-    ) -> ClusterSpec:
+    def choose_start_spec(self, spec: ClusterSpec, read: HistorySpecReader, *, has_members: bool) -> ClusterSpec:
         """Return the specification to launch with, which is that of the files or the one last in force.
 
         Args:
             spec: the specification from the files.
-            read_previous: reads an earlier configuration.
-            has_members: returns whether members are still running from before, for which the files may be a change.
+            read: reads an earlier configuration.
+            has_members: whether members are still running from before, for which the files may be a change.
         """
-        if spec.origin is None:
+        if (files := spec.origin) is None:
             return spec
-        if self._runtime_directory is not None and self._persistent_directory is not None:
-            try:
-                kept_secrets.copy_secrets_from_disk(self._persistent_directory, self._runtime_directory)
-            except (OSError, OperationError) as error:
-                self._print_line(f"the secrets from before the last boot cannot be used: {error}")
-        past = self._read_history()
+        self._secrets.restore_after_boot()
+        past = self._secrets.fill_in(self._store.read())
         for problem in past.unreadable_files:
             self._print_line(f"a part of the history cannot be read: {problem}")
-        latest, in_force = past.entries[-1] if past.entries else None, past.entry_in_force
-        self._last_history_number_before_launch = 0 if latest is None else latest.number
-        if latest is None or in_force is None:
-            return self._start_first_configuration(spec)
-        previous_entry = past.find_entry(in_force.former or 0)
-        if in_force.configuration.is_equivalent_to(spec.origin):
-            return self._resume_configuration(in_force, spec, read_previous, previous_entry)
-        self._history_entry_of_rolled_back_files = _find_entry_of_rolled_back_files(past)
-        if (
-            self._history_entry_of_rolled_back_files is not None
-            and self._history_entry_of_rolled_back_files.configuration.is_equivalent_to(spec.origin)
-        ):
-            if (previous := read_previous(in_force.configuration)) is not None:
-                self._resume_configuration(in_force, previous, read_previous, previous_entry)
-                self._latest_entry = latest
-                self._update_unapplied_files_reason(latest)
-                self._add_history_entry_for_new_secrets(in_force, previous)
+        self._last_number_before_launch = past.latest_number
+        in_force, rolled_back = past.entry_in_force, past.rolled_back_entry
+        if in_force is not None and in_force.configuration.is_equivalent_to(files):
+            self._resume(past.with_files_in_force(), spec, read)
+            return spec
+        are_rolled_back = rolled_back is not None and rolled_back.configuration.is_equivalent_to(files)
+        if in_force is not None and (are_rolled_back or spec.apply_changes is ApplyChanges.MANUAL):
+            previous = read(in_force.configuration)
+            if previous is not None and (are_rolled_back or _may_stand_in_at_launch(previous, spec)):
+                self._resume(past, previous, read)
+                self._add_entry_for_new_secrets(in_force, previous)
+                if not self._accept_files_if_in_force(files) and not are_rolled_back:
+                    self.history = self.history.without_reverted_entry()
+                    self._record_waiting_files()
                 if self.why_config_files_are_not_applied:
                     self._print_line(self.why_config_files_are_not_applied)
                 return previous
-            return self._start_first_configuration(spec)
-        return self._choose_start_spec_for_edited_files(spec, past, in_force, read_previous, has_members=has_members)
-
-    def remove_history_entry_of_failed_launch(self) -> None:
-        """Remove the history entry that this launch has added, if any, because the cluster never started.
-
-        `choose_start_spec` may have added such an entry.
-        """
-        if self._latest_entry is not None and self._latest_entry.number > self._last_history_number_before_launch:
-            try:
-                self._history.remove_entry(self._latest_entry)
-            except OSError as error:
-                self._print_line(
-                    f"configuration {self._latest_entry.number} never ran, but stays in the history: {error}"
-                )
-
-    def _start_first_configuration(self, spec: ClusterSpec) -> ClusterSpec:
-        self._add_history_entry(
-            spec,
-            ChangeRequest(requested_by=find_user_name(), origin_description=LAUNCH_ORIGIN),
-            previous_configuration=None,
-        )
+        if in_force is None or are_rolled_back:
+            self._add_entry(spec, _build_launch_request(), None, _plan_change_at_launch(None, spec), failed=rolled_back)
+        else:
+            self._start_with_edited_files(spec, past, in_force, read, has_members=has_members)
         return spec
 
-    def _resume_configuration(
-        self, entry: HistoryEntry, spec: ClusterSpec, read_previous: HistorySpecReader, previous: HistoryEntry | None
-    ) -> ClusterSpec:
+    def _resume(self, past: ConfigurationHistory, spec: ClusterSpec, read: HistorySpecReader) -> None:
         """Resume the previous launcher's configuration, including its trial if that had not ended."""
-        if spec.origin is not None and spec.origin.is_equivalent_to(entry.configuration):
+        self.history = past.without_old_entries()
+        entry, good = past.entry_in_force, past.last_good_entry
+        if entry is None or spec.origin is None:
+            return
+        if spec.origin.is_equivalent_to(entry.configuration):
             # It has all of its secrets, also those that were not kept.
-            entry = replace(entry, configuration=spec.origin)
-        self._latest_entry = entry
-        if entry.result is ConfigurationOutcome.GOOD:
-            self._last_good_spec, self._last_good_entry = spec, entry
+            self.history = self.history.with_entry(replace(entry, configuration=spec.origin))
+        if entry is good:
+            self._last_good_spec = spec
         else:
-            self._last_good_entry = previous
-            self._last_good_spec = None if previous is None else read_previous(previous.configuration)
+            self._last_good_spec = None if good is None else read(good.configuration)
             # Without steps, nothing would prove a configuration that was launched without a trial.
-            is_untried = entry.how == LAUNCH_ORIGIN and entry.steps == () and entry.result is ConfigurationOutcome.TRIAL
+            is_untried = (entry.how, entry.steps, entry.result) == (ChangeOrigin.LAUNCH, (), ConfigurationOutcome.TRIAL)
             self.change = ConfigurationChange(
                 number=entry.number,
                 previous_spec=None if is_untried else self._last_good_spec,
@@ -279,11 +140,9 @@ class ConfigurationTracker(EventSource):
                 steps=_plan_change_at_launch(self._last_good_spec, spec).steps if entry.steps is None else entry.steps,
                 failure_reason=entry.reason if entry.result is ConfigurationOutcome.PAUSED else "",
             )
-            self._update_unapplied_files_reason(entry)
-        self._store_secrets(spec)
-        return spec
+        self._save_secrets(spec, past.rolled_back_entry)
 
-    def _add_history_entry_for_new_secrets(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
+    def _add_entry_for_new_secrets(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
         """Add a history entry if a restored configuration now runs with other secrets than it originally had.
 
         That happens when its saved secrets are lost, so that it is loaded with the current ones.
@@ -292,89 +151,55 @@ class ConfigurationTracker(EventSource):
             return
         what = f"configuration {entry.number} with the current secrets, because its own are gone"
         self._print_line(f"starting {what}")
-        if (
-            self._history_entry_of_rolled_back_files is not None
-            and self._history_entry_of_rolled_back_files.configuration.is_equivalent_to(spec.origin)
-        ):
-            self._history_entry_of_rolled_back_files = None
+        files = self.history.rolled_back_entry
         trial = self.change or ConfigurationChange(number=entry.number, previous_spec=None)
-        request = ChangeRequest(
-            requested_by=find_user_name(),
-            origin_description=LAUNCH_ORIGIN,
-            canary=trial.canary,
-            is_rollback=self._history_entry_of_rolled_back_files is not None,
-        )
-        self._add_history_entry(
+        self._add_entry(
             spec,
-            request,
-            previous_configuration=trial.previous_spec,
-            actions=(what,),
-            steps=_plan_change_at_launch(trial.previous_spec, spec).steps,
+            replace(_build_launch_request(), canary=trial.canary),
+            trial.previous_spec,
+            _plan_change_at_launch(trial.previous_spec, spec),
+            action=what,
+            is_rollback=files is not None and not files.configuration.is_equivalent_to(spec.origin),
         )
 
-    def _choose_start_spec_for_edited_files(
+    def _start_with_edited_files(
         self,
         spec: ClusterSpec,
         past: ConfigurationHistory,
         in_force: HistoryEntry,
-        read_previous: HistorySpecReader,
+        read: HistorySpecReader,
         *,
-        has_members: Callable[[], bool],
-    ) -> ClusterSpec:
-        """Return the configuration to launch with when the files were edited since the cluster last ran.
-
-        Normally that is the edited one, which is put on trial if members are still running. If changes must be applied
-        manually, it is the configuration that was last in force.
-        """
-        if spec.apply_changes is ApplyChanges.MANUAL:
-            previous = read_previous(in_force.configuration)
-            if previous is not None and _may_stand_in_at_launch(previous, spec):
-                self._resume_configuration(in_force, previous, read_previous, past.find_entry(in_force.former or 0))
-                self._add_history_entry_for_new_secrets(in_force, previous)
-                if spec.origin is not None and not self._is_configuration_in_force(spec.origin):
-                    self.record_unapplied_files()
-                    self._print_line(self.why_config_files_are_not_applied)
-                return previous
-        is_trial = has_members()
-        best = past.last_good_entry or (in_force if is_trial else None)
-        good = None if best is None else read_previous(best.configuration)
+        has_members: bool,
+    ) -> None:
+        """Record files that were edited since the cluster last ran. They are on trial if members are still running."""
+        best = past.last_good_entry or (in_force if has_members else None)
+        good = None if best is None else read(best.configuration)
         # Even without a trial, the last good configuration stays the rollback target until this one has proven itself.
-        if best is not None and good is not None and (is_trial or _may_stand_in_at_launch(spec, good)):
-            self._last_good_spec, self._last_good_entry = good, self._accept_untested_config_as_good(best)
-        previous = self._last_good_spec if is_trial else None
-        unfinished = read_previous(in_force.configuration) if previous is not None and in_force is not best else None
+        if best is not None and good is not None and (has_members or _may_stand_in_at_launch(spec, good)):
+            self._accept_as_good(best, good)
+        previous = self._last_good_spec if has_members else None
+        unfinished = read(in_force.configuration) if previous is not None and in_force is not best else None
         planned = _plan_change_at_launch(previous, spec, unfinished)
-        request = ChangeRequest(requested_by=find_user_name(), origin_description=LAUNCH_ORIGIN)
-        self._add_history_entry(
-            spec,
-            request,
-            previous_configuration=previous,
-            actions=_describe_planned_actions(planned),
-            steps=planned.steps,
-        )
-        return spec
+        self._add_entry(spec, _build_launch_request(), previous, planned, failed=past.rolled_back_entry)
 
-    def read_recent_specs(self, read_previous: HistorySpecReader) -> Iterator[ClusterSpec]:
+    def remove_history_entry_of_failed_launch(self) -> None:
+        """Remove the history entry that `choose_start_spec` has added, if any, because the cluster never started."""
+        if (number := self.history.latest_number) > self._last_number_before_launch:
+            try:
+                self._store.remove_entry(self.history.entries[-1])
+            except OSError as error:
+                self._print_line(f"configuration {number} never ran, but stays in the history: {error}")
+
+    def read_recent_specs(self, read: HistorySpecReader) -> Iterator[ClusterSpec]:
         """Yield the configurations of the last two history entries, and those that they replaced.
 
         Their members may still be running, if the last commit or rollback did not finish stopping them.
         """
-        past = self._read_history()
+        past = self._secrets.fill_in(self._store.read())
         numbers = {each for entry in past.entries[-2:] for each in (entry.number, entry.former)}
         for entry in past.entries:
-            if entry.number in numbers and (spec := read_previous(entry.configuration)) is not None:
+            if entry.number in numbers and (spec := read(entry.configuration)) is not None:
                 yield spec
-
-    def _accept_untested_config_as_good(self, entry: HistoryEntry) -> HistoryEntry:
-        """Mark a history entry as good although it has not passed a trial, and return it.
-
-        This gives a new change something to roll back to when no configuration has passed a trial yet.
-        """
-        if entry.result is ConfigurationOutcome.GOOD:
-            return entry
-        return self._history.record_result(
-            entry, ConfigurationOutcome.GOOD, "it was still on trial when the next change began"
-        )
 
     # Changes
 
@@ -383,53 +208,37 @@ class ConfigurationTracker(EventSource):
 
         Number 0 means the last good entry before the one in force.
         """
-        past = self._read_history()
+        past = self._secrets.fill_in(self._store.read())
         return past.find_entry(number) if number else past.previous_good_entry
 
-    def needs_manual_apply(self, spec: ClusterSpec, *, is_requested: bool) -> bool:
-        """Return whether changed configuration files have to wait until an operator applies them.
-
-        Args:
-            spec: the specification from the files.
-            is_requested: whether an operator has asked for it.
-        """
-        if is_requested or self._latest_entry is None or spec.origin is None:
+    def needs_manual_apply(self, spec: ClusterSpec) -> bool:
+        """Return whether configuration files that were just saved have to wait until an operator applies them."""
+        if not self.history.entries or spec.origin is None:
             return False
-        failed = (
-            self._latest_entry
-            if self._latest_entry.result is ConfigurationOutcome.PAUSED
-            else self._history_entry_of_rolled_back_files
-        )
+        latest = self.history.entries[-1]
+        failed = latest if latest.result is ConfigurationOutcome.PAUSED else self.history.rolled_back_entry
         if failed is not None and failed.configuration.is_equivalent_to(spec.origin):
             # Only comments have changed.
             return True
         if spec.apply_changes is ApplyChanges.AUTOMATIC or spec.origin.differs_only_by_new_env_file(
-            self._latest_entry.configuration
+            latest.configuration
         ):
             return False
-        if not self._is_configuration_in_force(spec.origin):
-            self.record_unapplied_files()
+        if not self._accept_files_if_in_force(spec.origin):
+            self._record_waiting_files()
         return True
 
-    def _is_configuration_in_force(self, origin: Configuration, *, is_previous: bool = False) -> bool:
-        """Return whether a configuration is the one in force.
-
-        As a side effect, a match for the configuration files clears the record that they are unapplied.
-
-        Args:
-            origin: the configuration.
-            is_previous: whether it comes from the history, and not from the files.
-        """
-        in_force = self._entry_in_force
-        if in_force is None or not in_force.configuration.is_equivalent_to(origin):
+    def _accept_files_if_in_force(self, files: Configuration) -> bool:
+        """Return whether the files have the configuration in force, and forget then that they ever had another."""
+        if not self.history.is_in_force(files):
             return False
-        if not is_previous:
-            self._latest_entry, self._history_entry_of_rolled_back_files, self.why_config_files_are_not_applied = (
-                in_force,
-                None,
-                "",
-            )
+        self.history, self._waiting_files_remark = self.history.with_files_in_force(), ""
         return True
+
+    def _record_waiting_files(self) -> None:
+        entry = self.history.entry_in_force or self.history.entries[-1]
+        stays = ", which stays in force" if entry.result is ConfigurationOutcome.GOOD or self.change is None else ""
+        self._waiting_files_remark = f"the files have changed since configuration {entry.number}{stays}"
 
     def choose_rollback_target(self, *, is_any_serving: bool) -> ConfigurationChange | None:
         """Return the change on trial, with the configuration to roll back to set as its `previous_spec`.
@@ -459,68 +268,91 @@ class ConfigurationTracker(EventSource):
             planned: its plan.
             is_any_serving: whether any member serves.
         """
-        if spec.origin is not None and self._is_configuration_in_force(spec.origin, is_previous=request.is_rollback):
-            if (
-                self.change is not None
-                and self._latest_entry is not None
-                and request.canary not in {None, self.change.canary}
-            ):
+        is_rollback = request.origin is ChangeOrigin.ROLLBACK
+        if spec.origin is not None and self.history.is_in_force(spec.origin):
+            if not is_rollback:
+                self._accept_files_if_in_force(spec.origin)
+            if self.change is not None and request.canary not in {None, self.change.canary}:
                 # The files were saved a moment ago, so its trial has begun already.
                 self.change = replace(self.change, canary=request.canary)
-                self._latest_entry = self._history.record_canary(self._latest_entry, request.canary)
+                self._remember(self._store.record_canary(self.history.entries[-1], request.canary))
             return False
         current = self.choose_rollback_target(is_any_serving=is_any_serving)
-        if current is not None and current.previous_spec is None and self._latest_entry is not None:
-            self._last_good_spec, self._last_good_entry = (
-                scaling.undo_scaling(running),
-                self._accept_untested_config_as_good(self._latest_entry),
-            )
+        if current is not None and current.previous_spec is None:
+            self._accept_as_good(self.history.entries[-1], scaling.undo_scaling(running))
         previous = running if current is None or current.previous_spec is None else current.previous_spec
-        self._add_history_entry(
-            spec,
-            request,
-            previous_configuration=previous,
-            actions=_describe_planned_actions(planned),
-            steps=planned.steps,
-        )
+        self._add_entry(spec, request, previous, planned, is_rollback=is_rollback)
         return True
 
-    def _add_history_entry(
+    def _accept_as_good(self, entry: HistoryEntry, spec: ClusterSpec) -> None:
+        """Make a configuration the last good one, even if it has not passed a trial.
+
+        This gives a new change something to roll back to when no configuration has passed a trial yet.
+        """
+        if entry.result is not ConfigurationOutcome.GOOD:
+            reason = "it was still on trial when the next change began"
+            entry = self._store.record_result(entry, ConfigurationOutcome.GOOD, reason)
+        self._last_good_spec = spec
+        self._remember(entry)
+
+    def _add_entry(
         self,
         spec: ClusterSpec,
         request: ChangeRequest,
+        previous: ClusterSpec | None,
+        planned: PlannedChange,
         *,
-        previous_configuration: ClusterSpec | None,
-        actions: tuple[str, ...] = (),
-        steps: tuple[ChangeStep, ...] = (),
+        action: str = "",
+        is_rollback: bool = False,
+        failed: HistoryEntry | None = None,
     ) -> None:
+        """Begin the trial of a configuration.
+
+        Args:
+            spec: its specification.
+            request: who wants it, and how it arrived.
+            previous: the specification to roll back to, or None for a start without a trial.
+            planned: its plan.
+            action: what the history says instead of the plan's actions.
+            is_rollback: whether it comes from the history, so that the files keep what they have.
+            failed: a failed entry of an earlier launcher, whose secrets must stay masked.
+        """
         if spec.origin is None:
             return
-        previous, before = self._latest_entry, self._history_entry_of_rolled_back_files or self._latest_entry
-        is_set_aside = (
-            request.is_rollback and before is not None and not before.configuration.is_equivalent_to(spec.origin)
-        )
-        aside = before if is_set_aside else None
-        self._latest_entry = self._history.add_entry(
+        before = self.history
+        files = before.rolled_back_entry or before.latest_entry
+        is_set_aside = is_rollback and files is not None and not files.configuration.is_equivalent_to(spec.origin)
+        entry = self._store.add_entry(
             spec.origin,
-            by=request.requested_by,
-            how=request.origin_description,
-            actions=actions,
+            by=request.by,
+            how=request.how,
+            actions=(action,) if action else tuple(map(str, plan.summarize_actions(planned.plan.actions))),
             canary=request.canary,
-            set_aside=None if aside is None else aside.number,
-            steps=steps,
+            set_aside=files.number if files is not None and is_set_aside else None,
+            steps=planned.steps,
         )
-        self._report_history_error()
-        self._store_secrets(spec, previous)
+        self._remember(entry)
+        self._save_secrets(spec, failed, files, before.latest_entry)
+        self._waiting_files_remark = ""
         self.change = ConfigurationChange(
-            number=self._latest_entry.number,
-            previous_spec=previous_configuration,
+            number=entry.number,
+            previous_spec=previous,
             canary=request.canary,
-            steps=steps,
-            is_rollback=request.is_rollback,
+            steps=planned.steps,
+            is_rollback=is_rollback,
         )
-        self._history_entry_of_rolled_back_files = aside
-        self._update_unapplied_files_reason(self._latest_entry)
+
+    def _save_secrets(self, spec: ClusterSpec, *masked: HistoryEntry | None) -> None:
+        """Save the secrets of a configuration, and keep those that a rollback may still need.
+
+        The secrets of the entries in `masked` stay, too: they must be masked in their members' output.
+        """
+        good, before = self.history.last_good_entry, None
+        # Without secrets the history is not read.
+        if good is not None and good.former is not None and self._secrets.exist:
+            before = self._store.read().find_entry(good.former)
+        if spec.origin is not None:
+            self._secrets.save(spec.origin, spec.agents, keep=(good, before, *masked))
 
     def apply_verdict(self, verdict: ChangeVerdict, running: ClusterSpec) -> ClusterSpec | None:
         """Apply a trial's verdict, and return the specification to roll back to, or None for no rollback.
@@ -529,136 +361,87 @@ class ConfigurationTracker(EventSource):
             verdict: the outcome of the trial.
             running: the current specification.
         """
-        if self.change is None or self._latest_entry is None or verdict.number != self.change.number:
+        if self.change is None or verdict.number != self.change.number:
             return None
         if self.change.failure_reason or (not verdict.error and verdict.is_canary != (self.change.canary is not None)):
             # An operator's decision has overtaken the verdict.
             return None
         if verdict.is_canary and not verdict.error:
-            self._latest_entry = self._history.record_result(self._latest_entry, ConfigurationOutcome.CANARY)
+            self._record_result(ConfigurationOutcome.CANARY)
             return None
         if not verdict.error:
-            self._end_change(ConfigurationOutcome.GOOD)
-            self._last_good_spec, self._last_good_entry = scaling.undo_scaling(running), self._latest_entry
+            self._record_result(ConfigurationOutcome.GOOD)
+            self.change, self._last_good_spec = None, scaling.undo_scaling(running)
             return None
         # Members that have stopped early could not return during a pause, because others may have their places.
         can_be_paused = not any(step.released for step in self.change.steps)
         if (running.failed_change is FailedChange.PAUSE and can_be_paused) or self.change.previous_spec is None:
             # The change stays: without it, all members would take on the new configuration.
             self.change = replace(self.change, failure_reason=verdict.error)
-            self._latest_entry = self._history.record_result(
-                self._latest_entry, ConfigurationOutcome.PAUSED, verdict.error
-            )
-            self._update_unapplied_files_reason(self._latest_entry)
+            self._record_result(ConfigurationOutcome.PAUSED, verdict.error)
             return None
-        return self._roll_back(ConfigurationOutcome.ROLLED_BACK, verdict.error)
+        return self._roll_back(self.change, ConfigurationOutcome.ROLLED_BACK, verdict.error)
 
     def abort(self, by: str) -> ClusterSpec | None:
         """Abort the change that is on trial or paused, and return the specification to roll back to, if any."""
-        is_paused = self._latest_entry is not None and self._latest_entry.result is ConfigurationOutcome.PAUSED
-        if self._last_good_spec is None or (self.change is None and not is_paused):
+        if self._last_good_spec is None or self.change is None:
             return None
-        return self._roll_back(ConfigurationOutcome.ABORTED, f"aborted by {by}")
+        return self._roll_back(self.change, ConfigurationOutcome.ABORTED, f"aborted by {by}")
 
     def promote(self, by: str) -> None:
         """Promote the canary configuration, so that all members get it."""
-        if self.change is not None and self._latest_entry is not None and not self.change.failure_reason:
+        if self.change is not None and not self.change.failure_reason:
             self.change = replace(self.change, canary=None)
-            self._latest_entry = self._history.record_canary(
-                replace(self._latest_entry, reason=f"promoted by {by}"), None
-            )
-            self._report_history_error()
+            promoted = replace(self.history.entries[-1], reason=f"promoted by {by}")
+            self._remember(self._store.record_canary(promoted, None))
 
-    def record_unapplied_files(self) -> None:
-        """Record that the configuration files have changed and are waiting for an operator to apply them."""
-        if (entry := self._entry_in_force or self._latest_entry) is not None:
-            stays = ", which stays in force" if entry.result is ConfigurationOutcome.GOOD or self.change is None else ""
-            self.why_config_files_are_not_applied = f"the files have changed since configuration {entry.number}{stays}"
-
-    def _roll_back(self, result: ConfigurationOutcome, reason: str) -> ClusterSpec | None:
-        scaled = None if self.change is None else self.change.previous_spec
-        self._end_change(result, reason)
-        if self._latest_entry is not None:
-            self._history_entry_of_rolled_back_files = self._history_entry_of_rolled_back_files or self._latest_entry
-            self._update_unapplied_files_reason(self._latest_entry)
-        if self._last_good_spec is not None and self._last_good_entry is not None:
-            self._add_history_entry_for_new_secrets(self._last_good_entry, self._last_good_spec)
-        return scaled or self._last_good_spec
-
-    def _end_change(self, result: ConfigurationOutcome, reason: str = "") -> None:
+    def _roll_back(self, change: ConfigurationChange, result: ConfigurationOutcome, reason: str) -> ClusterSpec | None:
         self.change = None
-        if self._latest_entry is not None:
-            self._latest_entry = self._history.record_result(self._latest_entry, result, reason)
-            self._report_history_error()
+        self._record_result(result, reason)
+        if self._last_good_spec is not None and (good := self.history.last_good_entry) is not None:
+            self._add_entry_for_new_secrets(good, self._last_good_spec)
+        return change.previous_spec or self._last_good_spec
 
-    def _update_unapplied_files_reason(self, entry: HistoryEntry) -> None:
-        """Update the reason why the configuration files are not in force, from a history entry's outcome."""
-        good = f", and {self._last_good_entry.number} is in force again" if self._last_good_entry is not None else ""
-        ran = [name for step in entry.steps or () if step.kind is ChangeStepKind.RUN for name in step.agents]
-        stays = f"; a rollback does not undo what {format_member_list(ran)} may have done" if ran else ""
-        match entry.result:
-            case ConfigurationOutcome.ROLLED_BACK:
-                self.why_config_files_are_not_applied = (
-                    f"configuration {entry.number} failed{good}: {entry.reason}{stays}"
-                )
-            case ConfigurationOutcome.ABORTED:
-                self.why_config_files_are_not_applied = f"configuration {entry.number} was {entry.reason}{good}{stays}"
-            case ConfigurationOutcome.PAUSED:
-                self.why_config_files_are_not_applied = (
-                    f"configuration {entry.number} failed, and the change is paused: {entry.reason}"
-                )
-            case _ if (
-                self._history_entry_of_rolled_back_files is not None
-                and self._history_entry_of_rolled_back_files.result is ConfigurationOutcome.ROLLED_BACK
-            ):
-                self.why_config_files_are_not_applied = (
-                    f"the files still have configuration {self._history_entry_of_rolled_back_files.number}, "
-                    "which failed"
-                )
-            case _ if self._history_entry_of_rolled_back_files is not None:
-                back = f"{self._history_entry_of_rolled_back_files.number}, but {entry.by} has rolled it back"
-                self.why_config_files_are_not_applied = f"the files still have configuration {back}"
-            case _:
-                self.why_config_files_are_not_applied = ""
+    def _record_result(self, result: ConfigurationOutcome, reason: str = "") -> None:
+        self._remember(self._store.record_result(self.history.entries[-1], result, reason))
+        if reason:
+            # A failure matters more than files that wait.
+            self._waiting_files_remark = ""
 
-    @property
-    def watched_patterns(self) -> tuple[str, ...]:
-        """The files of the saved secrets."""
-        return escape_paths(self._secret_files)
+    def _remember(self, entry: HistoryEntry) -> None:
+        self.history = self.history.with_entry(entry).without_old_entries()
+        self._report_store_error()
 
     @property
     def needs_polling(self) -> bool:
         """Whether a write of the history must be retried."""
-        return bool(self._history.write_error)
+        return bool(self._store.write_error)
 
     def tick(self) -> None:
-        """Retry failed writes of the configuration history, and rewrite deleted files of saved secrets."""
-        # The launcher reports a runtime directory that cannot be written.
-        with suppress(OSError, OperationError):
-            kept_secrets.rewrite_missing_secret_files(self._secret_files)
-        self._history.write_pending_entries()
-        self._report_history_error()
+        """Retry failed writes of the history."""
+        self._store.write_pending_entries()
+        self._report_store_error()
 
-    def _report_history_error(self) -> None:
-        if self._history.write_error and self._history.write_error != self._last_history_error:
-            self._print_line(f"{self._history.write_error}; the history of the configuration is kept in memory")
-        self._last_history_error = self._history.write_error
+    def _report_store_error(self) -> None:
+        if self._store.write_error not in {"", self._last_store_error}:
+            self._print_line(f"{self._store.write_error}; the history of the configuration is kept in memory")
+        self._last_store_error = self._store.write_error
 
     @property
     def view(self) -> ConfigurationView | None:
         """The latest configuration and its outcome, as commands show them."""
-        if self._latest_entry is None:
+        if (latest := self.history.latest_entry) is None:
             return None
-        canary = self.change.canary if self.change is not None else None
+        good, canary = self.history.last_good_entry, None if self.change is None else self.change.canary
         return ConfigurationView(
-            number=self._latest_entry.number,
-            result=self._latest_entry.result.value,
-            reason=self._latest_entry.reason,
-            at=self._latest_entry.at,
-            by=self._latest_entry.by,
-            how=self._latest_entry.how,
-            former=None if self._last_good_entry is None else self._last_good_entry.number,
-            canary="" if canary is None else str(canary),
+            number=latest.number,
+            result=latest.result.value,
+            reason=latest.reason,
+            at=latest.at,
+            by=latest.by,
+            how=latest.how,
+            former=None if good is None else good.number,
+            canary=str(canary or ""),
             differs=self.why_config_files_are_not_applied,
-            digest=self._latest_entry.configuration.digest,
+            digest=latest.configuration.digest,
         )

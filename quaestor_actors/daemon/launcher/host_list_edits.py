@@ -15,10 +15,11 @@ from pathlib import Path
 from quaestor_actors.actors.messages.host_list import HostListReply, HostListRequest
 from quaestor_actors.adapters.records.configuration_files import require_replaceable, write_configuration_files
 from quaestor_actors.core.changes.plan import ChangePlan
+from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec
-from quaestor_actors.daemon.launcher.changes import ChangeRequest
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
+from quaestor_actors.daemon.launcher.change_queue import ReadResult
+from quaestor_actors.daemon.launcher.configuration_source import NO_FILES_REASON
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import OperationError
@@ -35,25 +36,20 @@ class _PendingEdit:
     give_up_at: float
     base: Configuration | None = None
     """The configuration in force whose edited copy is being read."""
+    read: ReadResult | None = None
     result: HostListReply | None = None
     """The reply that is due if the edit passes its trial."""
+
+    def finish_read(self, read: ReadResult) -> None:
+        self.read = read
 
 
 class HostListEditor(EventSource):
     """Carries out each `HostListRequest` of one launcher."""
 
-    def __init__(
-        self, deploys: DeployManager, source: ConfigurationSource | None, print_line: Callable[[str], None]
-    ) -> None:
-        """Create the editor without any requests."""
-        self._deploys, self._source, self._print_line = deploys, source, print_line
-        self._reader = ConfigurationWatcher(source, lambda _: None)
+    def __init__(self, deploys: DeployManager, print_line: Callable[[str], None]) -> None:
+        self._deploys, self._print_line = deploys, print_line
         self._edits: deque[_PendingEdit] = deque()
-
-    @property
-    def fds(self) -> tuple[int, ...]:
-        """The descriptor that becomes readable when the edited configuration has been read."""
-        return self._reader.fds_to_watch
 
     @property
     def needs_polling(self) -> bool:
@@ -86,10 +82,6 @@ class HostListEditor(EventSource):
                 return
             self._edits.popleft().reply(reply)
 
-    def close(self) -> None:
-        """Cancel the read in progress."""
-        self._reader.cancel()
-
     def _advance(self, edit: _PendingEdit) -> HostListReply | None:
         """Take the next step of an edit, and return its reply after the last one."""
         if edit.result is not None:
@@ -97,11 +89,12 @@ class HostListEditor(EventSource):
         if edit.base is None:
             self._begin_read(edit)
             return None
-        if not self._reader.is_read_finished():
+        if edit.read is None:
             return None
-        base, edit.base, before = edit.base, None, self._deploys.spec
-        if (spec := self._reader.finish_read(before)) is None:
-            raise OperationError(self._reader.refusal)
+        base, spec, before = edit.base, edit.read.spec, self._deploys.spec
+        if spec is None:
+            raise OperationError(edit.read.refusal)
+        edit.base = edit.read = None
         if base is before.origin:
             edit.result = self._apply_edit(edit.request, base, spec)
             # The tree that carries the reply ends when the host gets its first other host, or loses its last one.
@@ -111,8 +104,8 @@ class HostListEditor(EventSource):
 
     def _begin_read(self, edit: _PendingEdit) -> None:
         base, changes = self._deploys.spec.origin, self._deploys.changes
-        if base is None or self._source is None:
-            raise OperationError("this cluster was started from Python, and has no configuration files")
+        if base is None:
+            raise OperationError(NO_FILES_REASON)
         if (change := changes.change) is not None and change.previous_spec is not None:
             if change.canary is None and not change.failure_reason and time.monotonic() < edit.give_up_at:
                 return
@@ -120,18 +113,16 @@ class HostListEditor(EventSource):
                 f"configuration {change.number} is on trial; wait for it, or run `quaestor promote` or "
                 "`quaestor abort` there"
             )
-        if changes.are_files_rolled_back and self._deploys.spec.apply_changes is ApplyChanges.AUTOMATIC:
+        if changes.history.rolled_back_entry is not None and self._deploys.spec.apply_changes is ApplyChanges.AUTOMATIC:
             raise OperationError(
                 f"{changes.why_config_files_are_not_applied}; an edit of the files would deploy them again, so correct "
                 "them first"
             )
         if edit.request.own_name:
-            self._source.name_this_host(edit.request.own_name)
-        if not self._reader.begin_read(
-            "", replace(base, files={**base.files, **_edit_files(base.files, edit.request)})
-        ):
-            raise OperationError(self._reader.refusal)
+            self._deploys.source.name_this_host(edit.request.own_name)
+        edited = replace(base, files={**base.files, **_edit_files(base.files, edit.request)})
         edit.base = base
+        self._deploys.queue.submit(replace(_build_change_request(edit.request), configuration=edited), edit.finish_read)
 
     def _apply_edit(self, request: HostListRequest, base: Configuration, spec: ClusterSpec) -> HostListReply:
         spec, planned = self._deploys.plan_host_list(spec)
@@ -143,18 +134,15 @@ class HostListEditor(EventSource):
         reply = HostListReply(request_id=request.request_id, written=tuple(map(str, files)), plan=planned.plan)
         if request.only_plans:
             return reply
-        how = f"hosts: {request.edit.describe()}"
+        change = _build_change_request(request)
         if files:
             bounded.write_with_timeout(base.folder, write_configuration_files, files)
-            self._print_line(f"{how}, by {request.by}; wrote {', '.join(reply.written)}")
+            self._print_line(f"{change.how}, by {request.by}; wrote {', '.join(reply.written)}")
             if on_disk == base.files:
-                self._deploys.config_watcher.mark_files_as_read()
+                self._deploys.queue.mark_files_as_read()
         if spec == self._deploys.spec:
             return replace(reply, plan=ChangePlan())
-        number = self._deploys.begin_change(
-            spec, ChangeRequest(requested_by=request.by, origin_description=how), planned
-        )
-        return replace(reply, number=number)
+        return replace(reply, number=self._deploys.begin_change(spec, change, planned))
 
     def _check_verdict(self, reply: HostListReply) -> HostListReply | None:
         change, view = self._deploys.changes.change, self._deploys.changes.view
@@ -162,8 +150,12 @@ class HostListEditor(EventSource):
             return reply
         if change is not None and not change.failure_reason:
             return None
-        has_failed = change is not None or self._deploys.changes.are_files_rolled_back
+        has_failed = change is not None or self._deploys.changes.history.rolled_back_entry is not None
         return replace(reply, refusal=view.differs) if has_failed else reply
+
+
+def _build_change_request(request: HostListRequest) -> ChangeRequest:
+    return ChangeRequest(origin=ChangeOrigin.HOST_LIST, by=request.by, detail=request.edit.describe())
 
 
 def _edit_files(files: Mapping[str, bytes], request: HostListRequest) -> dict[str, bytes]:

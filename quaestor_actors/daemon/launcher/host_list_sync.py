@@ -137,7 +137,7 @@ class HostListSync(EventSource):
                 self._versions = load_host_versions(self._path)
             except (OSError, ValueError) as error:
                 self._print_line(f"{self._path} cannot be read, so the other hosts' lists count as newer: {error}")
-        if self._versions is not None and changes.are_files_rolled_back:
+        if self._versions is not None and changes.history.rolled_back_entry is not None:
             # A rollback leaves the files as they are, so it is no reason for other hosts to edit theirs.
             return self._versions
         good = spec if changes.change is None else changes.change.previous_spec or spec

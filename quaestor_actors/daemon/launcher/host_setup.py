@@ -100,7 +100,7 @@ class HostSetup:
             deploys.changes.remove_history_entry_of_failed_launch()
             raise
         deploys.edit_current_and_rollback_specs(scale_file.load_saved_manual_scaling(self.directories.runtime))
-        self.record_config_refusal(deploys.config_watcher.refusal)
+        self.record_config_refusal(deploys.source.refusal)
 
     def _configure_transport(self, spec: ClusterSpec) -> None:
         self.cookies.load(self.actor_system_endpoint)

@@ -23,12 +23,13 @@ from quaestor_actors.actors.messages.launcher import (
     TreeChanged,
 )
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, MessageBatch
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree.readiness import RootMessageReceived, TreeLost
 from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
+from quaestor_actors.daemon.launcher.configuration_source import NO_SOURCE, ConfigurationSource
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.file_polls import FilePolls
@@ -40,6 +41,7 @@ from quaestor_actors.daemon.launcher.joining import JoinService
 from quaestor_actors.daemon.launcher.leaving import LeaveHandler
 from quaestor_actors.daemon.launcher.port_probes import PortProbeServer
 from quaestor_actors.daemon.launcher.root_watch import TreeWatch
+from quaestor_actors.daemon.launcher.saved_secrets import SavedSecrets
 from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
 from quaestor_actors.daemon.launcher.signals import SignalPipe
 from quaestor_actors.daemon.launcher.stop_state import ClusterShutdownState, SignalDispatcher
@@ -92,9 +94,9 @@ class LauncherLoop:
         )
         host.remove_systemd_notify_variables()
         places = host.directories
-        changes = ConfigurationTracker(
-            places.logs, callbacks.print_line, runtime=places.runtime, persistent_directory=places.persistent_secrets
-        )
+        history = ConfigurationHistoryStore(places.logs / HISTORY_DIRECTORY_NAME, runtime=places.runtime)
+        secrets = SavedSecrets(places.runtime, places.persistent_secrets, callbacks.print_line)
+        changes = ConfigurationTracker(history, secrets, callbacks.print_line)
         deploy_callbacks = DeployManagerCallbacks(
             send_to_root=self._send_deploy_message,
             print_line=callbacks.print_line,
@@ -103,19 +105,19 @@ class LauncherLoop:
             on_reload_begun=manager.notify_reloading,
             on_reload_without_change=lambda: manager.notify_reloaded(deploys.spec),
         )
-        deploys: DeployManager = DeployManager(spec, source, changes, deploy_callbacks)
+        deploys: DeployManager = DeployManager(spec, source or NO_SOURCE, changes, deploy_callbacks)
         self._deploys = deploys
         self._stop_state = ClusterShutdownState(deploys, manager, callbacks, trees.send_to_root)
         self._signals = SignalDispatcher(self._stop_state, deploys)
         self._move_tree_at: float | None = None
-        editor = HostListEditor(deploys, source, callbacks.print_line)
+        editor = HostListEditor(deploys, callbacks.print_line)
         sources = (
             *(host.runtime_files, self._command_socket, host.etcd_access, host.cookies),
             JoinService(places.logs, lambda: deploys.spec, callbacks.print_line),
             LeaveHandler(lambda: deploys.running_spec, trees.send_to_root, callbacks.print_line),
             PortProbeServer(lambda: deploys.running_spec),
-            HistoryServer(changes.read_history),
-            *(changes, trees, manager, deploys.config_watcher, deploys, self._stop_state),
+            HistoryServer(history.read),
+            *(secrets, changes, trees, manager, deploys.watcher, deploys.queue, deploys, self._stop_state),
             *(editor, HostListSync(deploys, editor, places.logs, trees.send_to_root, callbacks.print_line)),
         )
         self._event_sources: tuple[EventSource, ...] = (FilePolls(sources), *sources)
@@ -183,7 +185,7 @@ class LauncherLoop:
                 case ActorReady(pid=pid):
                     if not run.tree.watch_reported_root_pid(pid):
                         return TreeEndReason.LOST
-                    run.publish_root_address(self._deploys.config_watcher.main_config_file)
+                    run.publish_root_address(self._deploys.source.main_file)
                     self._command_socket.ensure_listening()
                     self._service_manager.handle_event(RootMessageReceived())
                 case ReadableDescriptors(fds=ready):
@@ -218,7 +220,6 @@ class LauncherLoop:
             source.tick()
 
     def _handle_message(self, message: object) -> None:
-        self._deploys.handle(message)
         for source in self._event_sources:
             source.handle_message(message)
         match message:

@@ -11,9 +11,9 @@ from quaestor_actors.actors.messages.launcher import ClusterEnding
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.core.changes import plan
+from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.tree import readiness
 from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
-from quaestor_actors.daemon.launcher.changes import ChangeRequest
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
@@ -132,9 +132,7 @@ class SignalDispatcher:
         if signal.SIGHUP in numbers and self._launcher_terminal.is_closed():
             stop_signals = stop_signals | {signal.SIGHUP}
         elif signal.SIGHUP in numbers:
-            self._deploy_manager.begin_read(
-                "SIGHUP", ChangeRequest(requested_by=find_user_name(), origin_description="SIGHUP")
-            )
+            self._deploy_manager.request_change(ChangeRequest(origin=ChangeOrigin.SIGNAL, by=find_user_name()))
         if stop_signals:
             self._stop_state.handle_stop_signal(min(stop_signals).name)
 

@@ -7,11 +7,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.adapters.records import kept_secrets
+from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
 from quaestor_actors.core.changes.planning import plan_change
+from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.changes.verdict import Canary, ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import AgentSpec, ApplyChanges, ClusterSpec, FailedChange
-from quaestor_actors.daemon.launcher.changes import ChangeRequest, ConfigurationTracker
+from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
+from quaestor_actors.daemon.launcher.saved_secrets import SavedSecrets
 
 ONE = Canary(count=1)
 FAULT = "Worker/1: no model"
@@ -24,10 +27,16 @@ def spec(version: str) -> ClusterSpec:
     return ClusterSpec(name="demo", agents=(worker,), origin=origin)
 
 
+def build_tracker(logs: Path, runtime: Path | None = None, persistent: Path | None = None) -> ConfigurationTracker:
+    """Return the tracker of a launcher that has not started yet."""
+    store = ConfigurationHistoryStore(logs / HISTORY_DIRECTORY_NAME, runtime=runtime)
+    return ConfigurationTracker(store, SavedSecrets(runtime or logs / "run", persistent, str), str)
+
+
 def begun(logs: Path, files: ClusterSpec) -> tuple[ConfigurationTracker, ClusterSpec]:
     """Return the changes of a launcher that has just started, and the specification with which it starts."""
-    changes = ConfigurationTracker(logs, lambda _: None)
-    return changes, changes.choose_start_spec(files, lambda known: spec(known.digest), has_members=lambda: True)
+    changes = build_tracker(logs)
+    return changes, changes.choose_start_spec(files, lambda known: spec(known.digest), has_members=True)
 
 
 def with_good(logs: Path) -> ConfigurationTracker:
@@ -60,10 +69,8 @@ def with_password(password: str) -> ClusterSpec:
 def launch_with(password: str, logs: Path, runtime: Path) -> ConfigurationTracker:
     """Return the changes of a launcher that finds a password in the files, and no members."""
     runtime.mkdir()
-    changes = ConfigurationTracker(logs, lambda _: None, runtime=runtime)
-    running = changes.choose_start_spec(
-        with_password(password), lambda _: with_password(password), has_members=lambda: False
-    )
+    changes = build_tracker(logs, runtime)
+    running = changes.choose_start_spec(with_password(password), lambda _: with_password(password), has_members=False)
     changes.apply_verdict(ChangeVerdict(number=1), running)
     return changes
 
@@ -74,7 +81,7 @@ def test__secrets__stay_masked_and_come_back_when_the_runtime_directory_is_remov
     shutil.rmtree(runtime)
     assert kept_secrets.read_secret_values(runtime) == {"tulip"}
     runtime.mkdir()
-    changes.tick()
+    changes._secrets.tick()
     assert kept_secrets.read_secret_values(runtime.rename(tmp_path / "read-anew")) == {"tulip"}
 
 
@@ -85,7 +92,7 @@ def test__secret_from_before_a_boot__is_a_change_when_it_comes_back(tmp_path: Pa
         changes,
         with_password("tulip"),
         with_password("rose"),
-        ChangeRequest(requested_by="ann", origin_description="apply"),
+        ChangeRequest(origin=ChangeOrigin.APPLY, by="ann"),
     )
     assert shown(changes) == (3, "on_trial", "")
     assert kept_secrets.read_secret_values(runtime) == {"tulip", "rose"}
@@ -93,7 +100,7 @@ def test__secret_from_before_a_boot__is_a_change_when_it_comes_back(tmp_path: Pa
 
 def test__canary__goes_on_with_the_next_launcher__until_it_is_promoted(tmp_path: Path) -> None:
     first = with_good(tmp_path)
-    take(first, spec("2"), spec("1"), ChangeRequest(requested_by="ann", origin_description="apply", canary=ONE))
+    take(first, spec("2"), spec("1"), ChangeRequest(origin=ChangeOrigin.APPLY, by="ann", canary=ONE))
     assert first.apply_verdict(ChangeVerdict(number=2, is_canary=True), spec("2")) is None
     second, running = begun(tmp_path, spec("2"))
     assert (running.digest, second.change) == (spec("2").digest, first.change)
@@ -111,7 +118,7 @@ def test__abort__brings_back_the_last_good_one__and_does_nothing_without_a_trial
     changes = with_good(tmp_path)
     assert changes.abort("ann") is None
     assert shown(changes) == (1, "good", "")
-    take(changes, spec("2"), spec("1"), ChangeRequest(requested_by="ann", origin_description="apply"))
+    take(changes, spec("2"), spec("1"), ChangeRequest(origin=ChangeOrigin.APPLY, by="ann"))
     assert changes.abort("ann") == spec("1")
     assert changes.why_config_files_are_not_applied == "configuration 2 was aborted by ann, and 1 is in force again"
     assert changes.abort("ann") is None
@@ -125,7 +132,7 @@ def test__abort__brings_back_the_last_good_one__and_does_nothing_without_a_trial
 def test__pause__waits_until_it_is_aborted(tmp_path: Path) -> None:
     changes = with_good(tmp_path)
     paused = replace(spec("2"), failed_change=FailedChange.PAUSE)
-    take(changes, paused, spec("1"), ChangeRequest(requested_by="ann", origin_description="apply"))
+    take(changes, paused, spec("1"), ChangeRequest(origin=ChangeOrigin.APPLY, by="ann"))
     assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), paused) is None
     assert changes.why_config_files_are_not_applied == f"configuration 2 failed, and the change is paused: {FAULT}"
     assert changes.abort("ann") == spec("1")
@@ -133,10 +140,10 @@ def test__pause__waits_until_it_is_aborted(tmp_path: Path) -> None:
 
 def test__manual__files_that_change_after_a_failure__name_the_configuration_in_force(tmp_path: Path) -> None:
     changes = with_good(tmp_path)
-    take(changes, spec("2"), spec("1"), ChangeRequest(requested_by="ann", origin_description="apply"))
+    take(changes, spec("2"), spec("1"), ChangeRequest(origin=ChangeOrigin.APPLY, by="ann"))
     assert changes.apply_verdict(ChangeVerdict(number=2, error=FAULT), spec("2")) == spec("1")
     assert changes.why_config_files_are_not_applied == f"configuration 2 failed, and 1 is in force again: {FAULT}"
-    assert changes.needs_manual_apply(replace(spec("3"), apply_changes=ApplyChanges.MANUAL), is_requested=False)
+    assert changes.needs_manual_apply(replace(spec("3"), apply_changes=ApplyChanges.MANUAL))
     assert (
         changes.why_config_files_are_not_applied == "the files have changed since configuration 1, which stays in force"
     )

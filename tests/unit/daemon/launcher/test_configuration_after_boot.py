@@ -10,15 +10,17 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
+from unit.daemon.launcher.test_changes import build_tracker
 
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.changes.planning import plan_change_from_last_good_spec
+from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.changes import ChangeRequest, ConfigurationTracker
+from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
 from quaestor_actors.util import mounts
 
 FAULT = "Web/1: exited with code 1"
@@ -49,10 +51,8 @@ class Machine:
         runtime = self.directory / "run"
         shutil.rmtree(runtime, ignore_errors=True)
         runtime.mkdir()
-        self.changes = ConfigurationTracker(
-            self.directory / "log", lambda _: None, runtime=runtime, persistent_directory=self.lasting
-        )
-        self.running = self.changes.choose_start_spec(self.read(), self.read, has_members=lambda: False)
+        self.changes = build_tracker(self.directory / "log", runtime, self.lasting)
+        self.running = self.changes.choose_start_spec(self.read(), self.read, has_members=False)
 
     def apply(self) -> None:
         spec = self.read()
@@ -60,7 +60,7 @@ class Machine:
         self.changes.put_on_trial(
             spec,
             self.running,
-            ChangeRequest(requested_by="ann", origin_description="apply"),
+            ChangeRequest(origin=ChangeOrigin.APPLY, by="ann"),
             planned,
             is_any_serving=False,
         )
@@ -181,10 +181,10 @@ def test__manual__env_file_that_comes_after_the_boot__does_not_wait_for_an_opera
     in_memory.env_file.unlink()
     in_memory.boot()
     in_memory.save("good-tulip", mode="manual")
-    assert not in_memory.changes.needs_manual_apply(in_memory.read(), is_requested=False)
+    assert not in_memory.changes.needs_manual_apply(in_memory.read())
     in_memory.apply()
     in_memory.save("another", mode="manual")
-    assert in_memory.changes.needs_manual_apply(in_memory.read(), is_requested=False)
+    assert in_memory.changes.needs_manual_apply(in_memory.read())
 
 
 @pytest.mark.parametrize("arguments", ["1", "2"])

@@ -12,10 +12,12 @@ from pathlib import Path
 import pytest
 from testbed.ports import free_port
 
+from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.configuration import matches_glob
 from quaestor_actors.core.spec import BalancerSpec, ClusterSpec, XdsSpec
-from quaestor_actors.daemon.launcher import configuration_source
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
+from quaestor_actors.daemon.launcher import change_queue
+from quaestor_actors.daemon.launcher.change_queue import ChangeQueue, ReadResult
+from quaestor_actors.daemon.launcher.configuration_source import NO_SOURCE, ConfigurationSource, ConfigurationWatcher
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
 
 RUNNING = ClusterSpec(name="demo")
@@ -51,17 +53,44 @@ class Reading:
             os.close(self._writable)
 
 
+class Watch:
+    """The watcher and the queue of a launcher."""
+
+    def __init__(self, source: ConfigurationSource, running: ClusterSpec = RUNNING) -> None:
+        self.running = running
+        self.messages: list[str] = []
+        self.requests: list[ChangeRequest] = []
+        self.result = ReadResult()
+        self.watcher = ConfigurationWatcher(source, self.submit)
+        self.queue = ChangeQueue(source, self.watcher, lambda: self.running, self.messages.append)
+
+    @property
+    def refusal(self) -> str:
+        return self.result.refusal
+
+    def submit(self, request: ChangeRequest) -> None:
+        self.requests.append(request)
+        self.queue.submit(request, lambda result: setattr(self, "result", result))
+
+    def signal(self) -> None:
+        self.submit(ChangeRequest(origin=ChangeOrigin.SIGNAL, by="ann"))
+
+    def finish(self) -> ClusterSpec | None:
+        """Return the specification of a read that has ended since the last call."""
+        before = self.result
+        self.queue.tick()
+        return None if self.result is before else self.result.spec
+
+
 class Files:
     """A source whose readings the test answers."""
 
     def __init__(self) -> None:
-        self.messages: list[str] = []
         self.readings: list[Reading] = []
         self.failure: OperationError | None = None
         files = (Path("/nowhere/quaestor.cluster.config.yml"),)
-        self.watch = ConfigurationWatcher(
-            ConfigurationSource(files=files, begin_reading=self._begin), self.messages.append
-        )
+        self.watch = Watch(ConfigurationSource(files=files, begin_reading=self._begin))
+        self.messages = self.watch.messages
 
     def _begin(self, _former: object) -> Reading:
         if self.failure is not None:
@@ -85,115 +114,111 @@ def test__taken_port__refuses_the_change(files: Files) -> None:
         running = ClusterSpec(name="demo", balancer=balancer)
         changed = replace(running, balancer=replace(balancer, xds=XdsSpec(port=port)))
         for before, expected in ((changed, changed), (running, None)):
-            files.watch.begin_read("SIGHUP")
+            files.watch.signal()
             files.readings[-1].answer(changed)
-            assert files.watch.finish_read(before) == expected
+            files.watch.running = before
+            assert files.watch.finish() == expected
     assert f"the xds port {port} is taken by" in files.watch.refusal
 
 
 def test__new_specification__is_returned_once(files: Files) -> None:
-    assert files.watch.begin_read("SIGHUP")
-    assert files.watch.fds_to_watch == (files.readings[0].fileno(),)
-    assert not files.watch.is_read_finished()
+    files.watch.signal()
+    assert files.watch.queue.fds == (files.readings[0].fileno(),)
+    assert files.watch.finish() is None
     files.readings[0].answer(RUNNING)
-    assert files.watch.is_read_finished()
-    assert files.watch.finish_read(RUNNING) == RUNNING
+    assert files.watch.finish() == RUNNING
     assert files.messages == ["SIGHUP"]
-    assert files.watch.fds_to_watch == ()
-    assert not files.watch.is_read_finished()
-    assert files.watch.finish_read(RUNNING) is None
+    assert files.watch.queue.fds == ()
+    assert files.watch.finish() is None
 
 
 def test__reading_takes_too_long__is_given_up_and_reported(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(configuration_source, "CONFIG_READ_TIMEOUT_S", 0.0)
-    assert files.watch.begin_read("SIGHUP")
-    assert files.watch.is_read_finished()
-    assert files.watch.finish_read(RUNNING) is None
+    monkeypatch.setattr(change_queue, "CONFIG_READ_TIMEOUT_S", 0.0)
+    files.watch.signal()
+    assert files.watch.finish() is None
     assert files.messages == ["SIGHUP, and could not be read within 0 s; everything continues as before"]
     assert not files.readings[0].is_open
-    assert not files.watch.is_read_finished()
+    assert files.watch.finish() is None
 
 
 def test__deadline_of_a_reading__wakes_the_launcher(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(configuration_source, "CONFIG_READ_TIMEOUT_S", -100.0)
-    before = files.watch.wake_at
-    files.watch.begin_read("SIGHUP")
-    after = files.watch.wake_at
+    monkeypatch.setattr(change_queue, "CONFIG_READ_TIMEOUT_S", -100.0)
+    before = files.watch.queue.wake_at
+    files.watch.signal()
+    after = files.watch.queue.wake_at
     assert before is None
     assert after is not None
     assert after < time.monotonic()
 
 
 def test__files_change_while_they_are_read__are_read_again(files: Files) -> None:
-    files.watch.begin_read("SIGHUP")
+    files.watch.signal()
     files.readings[0].answer(RUNNING)
-    files.watch.begin_read("the configuration changed")
+    files.watch.signal()
     assert not files.readings[0].is_open
-    assert not files.watch.is_read_finished()
-    assert files.watch.fds_to_watch == (files.readings[1].fileno(),)
+    assert files.watch.finish() is None
+    assert files.watch.queue.fds == (files.readings[1].fileno(),)
 
 
 def test__files_change_and_are_read_on_request__are_not_read_a_second_time(tmp_path: Path) -> None:
     file = tmp_path / "quaestor.cluster.config.yml"
     file.write_text("old")
-    watch = ConfigurationWatcher(ConfigurationSource(files=(file,), begin_reading=lambda _: Reading()), lambda _: None)
+    watch = Watch(ConfigurationSource(files=(file,), begin_reading=lambda _: Reading()))
     file.write_text("changed")
-    watch.begin_read("asked to read the configuration again")
-    watch.poll_files()
-    assert (watch.have_files_changed(), watch.needs_polling) == (False, False)
+    watch.signal()
+    watch.watcher.poll_files()
+    assert (len(watch.requests), watch.watcher.needs_polling) == (1, False)
     file.write_text("changed once more")
-    watch.poll_files()
-    assert (watch.have_files_changed(), watch.needs_polling) == (False, True)
-    watch.poll_files()
-    assert (watch.have_files_changed(), watch.needs_polling) == (True, False)
-    watch.cancel()
+    watch.watcher.poll_files()
+    assert (len(watch.requests), watch.watcher.needs_polling) == (1, True)
+    watch.watcher.poll_files()
+    assert (len(watch.requests), watch.watcher.needs_polling) == (2, False)
+    watch.queue.close()
 
 
 @pytest.mark.parametrize("name", ["Quaestor.Cluster.config.yaml", "QUAESTOR.cluster.config.YML"])
 def test__file_in_another_spelling__its_creation_and_saves_are_noticed(tmp_path: Path, name: str) -> None:
     (directory := tmp_path / "[conf]").mkdir()
     source = ConfigurationSource(files=(directory / "quaestor.cluster.config.yml",), begin_reading=lambda _: Reading())
-    watch = ConfigurationWatcher(source, lambda _: None)
-    assert any(matches_glob(str(directory / name), pattern) for pattern in watch.watched_patterns)
+    watch = Watch(source)
+    assert any(matches_glob(str(directory / name), pattern) for pattern in watch.watcher.watched_patterns)
     for saved, text, is_change in ((name, "new", True), (name, "changed", True), (f"{name}~", "backup", False)):
         (directory / saved).write_text(text)
-        watch.poll_files()
-        watch.poll_files()
-        assert watch.have_files_changed() == is_change
+        watch.requests.clear()
+        watch.watcher.poll_files()
+        watch.watcher.poll_files()
+        assert bool(watch.requests) == is_change
+    watch.queue.close()
 
 
 @pytest.mark.parametrize("error", [ConfigError((FAULT,)), OperationError("no answer")])
 def test__unusable_files__are_reported(files: Files, error: Exception) -> None:
-    files.watch.begin_read("SIGHUP")
+    files.watch.signal()
     files.readings[0].answer(error)
-    assert files.watch.finish_read(RUNNING) is None
+    assert files.watch.finish() is None
     assert files.messages == [f"SIGHUP, and cannot be used; everything continues as before:\n{error}"]
     assert files.watch.refusal == str(error)
-    files.watch.begin_read("SIGHUP")
+    files.watch.signal()
     files.readings[1].answer(RUNNING)
-    files.watch.finish_read(RUNNING)
+    files.watch.finish()
     assert files.watch.refusal == ""
 
 
 def test__another_name__is_refused(files: Files) -> None:
-    files.watch.begin_read("SIGHUP")
+    files.watch.signal()
     files.readings[0].answer(ClusterSpec(name="other"))
-    assert files.watch.finish_read(RUNNING) is None
+    assert files.watch.finish() is None
     assert "cannot change from 'demo' to 'other'" in files.messages[0]
 
 
 def test__reading_cannot_begin__is_reported(files: Files) -> None:
     files.failure = OperationError("no more processes")
-    assert not files.watch.begin_read("SIGHUP")
+    files.watch.signal()
     assert files.messages == ["SIGHUP, and cannot be used; everything continues as before:\nno more processes"]
 
 
 def test__no_source__nothing_ever_changes() -> None:
-    watch = ConfigurationWatcher(None, lambda _: None)
-    assert not watch.begin_read("SIGHUP")
-    assert (watch.wake_at, watch.fds_to_watch, watch.is_read_finished(), watch.have_files_changed()) == (
-        None,
-        (),
-        False,
-        False,
-    )
+    watch = Watch(NO_SOURCE)
+    watch.watcher.poll_files()
+    watch.watcher.poll_files()
+    assert (watch.requests, watch.queue.wake_at, watch.queue.fds, watch.watcher.watched_patterns) == ([], None, (), ())

@@ -7,6 +7,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from unit.daemon.launcher.test_changes import build_tracker
 
 from quaestor_actors.actors.messages.host_list import HostListRequest
 from quaestor_actors.actors.messages.launcher import ConfigurationTrialEnded, ReloadRequested
@@ -18,7 +19,6 @@ from quaestor_actors.core.changes.scaling import scale_agent
 from quaestor_actors.core.changes.verdict import ChangeVerdict, try_parse_canary
 from quaestor_actors.core.hosts.list_edit import HostListEdit, ListedHost
 from quaestor_actors.core.member.state import SupervisedMember
-from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
@@ -61,24 +61,28 @@ class Launcher:
             on_reload_begun=list,
             on_reload_without_change=list,
         )
-        self.deploys = DeployManager(load(None), source, ConfigurationTracker(directory / "logs", str), callbacks)
+        self.deploys = DeployManager(load(None), source, build_tracker(directory / "logs"), callbacks)
         self.deploys.choose_start_spec(())
-        self.editor, self.replies = HostListEditor(self.deploys, source, str), []
+        self.editor, self.replies = HostListEditor(self.deploys, str), []
         self.judge()
+
+    def tick(self):
+        self.deploys.queue.tick()
+        self.editor.tick()
 
     def judge(self, error=""):
         verdict = ChangeVerdict(number=self.deploys.changes.change.number, error=error)
-        self.deploys.handle(ConfigurationTrialEnded(verdict=verdict))
-        self.editor.tick()
+        self.deploys.handle_message(ConfigurationTrialEnded(verdict=verdict))
+        self.tick()
 
     def edit(self, edit, **more):
         self.editor.begin_edit(HostListRequest(request_id="", edit=edit, **more), self.replies.append)
-        self.editor.tick()
+        self.tick()
 
     def deploy(self, **more):
         self.file.write_text(TEXT.replace(" one,", " two,"))
-        self.deploys.handle(ReloadRequested(**more))
-        self.deploys.apply_finished_reads()
+        self.deploys.handle_message(ReloadRequested(**more))
+        self.deploys.queue.tick()
 
     @property
     def hosts(self):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from thespian.actors import ActorAddress
+from unit.daemon.launcher.test_changes import build_tracker
 
 from quaestor_actors.actors.messages.configuration import (
     ConfigurationReply,
@@ -19,7 +20,7 @@ from quaestor_actors.config import load_cluster
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
+from quaestor_actors.daemon.launcher import change_queue
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.errors import ConfigError, ConfigFault
@@ -50,7 +51,7 @@ class Launcher:
             on_reload_begun=list,
             on_reload_without_change=list,
         )
-        changes = ConfigurationTracker(folder.with_name(f"{folder.name}-logs"), self.said.append)
+        changes = build_tracker(folder.with_name(f"{folder.name}-logs"))
         self.deploys = DeployManager(
             RUNNING, ConfigurationSource(files=files, begin_reading=self._begin), changes, outputs
         )
@@ -78,8 +79,8 @@ class Launcher:
 
     def ask(self, *files: tuple[str, bytes], **more) -> ConfigurationReply:
         request = ConfigurationRequest(request_id="", by="ann on a1", files=files, **more)
-        self.deploys.handle(ForwardConfigurationRequest(request=request, reply_to=ActorAddress(None)))
-        self.deploys.apply_finished_reads()
+        self.deploys.handle_message(ForwardConfigurationRequest(request=request, reply_to=ActorAddress(None)))
+        self.deploys.queue.tick()
         return self.sent[-1].reply
 
 
@@ -146,16 +147,35 @@ def test__included_files_come__are_written__unless_this_host_has_further_ones(la
 
 
 @pytest.mark.parametrize(
+    ("meanwhile", "reads"), [("nothing", 1), ("edit", 2), ("new file", 2), ("open file", 2), ("long wait", 2)]
+)
+def test__confirmed_plan__is_read_again_only_if_something_may_have_changed(launcher, monkeypatch, meanwhile, reads):
+    launcher.loads = True
+    launcher.file.write_bytes(INCLUDING[1])
+    (included := launcher.file.parent / "conf.d").mkdir()
+    if meanwhile == "long wait":
+        monkeypatch.setattr(change_queue, "PLAN_LIFETIME_S", 0.0)
+    digest = launcher.ask(only_plans=True).plan.digest
+    if meanwhile == "edit":
+        launcher.file.write_bytes(INCLUDING[1] + b"\n" + INCLUDED[1])
+    if meanwhile == "new file":
+        (included / "a.yml").write_bytes(INCLUDED[1])
+    with launcher.file.open("a" if meanwhile == "open file" else "r"):
+        reply = launcher.ask(digest=digest)
+    assert (len(launcher.read), reply.is_outdated) == (reads, meanwhile in {"edit", "new file"})
+
+
+@pytest.mark.parametrize(
     ("step", "result"), [(ConfigurationAction.PROMOTE, "on_trial"), (ConfigurationAction.ABORT, "aborted")]
 )
 def test__decision__counts_only_for_the_configuration_that_it_names(launcher, step, result):
     launcher.loads = True
-    launcher.deploys.handle(
+    launcher.deploys.handle_message(
         ConfigurationTrialEnded(verdict=ChangeVerdict(number=launcher.ask(INCLUDING, INCLUDED).number))
     )
     number = launcher.ask(INCLUDING, (INCLUDED[0], INCLUDED[1].replace(b"a:", b"b:")), canary="1").number
     before = launcher.deploys.changes.view
-    launcher.deploys.handle(ReloadRequested(step=step, requested_by="bob", history_entry_number=number - 1))
+    launcher.deploys.handle_message(ReloadRequested(step=step, requested_by="bob", history_entry_number=number - 1))
     assert (launcher.deploys.changes.view, before.canary) == (before, "1")
-    launcher.deploys.handle(ReloadRequested(step=step, requested_by="bob", history_entry_number=number))
+    launcher.deploys.handle_message(ReloadRequested(step=step, requested_by="bob", history_entry_number=number))
     assert (launcher.deploys.changes.view.result, launcher.deploys.changes.view.canary) == (result, "")

@@ -14,6 +14,8 @@ from pathlib import Path
 import pytest
 from testbed.ports import free_port
 from testbed.waiting import wait_until
+from unit.daemon.launcher.test_changes import build_tracker
+from unit.daemon.launcher.test_configuration_source import Watch
 
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
@@ -22,8 +24,7 @@ from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher import start_configuration
-from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
-from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource, ConfigurationWatcher
+from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.start_configuration import LaunchCommand, StartConfiguration
 from quaestor_actors.errors import ConfigError, OperationError
 from quaestor_actors.operations.queries.configuration import (
@@ -96,7 +97,7 @@ class Site:
             read_at_ns=2**63,
             writers=self.writers,
         )
-        self.watch = ConfigurationWatcher(self.source, lambda _: None)
+        self.watch = Watch(self.source, self.running)
 
     def write(self, name: str, text: str | None = None) -> None:
         (self.directory / name).touch(mode=0o600)
@@ -105,27 +106,23 @@ class Site:
     def poll(self) -> ClusterSpec | None:
         """Do what the launcher does for some seconds; return the specification that it gets."""
         for _ in range(3):
-            self.watch.poll_files()
-            self.watch.tick()
-            if self.watch.have_files_changed():
-                self.watch.begin_read("saved", is_requested=False)
-            if self.watch.is_read_finished() and (spec := self.watch.finish_read(self.running)) is not None:
+            self.watch.watcher.poll_files()
+            self.watch.watcher.tick()
+            if (spec := self.watch.finish()) is not None:
                 return spec
         return None
 
     def ask(self) -> ClusterSpec | None:
-        self.watch.begin_read("SIGHUP")
-        return self.watch.finish_read(self.running)
+        self.watch.signal()
+        return self.watch.finish()
 
     def run_and_reboot(self) -> None:
         logs = runtime_directory.find_default_log_directory(os.environ, "demo")
         runtime = runtime_directory.make_private_directory(
             runtime_directory.find_runtime_base_directory(os.environ) / "demo"
         )
-        changes = ConfigurationTracker(
-            logs, print, runtime=runtime, persistent_directory=kept_secrets.find_persistent_directory(os.environ, logs)
-        )
-        changes.choose_start_spec(self.running, lambda _: None, has_members=lambda: False)
+        changes = build_tracker(logs, runtime, kept_secrets.find_persistent_directory(os.environ, logs))
+        changes.choose_start_spec(self.running, lambda _: None, has_members=False)
         assert (logs / history.HISTORY_DIRECTORY_NAME).is_dir()
         shutil.rmtree(runtime)
 
@@ -202,9 +199,9 @@ def test__commands__warn_of_an_open_file(site: Site) -> None:
 
 def test__file_that_changes_while_it_is_read__is_read_again(site: Site) -> None:
     site.write(INCLUDED, "agents:\n")
-    site.watch.begin_read("SIGHUP")
+    site.watch.signal()
     site.write(INCLUDED)
-    assert site.watch.finish_read(site.running) is None
+    assert site.watch.finish() is None
     assert site.poll() == site.running
 
 
@@ -351,7 +348,7 @@ def test__launch__while_a_file_is_written__never_starts_it(site: Site, monkeypat
         assert site.is_in_force(start)
         file.write(WEB.replace("Web", "Shop"))
         file.flush()
-        site.watch = ConfigurationWatcher(replace(site.source, refusal=start.refusal), lambda _: None)
+        site.watch = Watch(replace(site.source, refusal=start.refusal), site.running)
     # The readers are forks of this process, so each has the file open until it has ended.
     assert "Shop" in list_agents(wait_until(site.poll, what="the closed file to be read"))
 
