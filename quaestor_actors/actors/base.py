@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 import traceback
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, ClassVar
 
@@ -38,7 +38,7 @@ from quaestor_actors.actors.messages.supervision import (
     MessageBatch,
     SetLogLevel,
 )
-from quaestor_actors.actors.wakeups import WakeupQueue
+from quaestor_actors.actors.wakeups import CallWith, WakeupQueue
 from quaestor_actors.adapters.machine.descriptors import DescriptorSet
 from quaestor_actors.adapters.machine.timer import Timer
 
@@ -109,12 +109,20 @@ class TreeActor:
         """Stop watching a descriptor, before it is closed."""
         raise NotImplementedError
 
-    def wake_at(self, key: str, at: float | None) -> None:
-        """Schedule a call of `on_wake(key)` at a monotonic time, or cancel it if the time is None.
+    def call_at(self, callback: Callable[[], object], at: float | None) -> None:
+        """Have a function called at a monotonic time, or cancel the call if the time is None.
 
-        The time replaces any that was set for the key before.
+        The time replaces any that was set for an equal function, such as the same method of the same object.
         """
         raise NotImplementedError
+
+    def call_in(self, callback: Callable[[], object], delay_s: float) -> None:
+        """Like `call_at`, with the seconds from now."""
+        self.call_at(callback, self.env.clock() + delay_s)
+
+    def wake_at(self, key: str, at: float | None) -> None:
+        """Like `call_at`, for a call of `on_wake(key)`."""
+        self.call_at(CallWith(self.on_wake, key), at)
 
     def flush_messages(self) -> None:
         """Send the queued messages now instead of at the end of the current handler."""
@@ -143,7 +151,7 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         Thespian passes no arguments to a constructor.
         """
         super().__init__()
-        self._wakeups = WakeupQueue()
+        self._wakeups: WakeupQueue[Callable[[], object]] = WakeupQueue()
         self._timer = self.env.create_adapter(Timer)
         self._timer_deadline: float | None = None
         self._descriptors = self.env.create_adapter(DescriptorSet)
@@ -159,10 +167,6 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         self.env.set_title(f"quaestor: {identity.cluster}: {identity.name}")
         self.env.log_to_stderr(identity.log_level)
         self.log = logging.getLogger(identity.name)
-
-    def on_wake(self, key: str) -> None:
-        """Handle a timer that was scheduled with `wake_at`."""
-        raise NotImplementedError
 
     def on_log_level(self, message: SetLogLevel) -> None:
         """Pass a new log level on to this actor's children.
@@ -223,12 +227,9 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
         if self._handlers_by_fd.pop(descriptor, None) is not None:
             self._descriptors.remove(descriptor)
 
-    def wake_at(self, key: Hashable, at: float | None) -> None:
-        """Schedule a call of `on_wake(key)` at a monotonic time, or cancel it if the time is None.
-
-        The time replaces any that was set for the key before.
-        """
-        self._wakeups.set(key, at)
+    def call_at(self, callback: Callable[[], object], at: float | None) -> None:
+        """Have a function called at a monotonic time, or cancel the call if the time is None."""
+        self._wakeups.set(callback, at)
         self._arm_wakeup_timer()
 
     def _arm_wakeup_timer(self) -> None:
@@ -240,8 +241,8 @@ class ProcessActor(Actor, TreeActor):  # type: ignore[misc]  # Thespian has no t
     def _on_timer(self) -> None:
         self._timer.clear()
         self._timer_deadline = None
-        for key in self._wakeups.pop_due_keys(self.env.clock()):
-            self.on_wake(key)  # type: ignore[arg-type]  # a carrier also has other keys
+        for callback in self._wakeups.pop_due_keys(self.env.clock()):
+            callback()
         self._arm_wakeup_timer()
 
     # Lifecycle of the process

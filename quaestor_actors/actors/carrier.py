@@ -28,6 +28,7 @@ from quaestor_actors.actors.messages.supervision import (
     StartCarrier,
     StopActor,
 )
+from quaestor_actors.actors.wakeups import CallWith
 from quaestor_actors.adapters.machine import file_limit
 
 SingletonT = TypeVar("SingletonT")
@@ -44,7 +45,7 @@ class CarriedActor(TreeActor):
         Its arguments arrive in the first message.
         """
         self._handlers_by_fd: dict[int, Callable[[], None]] = {}
-        self._wake_keys: set[str] = set()
+        self._timer_callbacks: set[Callable[[], object]] = set()
         self._releases: dict[Hashable, Callable[[], None]] = {}
 
     def attach_to_carrier(self, carrier: Carrier, identity: ActorIdentity) -> None:
@@ -70,14 +71,14 @@ class CarriedActor(TreeActor):
         if self._handlers_by_fd.pop(descriptor, None) is not None:
             self._carrier.unwatch(descriptor)
 
-    def wake_at(self, key: str, at: float | None) -> None:
-        """Schedule a call of `on_wake(key)` at a monotonic time, or cancel it if the time is None.
-
-        The time replaces any that was set for the key before.
-        """
+    def call_at(self, callback: Callable[[], object], at: float | None) -> None:
+        """Have a function called at a monotonic time, or cancel the call if the time is None."""
         if self._carrier.is_running_actor(self):
-            self._wake_keys.add(key)
-            self._carrier.wake_at((self.identity.name, key), at)
+            self._timer_callbacks.add(callback)
+            self._carrier.call_at(CallWith(self._run_timer, callback), at)
+
+    def _run_timer(self, callback: Callable[[], None]) -> None:
+        self._carrier.run_for_actor(self, callback)
 
     def hold(self, key: Hashable, release: Callable[[], None]) -> None:
         """Register something that must not outlive this actor, such as its entry in a table of a shared part.
@@ -119,8 +120,8 @@ class CarriedActor(TreeActor):
         finally:
             for descriptor in list(self._handlers_by_fd):
                 self.unwatch(descriptor)
-            for key in self._wake_keys:
-                self._carrier.wake_at((self.identity.name, key), None)
+            for callback in self._timer_callbacks:
+                self._carrier.call_at(CallWith(self._run_timer, callback), None)
             while self._releases:
                 self._releases.popitem()[1]()
 
@@ -164,10 +165,10 @@ class Carrier(ProcessActor):
                 actor = message.actor_class()
                 actor.attach_to_carrier(self, message.identity)
                 self._carried_actors[message.identity.name] = actor
-                self._run_for_actor(actor, partial(actor.receive, message.first_message, sender))
+                self.run_for_actor(actor, partial(actor.receive, message.first_message, sender))
             case CarriedActorMessage():
                 if (found := self._carried_actors.get(message.name)) is not None:
-                    self._run_for_actor(found, partial(found.receive, message.message, sender))
+                    self.run_for_actor(found, partial(found.receive, message.message, sender))
             case DiscardCarriedActor(name=name, incarnation=incarnation):
                 found = self._carried_actors.get(name)
                 if found is not None and found.identity.incarnation == incarnation:
@@ -178,22 +179,10 @@ class Carrier(ProcessActor):
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
-    def on_wake(self, key: Any) -> None:
-        """Pass an expired timer on to the carried actor or shared object that set it.
-
-        The key of a shared object's timer is the function to call.
-        """
-        if callable(key):
-            key()
-            return
-        name, own_key = key
-        if (actor := self._carried_actors.get(name)) is not None:
-            self._run_for_actor(actor, partial(actor.on_wake, own_key))
-
     def run_descriptor_handler(self, actor: CarriedActor, handler: Callable[[], None]) -> None:
         """Call a carried actor's handler for a readable file descriptor."""
         self._actors_with_readable_fds[actor] = None
-        self._run_for_actor(actor, handler)
+        self.run_for_actor(actor, handler)
 
     def on_descriptors_handled(self) -> None:
         """Notify each actor that had a readable file descriptor that all its handlers have run.
@@ -202,7 +191,7 @@ class Carrier(ProcessActor):
         """
         actors, self._actors_with_readable_fds = self._actors_with_readable_fds, {}
         for actor in actors:
-            self._run_for_actor(actor, actor.on_descriptors_handled)
+            self.run_for_actor(actor, actor.on_descriptors_handled)
 
     def on_messages_handled(self) -> None:
         """Free the ended actors. Their parts refer back to them, and a full garbage collection is rare and slow."""
@@ -238,7 +227,7 @@ class Carrier(ProcessActor):
             actor.log.exception("could not give everything back")
         self.queue_message_for_batch(self.parent, CarriedActorEnded(identity=actor.identity))
 
-    def _run_for_actor(self, actor: CarriedActor, action: Callable[[], None]) -> None:
+    def run_for_actor(self, actor: CarriedActor, action: Callable[[], None]) -> None:
         """Run a function for a carried actor, so that an exception ends only that actor."""
         if not self.is_running_actor(actor):
             return

@@ -28,11 +28,7 @@ class EventRecorder:
     """Writes the events of an actor, and of what it supervises, to the actor's event log file."""
 
     def __init__(self, owner: TreeActor, path: Path) -> None:
-        """Create a recorder that writes the events of the actor `owner` to a file, and logs write errors.
-
-        After a failed write, the actor's timer `EVENT_WRITE_RETRY_WAKE_KEY` fires, and the actor must call `write(())`
-        to retry.
-        """
+        """Create a recorder that writes the events of the actor `owner` to a file, and logs write errors."""
         self._owning_actor = owner
         self._log = EventLog(path)
         self._pending_events: deque[Event] = deque(maxlen=MAX_PENDING_EVENTS)
@@ -51,7 +47,7 @@ class EventRecorder:
         """The timestamp for a new event, in seconds since the epoch."""
         return self._owning_actor.env.wall_clock()
 
-    def write(self, events: Iterable[Event]) -> None:
+    def write(self, events: Iterable[Event] = ()) -> None:
         """Append these events and any buffered ones to the event log file.
 
         If writing fails, the events stay buffered for a retry. Of consecutive failures, only the first is logged.
@@ -69,7 +65,7 @@ class EventRecorder:
                 self._write_next_batch()
         except OSError as error:
             self._retry_at = now + WRITE_RETRY_INTERVAL_S
-            self._owning_actor.wake_at(EVENT_WRITE_RETRY_WAKE_KEY, self._retry_at)
+            self._owning_actor.call_at(self.write, self._retry_at)
             if not had_failed:
                 self._owning_actor.log.error("cannot write events to %s: %s", self._log.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
 

@@ -6,8 +6,13 @@ The earliest time is known at once, however many there are.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from itertools import count
+from typing import Any, Generic, TypeVar
+
+from quaestor_actors.util.data_classes import dataclass
+
+KeyT = TypeVar("KeyT", bound=Hashable)
 
 _MAX_STALE_HEAP_ENTRIES = 64
 """The number of outdated entries that the heap may hold before it is rebuilt.
@@ -16,50 +21,62 @@ One more outdated entry is allowed for each key in the queue.
 """
 
 
-class WakeupQueue:
+@dataclass(frozen=True, slots=True)
+class CallWith:
+    """A function with its argument, as the callback of a timer. Unlike a `partial`, it equals another like it."""
+
+    function: Callable[[Any], object]
+    argument: Hashable
+
+    def __call__(self) -> None:
+        """Call the function."""
+        self.function(self.argument)
+
+
+class WakeupQueue(Generic[KeyT]):
     """A priority queue that holds one wakeup time for each key."""
 
     def __init__(self) -> None:
-        """Create an empty queue."""
-        self._times: dict[Hashable, float] = {}
-        self._heap: list[tuple[float, int, Hashable]] = []
-        """The min-heap of the wakeup times and their keys.
+        self._entries: dict[KeyT, tuple[float, int]] = {}
+        """The wakeup time of each key, with a serial number."""
+        self._keys: dict[int, KeyT] = {}
+        self._heap: list[tuple[float, int]] = []
+        """The min-heap of the entries. It has no keys, so that an outdated entry keeps nothing in memory."""
+        self._numbers = count()
 
-        An entry is valid only while its key still has that time.
-        """
-        self._heap_tiebreak_counter = count()
-
-    def set(self, key: Hashable, at: float | None) -> None:
+    def set(self, key: KeyT, at: float | None) -> None:
         """Set or replace the wakeup time of a key, or remove the key if the time is None."""
-        if self._times.get(key) == at:
-            return
+        if (before := self._entries.get(key)) is not None:
+            if before[0] == at:
+                return
+            del self._entries[key], self._keys[before[1]]
         if at is None:
-            del self._times[key]
             return
-        self._times[key] = at
-        if len(self._heap) > 2 * len(self._times) + _MAX_STALE_HEAP_ENTRIES:
-            self._heap = [(time, next(self._heap_tiebreak_counter), other) for other, time in self._times.items()]
-            heapq.heapify(self._heap)
+        entry = self._entries[key] = at, next(self._numbers)
+        self._keys[entry[1]] = key
+        if len(self._heap) > 2 * len(self._entries) + _MAX_STALE_HEAP_ENTRIES:
+            self._heap = sorted(self._entries.values())
         else:
-            heapq.heappush(self._heap, (at, next(self._heap_tiebreak_counter), key))
+            heapq.heappush(self._heap, entry)
 
     @property
     def earliest_time(self) -> float | None:
         """The earliest wakeup time, or None if the queue is empty."""
-        while self._heap and self._times.get(self._heap[0][2]) != self._heap[0][0]:
+        while self._heap and self._heap[0][1] not in self._keys:
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None
 
-    def pop_due_keys(self, now: float) -> Iterator[Hashable]:
+    def pop_due_keys(self, now: float) -> Iterator[KeyT]:
         """Remove and yield each key whose wakeup time has come.
 
         The caller may change times meanwhile.
         """
         due = []
         while (at := self.earliest_time) is not None and at <= now:
-            due.append((heapq.heappop(self._heap)[2], at))
-        for key, at in due:
+            due.append(heapq.heappop(self._heap)[1])
+        for number in due:
             # What the caller did for another key may have changed this one.
-            if self._times.get(key) == at:
-                del self._times[key]
+            if number in self._keys:
+                key = self._keys[number]
+                self.set(key, None)
                 yield key

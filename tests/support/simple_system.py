@@ -341,8 +341,8 @@ class SimpleSystem:
         match actor:
             case Carrier():
                 for each in actor.carried_actors.values():
-                    if isinstance(each, AgentSupervisor) and hasattr(each, "_processes"):
-                        self.processes.disown(f"{each._processes._agent_tag} ")
+                    if isinstance(each, AgentSupervisor) and hasattr(each, "processes"):
+                        self.processes.disown(f"{each.tag} ")
             case RegistryActor() | CoordinatorActor() if hasattr(actor, "_link"):
                 actor._link.stop()
             case ProberActor() if hasattr(actor, "_idleness_watch"):

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.member_orphans import ORPHAN_SIGKILL_DELAY_S, OrphanCleaner
 from quaestor_actors.actors.agent.member_processes import MemberExit, MemberProcesses
 from quaestor_actors.actors.agent.member_sockets import MemberSockets
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.core.agent.launch import build_launch_spec, compute_launch_fingerprints
 from quaestor_actors.core.agent.replacement import predict_immediate_restarts
 from quaestor_actors.core.agent.state import AgentState, Event, MemberEventReported
@@ -21,13 +20,11 @@ from quaestor_actors.core.member.state import (
     SpawnFailed,
     SpawnProcess,
     StartDeferred,
-    SupervisedMember,
     strip_successor_suffix,
 )
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec
 
-PORT_POLL_WAKE_KEY = "ports"
 PORT_POLL_INTERVAL_S = 0.05
 """The seconds between two checks of whether the port that a waiting member needs has become free.
 
@@ -39,53 +36,35 @@ ResultsBySpawnEffect = Mapping[SpawnProcess, MemberEventReported]
 """The results of the starts that were done early to save time, by the `SpawnProcess` effect of each."""
 
 
-def _iter_processes(group: AgentState) -> Iterator[SupervisedMember]:
-    """Iterate over an agent's processes, at no cost unless a start finds its port taken."""
-    yield from group.all_processes
-
-
 class MemberStarter:
     """Starts the members of one agent, and defers the starts that have to wait.
 
     A start may wait for a port or a value, for the end of orphans, or for another host.
     """
 
-    def __init__(
-        self, owner: TreeActor, specs: AgentSpecifications, processes: MemberProcesses, orphans: OrphanCleaner
-    ) -> None:
-        """Create the starter with no deferred starts.
-
-        `owner` is the agent's supervisor. Its timer `PORT_POLL_WAKE_KEY` fires regularly while a start waits for a
-        port.
-        """
-        self._supervisor = owner
-        self._agent_specs = specs
-        self._processes = processes
-        self._orphan_cleaner = orphans
-        self.sockets = MemberSockets(owner.env.processes)
+    def __init__(self, agent: AgentContext, processes: MemberProcesses, orphans: OrphanCleaner) -> None:
+        self._agent, self._processes, self._orphans = agent, processes, orphans
+        self.sockets = MemberSockets(agent.env.processes)
         self._deferred_spawns: dict[SpawnProcess, StartDeferred | PortHeldByMember] = {}
         self.floating_one_off_state = FloatingOneOffStepState()
 
     @property
     def _floating_one_off_member_id(self) -> str:
-        return str(MemberName.build(self._agent_specs.plan.spec.agent_type, 1))
+        return str(MemberName.build(self._agent.plan.spec.agent_type, 1))
 
     def start(self, effect: SpawnProcess, group: AgentState) -> MemberEventReported:
         """Start a member's process, unless it has to wait or is not needed."""
-        spec = self._agent_specs.select_start_spec(effect.member_id, group)
+        spec = self._agent.specs.select_start_spec(effect.member_id, group)
         fact: MemberEvent | None = (
             self._defer_start_for_orphans(effect, spec)
             or self._defer_start_for_value(effect, spec, group)
             or self.sockets.check_start(effect, spec, group)
         )
-        if fact is None and self._agent_specs.plan.spec.step_digest:
+        if fact is None and self._agent.plan.spec.step_digest:
             fact = self._decide_floating_one_off_start(effect, spec)
-            spec = (
-                spec
-                if self.floating_one_off_state.token is None
-                else replace(spec, numbers=(1,), tokens=(self.floating_one_off_state.token,))
-            )
-        fact = fact or self._processes.spawn(effect, spec, _iter_processes(group))
+            if (token := self.floating_one_off_state.token) is not None:
+                spec = replace(spec, numbers=(1,), tokens=(token,))
+        fact = fact or self._processes.spawn(effect, spec)
         if isinstance(fact, StartDeferred | PortHeldByMember):
             self._deferred_spawns[effect] = fact
         return MemberEventReported(member_id=effect.member_id, fact=fact)
@@ -96,7 +75,7 @@ class MemberStarter:
         This predicts which immediate restarts the state machine will ask for, and performs only those.
         """
         facts = {each.member_id: each.fact for each in exits}
-        starts = predict_immediate_restarts(group, facts, now, self._agent_specs.plan.member_rules)
+        starts = predict_immediate_restarts(group, facts, now, self._agent.plan.member_rules)
         return {effect: self.start(effect, group) for effect in starts}
 
     def _defer_start_for_orphans(self, effect: SpawnProcess, spec: AgentSpec) -> StartDeferred | None:
@@ -104,19 +83,19 @@ class MemberStarter:
         name = effect.member_id
         if not spec.runs_each_member_once or name != strip_successor_suffix(name):
             return None
-        if (orphan := self._orphan_cleaner.end_orphans_for_start(name, spec.stop)) is None:
+        if (orphan := self._orphans.end_orphans_for_start(name, spec.stop)) is None:
             return None
         waits = f"waits for the end of pid {orphan.pid}, a leftover of its previous process"
-        time_s = max(ORPHAN_SIGKILL_DELAY_S, self._agent_specs.plan.member_rules.shutdown_deadline_s)
+        time_s = max(ORPHAN_SIGKILL_DELAY_S, self._agent.plan.member_rules.shutdown_deadline_s)
         return StartDeferred(incarnation=effect.incarnation, reason=waits, extra_time_s=time_s)
 
     def _defer_start_for_value(self, effect: SpawnProcess, spec: AgentSpec, group: AgentState) -> StartDeferred | None:
         """Defer a member's start while a process of another configuration has its item of `memberValues`."""
         if not (spec.member_values and spec.runs_each_member_once):
             return None
-        if (holder := self._agent_specs.find_holder_of_value(effect.member_id, spec, group)) is None:
+        if (holder := self._agent.specs.find_holder_of_value(effect.member_id, spec, group)) is None:
             return None
-        rules, goal = self._agent_specs.plan.member_rules, group.configured_fingerprints.get(holder.member_id)
+        rules, goal = self._agent.plan.member_rules, group.configured_fingerprints.get(holder.member_id)
         return StartDeferred(
             incarnation=effect.incarnation,
             reason=f"waits for {holder.member_id}, which still uses the same item of `memberValues`",
@@ -125,7 +104,7 @@ class MemberStarter:
         )
 
     def _decide_floating_one_off_start(self, effect: SpawnProcess, spec: AgentSpec) -> MemberEvent | None:
-        plan = self._agent_specs.plan
+        plan = self._agent.plan
         self.floating_one_off_state, fact = floating_step.decide_one_off_step_start(
             self.floating_one_off_state,
             plan.one_off_step_permission,
@@ -141,10 +120,10 @@ class MemberStarter:
 
         Call this before the same events are passed to the agent's state machine.
         """
-        is_step = self._agent_specs.plan.spec.step_digest or self.floating_one_off_state.token is not None
+        is_step = self._agent.plan.spec.step_digest or self.floating_one_off_state.token is not None
         if is_step and (member := group.members.get(self._floating_one_off_member_id)) is not None:
             self.floating_one_off_state = floating_step.apply_agent_events_to_one_off_step(
-                self.floating_one_off_state, member, events, now, self._agent_specs.plan.member_rules
+                self.floating_one_off_state, member, events, now, self._agent.plan.member_rules
             )
 
     def retry_deferred_starts(self, group: AgentState) -> list[MemberEventReported]:
@@ -164,23 +143,25 @@ class MemberStarter:
         if not facts:
             self.floating_one_off_state = floating_step.drop_unneeded_run_request_or_claim(
                 self.floating_one_off_state,
-                self._agent_specs.plan.one_off_step_permission,
+                self._agent.plan.one_off_step_permission,
                 group.members.get(self._floating_one_off_member_id),
             )
             if any(isinstance(each, PortHeldByMember) or each.needs_polling for each in self._deferred_spawns.values()):
-                self._supervisor.wake_at(PORT_POLL_WAKE_KEY, self._supervisor.env.clock() + PORT_POLL_INTERVAL_S)
+                self._agent.call_in(self._poll_ports, PORT_POLL_INTERVAL_S)
         return facts
 
+    def _poll_ports(self) -> None:
+        # Each round of events ends with a retry of the deferred starts.
+        self._agent.apply_events()
+
     def _is_port_taken(self, effect: SpawnProcess, group: AgentState, port: int) -> bool:
-        return self._supervisor.env.ports.is_taken(
-            self._agent_specs.select_start_spec(effect.member_id, group).host_name, port
-        )
+        host = self._agent.specs.select_start_spec(effect.member_id, group).host_name
+        return self._agent.env.ports.is_taken(host, port)
 
     def _is_start_still_wanted(self, effect: SpawnProcess, group: AgentState) -> bool:
         """Return whether a member still waits for this deferred start, and its launch settings are unchanged."""
         member = group.find_process(effect.member_id)
         if member is None or not member.is_start_deferred or member.incarnation != effect.incarnation:
             return False
-        return member.fingerprint == compute_launch_fingerprints(
-            self._agent_specs.select_start_spec(effect.member_id, group)
-        ).get(strip_successor_suffix(effect.member_id))
+        spec = self._agent.specs.select_start_spec(effect.member_id, group)
+        return member.fingerprint == compute_launch_fingerprints(spec).get(strip_successor_suffix(effect.member_id))

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.adapters.members import start_prerequisites
 from quaestor_actors.core.agent.rolling import list_outdated_members
 from quaestor_actors.core.agent.state import AgentState, Event, MemberStartsAllowed, MemberStartsBlocked
@@ -18,7 +17,6 @@ from quaestor_actors.core.member.state import SupervisedMember
 from quaestor_actors.core.states import AgentPhase, MemberState
 from quaestor_actors.core.tree.cluster_agents import AgentReport, build_agent_report
 
-PREREQUISITE_POLL_WAKE_KEY = "prerequisites"
 POLL_INTERVAL_S = 2.0
 
 
@@ -28,15 +26,8 @@ class AgentStartGate:
     Its methods return events for the agent's state machine.
     """
 
-    def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
-        """Create the gate without checking the machine.
-
-        Args:
-            owner: the agent's supervisor, which gets `PREREQUISITE_POLL_WAKE_KEY` while something is missing.
-            specs: the agent's specifications.
-        """
-        self._supervisor = owner
-        self._agent_specs = specs
+    def __init__(self, agent: AgentContext) -> None:
+        self._agent = agent
         self._are_dependencies_met = False
         self.blocking_reason = ""
         """The reason why the agent's members may not start, or empty if nothing blocks them.
@@ -58,14 +49,17 @@ class AgentStartGate:
     def check_prerequisites(self) -> tuple[Event, ...]:
         """Check that the host has the agent's prerequisites, and return the resulting events.
 
-        Call this before members may start, and at `PREREQUISITE_POLL_WAKE_KEY`.
+        Call this before members may start. While something is missing, the gate repeats it by itself.
         """
-        plan = self._agent_specs.plan
+        plan = self._agent.plan
         if not self.blocking_reason or start_prerequisites.locate_executable(plan.spec) is plan.spec:
             return self.update_blocking_reason()
         # The program has appeared in another of its possible places.
-        self._agent_specs.apply_plan(plan)
-        return (*self.update_blocking_reason(), self._agent_specs.build_reconfigured_event())
+        self._agent.specs.apply_plan(plan)
+        return (*self.update_blocking_reason(), self._agent.specs.build_reconfigured_event())
+
+    def _poll(self) -> None:
+        self._agent.apply_events(*self.check_prerequisites())
 
     def update_blocking_reason(self) -> tuple[Event, ...]:
         """Recompute why the agent's members may not start, and return an event if the answer has changed.
@@ -77,30 +71,19 @@ class AgentStartGate:
         last good one cannot run, the new one fixes that. Members never start while the root gives a
         `reason_to_delay_starts`.
         """
-        spec, previous, hold_reason = (
-            self._agent_specs.plan.spec,
-            self._agent_specs.plan.previous_spec,
-            self._agent_specs.plan.reason_to_delay_starts,
-        )
-        can_run_previous = previous is not None and not self._supervisor.env.create_adapter(
-            start_prerequisites.describe_missing_prerequisite, previous
-        )
-        missing_prerequisite = (
-            ""
-            if can_run_previous
-            else self._supervisor.env.create_adapter(start_prerequisites.describe_missing_prerequisite, spec)
-        )
-        before, self.blocking_reason = self.blocking_reason, missing_prerequisite or hold_reason
-        self._is_host_prerequisite_missing = bool(missing_prerequisite)
-        self._supervisor.wake_at(
-            PREREQUISITE_POLL_WAKE_KEY, self._supervisor.env.clock() + POLL_INTERVAL_S if self.blocking_reason else None
-        )
+        plan = self._agent.plan
+        spec, previous = plan.spec, plan.previous_spec
+        check, describe = self._agent.env.create_adapter, start_prerequisites.describe_missing_prerequisite
+        missing = "" if previous is not None and not check(describe, previous) else check(describe, spec)
+        before, self.blocking_reason = self.blocking_reason, missing or plan.reason_to_delay_starts
+        self._is_host_prerequisite_missing = bool(missing)
+        self._agent.call_at(self._poll, self._agent.env.clock() + POLL_INTERVAL_S if self.blocking_reason else None)
         if self.blocking_reason == before:
             return ()
         if self.blocking_reason:
-            self._supervisor.log.warning("no member of %s can start: %s", spec.agent_type, self.blocking_reason)
+            self._agent.log.warning("no member of %s can start: %s", spec.agent_type, self.blocking_reason)
             return (MemberStartsBlocked(reason=self.blocking_reason),)
-        self._supervisor.log.info("%s has everything that it needs", spec.agent_type)
+        self._agent.log.info("%s has everything that it needs", spec.agent_type)
         return (MemberStartsAllowed(),) if self._are_dependencies_met else ()
 
     def build_report(self, group: AgentState) -> AgentReport:
@@ -109,7 +92,7 @@ class AgentStartGate:
         An agent that waits only for a prerequisite, such as its program, is reported as running, because some of its
         members may be serving and other agents may depend on them.
         """
-        is_one_off = self._agent_specs.plan.member_rules.is_one_off
+        is_one_off = self._agent.plan.member_rules.is_one_off
         awaits_only_prerequisites = (
             self._are_dependencies_met and self.blocking_reason and group.phase is AgentPhase.WAITING
         )

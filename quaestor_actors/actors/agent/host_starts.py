@@ -6,13 +6,13 @@ It carries out what `core.agent.max_concurrent_starts` decides.
 from __future__ import annotations
 
 import os
+from typing import cast
 
-from quaestor_actors.actors.carrier import CarriedActor, Carrier
+from quaestor_actors.actors.agent.context import AgentContext
+from quaestor_actors.actors.carrier import Carrier
 from quaestor_actors.core.agent import start_slots
 from quaestor_actors.core.agent.rules import CONCURRENT_STARTS_PER_CPU
 from quaestor_actors.core.agent.start_slots import StartSlots
-
-FREE_START_SLOT_WAKE_KEY = "start slot"
 
 
 class HostStartLimiter:
@@ -31,11 +31,11 @@ class HostStartLimiter:
         """The number of members that may start now."""
         return start_slots.count_free_slots(self._start_slots, self._carrier.env.clock())
 
-    def record_agent_starts(self, actor: CarriedActor, starts: tuple[float, ...], *, waits: bool) -> None:
+    def record_agent_starts(self, actor: AgentContext, starts: tuple[float, ...], *, waits: bool) -> None:
         """Record which members of an agent are starting, and wake the supervisors that may now start more.
 
         Args:
-            actor: the agent's supervisor, which wakes up with `FREE_START_SLOT_WAKE_KEY`.
+            actor: the agent's supervisor.
             starts: the start times of its members that do not serve yet.
             waits: whether other members of the agent wait for a start slot.
         """
@@ -46,7 +46,6 @@ class HostStartLimiter:
         if self._start_slots is before:
             return
         names, at = start_slots.select_next_agents_for_start_slots(self._start_slots, self._carrier.env.clock())
-        carried = self._carrier.carried_actors
-        for name in names:
-            if name in carried:
-                carried[name].wake_at(FREE_START_SLOT_WAKE_KEY, at)
+        for name in filter(self._carrier.carried_actors.__contains__, names):
+            agent = cast("AgentContext", self._carrier.carried_actors[name])
+            agent.call_at(agent.on_start_slot_free, at)

@@ -167,7 +167,7 @@ class SharedHostMonitor:
                 self._carrier.run_descriptor_handler(actor, on_change)
 
     def _schedule_poll(self) -> None:
-        self._carrier.wake_at(self._poll_host, self._carrier.env.clock() + POLL_INTERVAL_S)
+        self._carrier.call_in(self._poll_host, POLL_INTERVAL_S)
 
 
 def _read_directory_state(path: Path, with_names: bool) -> tuple[int, ...]:  # noqa: FBT001 - part of a key

@@ -5,11 +5,10 @@ The decisions are in `core.job.runs`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import replace
 
-from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.event_ring import EventRecorder
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.actors.messages.view import JobView, MemberView
 from quaestor_actors.adapters.records.job_file import JobHistoryFile
@@ -37,18 +36,15 @@ HISTORY_RETRY_INTERVAL_S = 2.0
 
 
 class JobRunManager:
-    """Decides when one scheduled job runs on this host, and keeps the history of its runs."""
+    """Decides when one scheduled job runs on this host, and keeps the history of its runs. Call `apply_plan` first."""
 
     _job_rules: JobRules
 
-    def __init__(self, owner: TreeActor, *, file: JobHistoryFile, ring: EventRecorder) -> None:
-        """Create the manager without a job.
-
-        Call `apply_plan` next.
-        """
-        self._supervisor = owner
-        self._event_recorder = ring
-        self._history_file = file
+    def __init__(self, agent: AgentContext) -> None:
+        self._agent = agent
+        self._history_file = JobHistoryFile(
+            agent.log_directory, agent.plan.spec.agent_type, runtime=agent.specs.runtime_directory
+        )
         self._job_state: JobState | None = None
         """The state of the job, or None while its history is not loaded.
 
@@ -86,15 +82,13 @@ class JobRunManager:
     def _load_job_history(self) -> None:
         self._job_state, self._history_fencing_token, self._history_read_error = JobState(), None, ""
         try:
-            self._job_state, self._is_history_saved = (
-                JobState(history=self._history_file.load()),
-                not self._history_file.has_unsaved_history,
-            )
+            self._job_state = JobState(history=self._history_file.load())
+            self._is_history_saved = not self._history_file.has_unsaved_history
         except UnresponsiveError as error:
             # The job may be paused, or have run already.
             self._job_state, self._history_read_error = None, str(error)
         except (OSError, ValueError) as error:
-            self._supervisor.log.error(  # noqa: TRY400 - no bug
+            self._agent.log.error(  # noqa: TRY400 - no bug
                 "%s cannot be read, so the job loses its history and any pause: %s", self._history_file.path, error
             )
 
@@ -108,7 +102,7 @@ class JobRunManager:
         try:
             record = parse_job_record(stored.text) if stored.text else None
         except ValueError as error:
-            self._supervisor.log.error(  # noqa: TRY400 - no bug
+            self._agent.log.error(  # noqa: TRY400 - no bug
                 "the record of %s in the store cannot be used: %s", self._job_rules.member_id, error
             )
             record = None
@@ -123,7 +117,7 @@ class JobRunManager:
         afterwards.
         """
         if self._job_state is None or self._job_rules.is_floating:
-            self._supervisor.log.error("%s cannot take the record of a backup now", self._job_rules.member_id)
+            self._agent.log.error("%s cannot take the record of a backup now", self._job_rules.member_id)
             return
         record = replace(
             merge_restored_history(parse_job_record(text), self._job_state.history),
@@ -156,7 +150,7 @@ class JobRunManager:
         )
 
     def run_job_state_machine(
-        self, group: AgentState, events: Iterable[Event], now: float, draw: float
+        self, group: AgentState, events: Sequence[Event], now: float, draw: float
     ) -> tuple[AgentState, tuple[Effect, ...]]:
         """Apply events to the job, save its history, and return the agent's new state and the effects.
 
@@ -166,24 +160,20 @@ class JobRunManager:
             self._load_job_history()
         job = self._job_state_if_up_to_date
         if job is None:
-            events, self.next_check_at = (
-                list(events),
-                None if self._job_rules.is_floating else now + HISTORY_RETRY_INTERVAL_S,
-            )
+            self.next_check_at = None if self._job_rules.is_floating else now + HISTORY_RETRY_INTERVAL_S
             self._queued_operator_commands += filter(runs.is_operator_command, events)
             others = (event for event in events if not runs.is_operator_command(event))
             return groups.apply_agent_events(group, others, now, self._job_rules.member_rules, draw)
         events, self._queued_operator_commands = [*self._queued_operator_commands, *events], []
-        moment = JobDecisionInputs(monotonic=now, wall_time=self._supervisor.env.wall_clock(), random_number=draw)
+        moment = JobDecisionInputs(monotonic=now, wall_time=self._agent.env.wall_clock(), random_number=draw)
         step = runs.decide_job(job, group, events, moment, self._job_rules)
         self._job_state, self.next_check_at = step.job, step.next_check_at
         self._unreported_runs += step.started_or_ended_runs
         if not self._job_rules.is_floating and (step.job.history != job.history or not self._is_history_saved):
             self._save_job_history(step.job.history)
         if not self._is_history_saved:
-            self.next_check_at = min(
-                self.next_check_at or now + HISTORY_RETRY_INTERVAL_S, now + HISTORY_RETRY_INTERVAL_S
-            )
+            retry_at = now + HISTORY_RETRY_INTERVAL_S
+            self.next_check_at = min(self.next_check_at or retry_at, retry_at)
         return step.agent_state, step.effects
 
     def _save_job_history(self, record: JobHistory) -> None:
@@ -195,7 +185,7 @@ class JobRunManager:
             self._history_file.save(record)
         except OSError as error:
             if self._is_history_saved:
-                self._supervisor.log.error("cannot write %s: %s", self._history_file.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+                self._agent.log.error("cannot write %s: %s", self._history_file.path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
             self._is_history_saved = False
         else:
             self._is_history_saved = True
@@ -207,12 +197,8 @@ class JobRunManager:
         """
         member_id, unreported_runs, self._unreported_runs = self._job_rules.member_id, self._unreported_runs, []
         pid = member.pid if (member := group.members.get(member_id)) is not None else None
-        self._event_recorder.write(
-            [
-                formatting.build_run_event(run, member_id, at=self._event_recorder.now, pid=pid)
-                for run in unreported_runs
-            ]
-        )
+        events = self._agent.events
+        events.write([formatting.build_run_event(run, member_id, at=events.now, pid=pid) for run in unreported_runs])
 
     @property
     def view(self) -> JobView:

@@ -6,16 +6,14 @@ The supervisor and the standby both hold each socket, so the death of either los
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
-from pathlib import Path
 
 from quaestor_actors.actors.agent.child_reaper import ChildReaper
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.carrier import CarriedActor
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.adapters.members import notify_socket, standby_connection
 from quaestor_actors.core.agent.launch import build_launch_spec
 from quaestor_actors.core.agent.state import AgentState, MemberEventReported
@@ -32,7 +30,6 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.process_id import ProcessId
 
-NOTIFICATION_WAKE_KEY = "notifications"
 STATUS_INTERVAL_S = 0.5
 """The least time between two reports that differ only in the member's status. Some programs send one for each task."""
 STANDBY_RETRY_INTERVAL_S = 1.0
@@ -63,29 +60,8 @@ class _Listener:
 class MemberNotifications:
     """The notify sockets of one agent's processes, by their environment tags."""
 
-    def __init__(
-        self,
-        owner: CarriedActor,
-        specs: AgentSpecifications,
-        *,
-        tag: str,
-        on_report: Callable[..., None],
-        follow_main_process: Callable[[str, int], ProcessId | None],
-    ) -> None:
-        """Create the object without any sockets.
-
-        Args:
-            owner: the agent's supervisor, which watches the sockets.
-            specs: the agent's specifications.
-            tag: the agent's part of its members' environment tags.
-            on_report: gets the `MemberEventReported` for each change of health.
-            follow_main_process: see `MemberProcesses.follow_main_process`.
-        """
-        self._supervisor = owner
-        self._agent_specs = specs
-        self._agent_tag = tag
-        self._on_report = on_report
-        self._follow_main_process = follow_main_process
+    def __init__(self, agent: AgentContext) -> None:
+        self._agent = agent
         self._sockets_of_starts: dict[str, socket.socket] = {}
         """The sockets of the processes that were just started, and that the agent's state does not have yet."""
         self._listeners: dict[str, _Listener] = {}
@@ -113,7 +89,7 @@ class MemberNotifications:
 
     def sync_listeners(self, group: AgentState) -> None:
         """Listen to exactly those processes of the agent's state that were started with `probe: notify`."""
-        if not (self._listeners or self._sockets_of_starts or self._agent_specs.may_have_notifying_members):
+        if not (self._listeners or self._sockets_of_starts or self._agent.specs.may_have_notifying_members):
             return
         ended = set(self._listeners)
         for member in group.all_processes:
@@ -123,7 +99,7 @@ class MemberNotifications:
             if tag in self._listeners:
                 # A successor takes the name of its member.
                 self._listeners[tag].member_id = member.member_id
-            elif self._agent_specs.select_running_member_spec(member, group).probe.kind is ProbeKind.NOTIFY:
+            elif self._agent.specs.select_running_member_spec(member, group).probe.kind is ProbeKind.NOTIFY:
                 self._begin_listening(member, group)
         for tag in ended:
             self._close_listener(self._listeners.pop(tag))
@@ -132,9 +108,9 @@ class MemberNotifications:
             self._sockets_of_starts.popitem()[1].close()
         self._schedule_wake()
 
-    def check_deadlines(self) -> None:
+    def _check_deadlines(self) -> None:
         """Report missed watchdog times and delayed statuses, and connect again to a standby that has ended."""
-        now = self._supervisor.env.clock()
+        now = self._agent.env.clock()
         for tag, listener in list(self._listeners.items()):
             if tag in self._listeners and listener.standby is None and now >= self._find_retry_time(listener):
                 self._connect(listener)
@@ -159,16 +135,16 @@ class MemberNotifications:
             self._sockets_of_starts.popitem()[1].close()
 
     def _build_tag(self, member: SupervisedMember) -> str:
-        return f"{self._agent_tag} {strip_successor_suffix(member.member_id)} {member.incarnation} {member.port}"
+        return f"{self._agent.tag} {strip_successor_suffix(member.member_id)} {member.incarnation} {member.port}"
 
     def _begin_listening(self, member: SupervisedMember, group: AgentState) -> _Listener:
         assert member.process is not None  # noqa: S101 - only a process is checked
         tag, number = self._build_tag(member), MemberName.parse(strip_successor_suffix(member.member_id)).number
-        launch = build_launch_spec(self._agent_specs.select_running_member_spec(member, group), number)
+        launch = build_launch_spec(self._agent.specs.select_running_member_spec(member, group), number)
         # Of a process whose settings are lost, nobody knows whether it was told about a watchdog.
         are_settings_known = launch.fingerprint == member.fingerprint
         watchdog_s = launch.watchdog_s if are_settings_known else 0.0
-        now = self._supervisor.env.clock()
+        now = self._agent.env.clock()
         listener = self._listeners[tag] = _Listener(
             name=notify_socket.build_socket_name(tag),
             member_id=member.member_id,
@@ -186,26 +162,26 @@ class MemberNotifications:
 
     def _watch_socket(self, listener: _Listener, bound: socket.socket) -> None:
         listener.bound = bound
-        self._supervisor.watch(bound.fileno(), partial(self._on_socket_readable, listener))
+        self._agent.watch(bound.fileno(), partial(self._on_socket_readable, listener))
 
     def _close_listener(self, listener: _Listener) -> None:
         for each in (listener.bound, listener.standby):
             if each is not None:
-                self._supervisor.unwatch(each.fileno())
+                self._agent.unwatch(each.fileno())
                 each.close()
         listener.bound = listener.standby = None
 
     # The standby
 
     def _connect(self, listener: _Listener) -> None:
-        listener.connected_at = self._supervisor.env.clock()
+        listener.connected_at = self._agent.env.clock()
         if listener.bound is None:
             # This works only if the standby has died together with the previous supervisor.
             with suppress(OSError):
                 self._watch_socket(listener, notify_socket.bind_notify_socket(listener.name))
         try:
             listener.standby = standby_connection.connect_to_standby(
-                str(Path(self._agent_tag).parent),
+                str(self._agent.state_path.parent),
                 listener.process,
                 listener.name,
                 listener.bound,
@@ -213,16 +189,16 @@ class MemberNotifications:
             )
         except OSError as error:
             if not self._has_logged_standby_error:
-                self._supervisor.log.warning("cannot reach the standby for the members' notifications: %s", error)
+                self._agent.log.warning("cannot reach the standby for the members' notifications: %s", error)
             self._has_logged_standby_error = True
             return
         self._has_logged_standby_error = False
         self._update_standby(listener)
-        self._supervisor.watch(listener.standby.fileno(), partial(self._on_standby_answer, listener, listener.standby))
+        self._agent.watch(listener.standby.fileno(), partial(self._on_standby_answer, listener, listener.standby))
 
     def _reap_standby_later(self, pid: int) -> None:
-        standby = self._supervisor.env.processes.watch_child(pid)
-        self._supervisor.get_shared_part(ChildReaper).reap_later(standby, "the standby for the members' notifications")
+        standby = self._agent.env.processes.watch_child(pid)
+        self._agent.get_shared_part(ChildReaper).reap_later(standby, "the standby for the members' notifications")
 
     @staticmethod
     def _update_standby(listener: _Listener) -> None:
@@ -238,7 +214,7 @@ class MemberNotifications:
                 # Its state file was lost, and it will not say so again.
                 self._apply_message(listener, "READY=1")
             return
-        self._supervisor.unwatch(connection.fileno())
+        self._agent.unwatch(connection.fileno())
         connection.close()
         listener.standby = None
         self._schedule_wake()
@@ -272,9 +248,10 @@ class MemberNotifications:
 
     def _apply_message(self, listener: _Listener, message: str) -> None:
         before, numbers = (listener.state.is_ready, listener.process), notifications.parse_announcement(message)
-        listener.state = notifications.apply_notification(listener.state, message, self._supervisor.env.clock())
+        listener.state = notifications.apply_notification(listener.state, message, self._agent.env.clock())
         if numbers.main_pid and numbers.main_pid != listener.process.pid:
-            listener.process = self._follow_main_process(listener.member_id, numbers.main_pid) or listener.process
+            named = self._agent.follow_main_process(listener.member_id, numbers.main_pid)
+            listener.process = named or listener.process
         if before != (listener.state.is_ready, listener.process):
             self._update_standby(listener)
         if numbers == notifications.Announcement():
@@ -290,12 +267,12 @@ class MemberNotifications:
         self._report_if_changed(listener, MemberEventReported(member_id=listener.member_id, fact=fact))
 
     def _judge_health(self, listener: _Listener) -> tuple[Health, str]:
-        health, detail = notifications.judge_health(listener.state, self._supervisor.env.clock())
-        line = "".join(each if each.isprintable() else " " for each in self._agent_specs.mask_secrets(detail))
+        health, detail = notifications.judge_health(listener.state, self._agent.env.clock())
+        line = "".join(each if each.isprintable() else " " for each in self._agent.specs.mask_secrets(detail))
         return health, line if len(line) <= MAX_STATUS_LENGTH else f"{line[: MAX_STATUS_LENGTH - 3]}..."
 
     def _report_if_changed(self, listener: _Listener, *following: MemberEventReported) -> None:
-        now, events = self._supervisor.env.clock(), following
+        now, events = self._agent.env.clock(), following
         verdict = notifications.judge_health(listener.state, now)
         is_early = verdict[0] is listener.reported[0] and now < listener.reported_at + STATUS_INTERVAL_S
         if verdict != listener.reported and not is_early:
@@ -304,10 +281,10 @@ class MemberNotifications:
             fact = HealthReported(incarnation=listener.incarnation, health=health, detail=detail)
             events = (MemberEventReported(member_id=listener.member_id, fact=fact), *following)
         if events:
-            self._on_report(*events)
+            self._agent.apply_events(*events)
 
     def _schedule_wake(self) -> None:
-        now, times = self._supervisor.env.clock(), []
+        now, times = self._agent.env.clock(), []
         for each in self._listeners.values():
             if each.standby is None:
                 times.append(self._find_retry_time(each))
@@ -315,4 +292,4 @@ class MemberNotifications:
                 times.append(each.reported_at + STATUS_INTERVAL_S if verdict[0] is each.reported[0] else now)
             elif (deadline := each.state.watchdog_deadline) is not None and deadline > now:
                 times.append(deadline)
-        self._supervisor.wake_at(NOTIFICATION_WAKE_KEY, min(times, default=None))
+        self._agent.call_at(self._check_deadlines, min(times, default=None))

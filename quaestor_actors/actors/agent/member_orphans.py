@@ -9,17 +9,15 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
 
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
 from quaestor_actors.actors.agent.process_scan import ProcessScan
-from quaestor_actors.actors.carrier import CarriedActor
-from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.member import leftovers
 from quaestor_actors.core.member.process_tags import MemberProcess, shorten_incarnation
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import StopSpec
 
-CLEANUP_WAKE_KEY = "orphans"
 ORPHAN_SIGKILL_DELAY_S = 3.0
 """The seconds between the stop signal and SIGKILL for the orphans of a failed member, whose next start waits."""
 
@@ -46,31 +44,10 @@ class Cleanup:
 class OrphanCleaner:
     """Carries out the cleanups of one agent."""
 
-    def __init__(
-        self,
-        owner: CarriedActor,
-        processes: MemberProcesses,
-        ring: EventRecorder,
-        *,
-        tag: str,
-        on_change: Callable[[], None],
-    ) -> None:
-        """Create the object without any cleanups.
-
-        Args:
-            owner: the agent's supervisor, which watches the descriptors.
-            processes: the main processes of the agent's members.
-            ring: the agent's events.
-            tag: the agent's part of its members' environment tags.
-            on_change: called when a process has ended, and has to lead to `advance`.
-        """
-        self._supervisor = owner
-        self._system = owner.env.processes
-        self._main_processes = processes
-        self._event_recorder = ring
-        self._scan = owner.get_shared_part(ProcessScan)
-        self._agent_tag = tag
-        self._on_change = on_change
+    def __init__(self, agent: AgentContext, processes: MemberProcesses) -> None:
+        self._agent, self._processes = agent, processes
+        self._system = agent.env.processes
+        self._scan = agent.get_shared_part(ProcessScan)
         self._cleanups: dict[Cleanup, None] = {}
 
     @property
@@ -85,7 +62,7 @@ class OrphanCleaner:
 
     def list_processes(self, member: str) -> Sequence[MemberProcess]:
         """Return the live processes of all incarnations of a member."""
-        return self._scan.find_processes(f"{self._agent_tag} {member}")
+        return self._scan.find_processes(f"{self._agent.tag} {member}")
 
     def begin(self, cleanup: Cleanup, *, is_urgent: bool = False) -> None:
         """Take on a cleanup. Unless it is urgent, it begins with the next `advance`."""
@@ -99,14 +76,14 @@ class OrphanCleaner:
             for each in [each for each in self._cleanups if each.member == member]:
                 self._take_step(each)
         if not any(each.member == member for each in self._cleanups):
-            kill_at = self._supervisor.env.clock() + ORPHAN_SIGKILL_DELAY_S
+            kill_at = self._agent.env.clock() + ORPHAN_SIGKILL_DELAY_S
             self.begin(Cleanup(member=member, settings=settings, adds_orphans=True, kill_at=kill_at), is_urgent=True)
         self._schedule_wake()
         return next((process for each in self._cleanups if each.member == member for process in each.watched), None)
 
     def advance(self) -> None:
-        """Take the steps that are due, or set the timer `CLEANUP_WAKE_KEY` if it is too early for a scan."""
-        now = self._supervisor.env.clock()
+        """Take the steps that are due, or set a timer if it is too early for a scan."""
+        now = self._agent.env.clock()
         for each in [each for each in self._cleanups if each.needs_scan or (each.kill_at <= now and not each.killed)]:
             if each in self._cleanups and self._scan.is_due():
                 self._take_step(each)
@@ -118,7 +95,7 @@ class OrphanCleaner:
         for receiver, each in leftovers.choose_unasked(due, cleanup.asked, target).items():
             cleanup.asked.add(receiver)
             if (watched := self._system.watch(each.process)) is not None:
-                self._supervisor.log.info("%s has %s running: ending it, too", cleanup.member, each.process)
+                self._agent.log.info("%s has %s running: ending it, too", cleanup.member, each.process)
                 with suppress(PermissionError):
                     self._system.send_stop_signal(replace(watched, other_group=each.group), number, target)
                 self._system.forget(watched)
@@ -145,16 +122,20 @@ class OrphanCleaner:
         self._cleanups.clear()
 
     def _schedule_wake(self) -> None:
-        now = self._supervisor.env.clock()
+        now = self._agent.env.clock()
         times = (now if each.needs_scan else inf if each.killed else each.kill_at for each in self._cleanups)
         at = max(min(times, default=inf), self._scan.next_at)
-        self._supervisor.wake_at(CLEANUP_WAKE_KEY, None if at == inf else at)
+        self._agent.call_at(self._on_step_due, None if at == inf else at)
+
+    def _on_step_due(self) -> None:
+        # Each round of events calls `advance`, and then acts on what has ended.
+        self._agent.apply_events()
 
     def _take_step(self, cleanup: Cleanup) -> None:
         """Signal the processes whose turn it is, and watch them; or end the cleanup if none is left."""
         scanned = self._find_processes(cleanup)
         found = [each for each in scanned if self._system.start_ticks(each.process.pid) == each.process.start_ticks]
-        is_late = self._supervisor.env.clock() >= cleanup.kill_at
+        is_late = self._agent.env.clock() >= cleanup.kill_at
         chosen = found if is_late else leftovers.select_next(found)
         due = [each for each in chosen if self._watch(cleanup, each.process)]
         # A process that has ended since the scan may have started another.
@@ -172,7 +153,7 @@ class OrphanCleaner:
         found = self.list_processes(cleanup.member)
         if cleanup.adds_orphans:
             cleanup.adds_orphans = False
-            running = map(shorten_incarnation, self._main_processes.list_running_incarnations(cleanup.member))
+            running = map(shorten_incarnation, self._processes.list_running_incarnations(cleanup.member))
             cleanup.incarnations |= {each.incarnation for each in found}.difference(running)
         incarnations = set(map(shorten_incarnation, cleanup.incarnations))
         return [each for each in found if each.incarnation in incarnations or each.session in cleanup.sessions]
@@ -181,28 +162,28 @@ class OrphanCleaner:
         if not due:
             return
         reason = f"SIGKILL for {leftovers.name_processes(due)}, which had not ended"
-        self._event_recorder.write_member_event(cleanup.member, "killed", reason)
+        self._agent.events.write_member_event(cleanup.member, "killed", reason)
         for each in due:
             cleanup.killed.add(each.process)
             try:
                 self._system.kill(cleanup.watched[each.process])
             except PermissionError:
-                self._supervisor.log.warning("this user may not end %s of %s", each.process, cleanup.member)
+                self._agent.log.warning("this user may not end %s of %s", each.process, cleanup.member)
                 self._unwatch(cleanup, each.process)
 
     def _watch(self, cleanup: Cleanup, process: ProcessId) -> bool:
         """Watch for the end of a process, and return whether it still runs."""
         if process not in cleanup.watched and (watched := self._system.watch(process)) is not None:
             cleanup.watched[process] = watched
-            self._supervisor.watch(watched.pidfd, partial(self._on_process_ended, cleanup, process))
+            self._agent.watch(watched.pidfd, partial(self._on_process_ended, cleanup, process))
         return process in cleanup.watched
 
     def _unwatch(self, cleanup: Cleanup, process: ProcessId) -> None:
         watched = cleanup.watched.pop(process)
-        self._supervisor.unwatch(watched.pidfd)
+        self._agent.unwatch(watched.pidfd)
         self._system.forget(watched)
 
     def _on_process_ended(self, cleanup: Cleanup, process: ProcessId) -> None:
         self._unwatch(cleanup, process)
         cleanup.needs_scan = True
-        self._on_change()
+        self._agent.apply_events()

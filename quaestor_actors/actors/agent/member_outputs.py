@@ -10,10 +10,9 @@ from math import floor
 from pathlib import Path
 from stat import ST_SIZE
 
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.agent.member_relays import MemberRelays
-from quaestor_actors.actors.carrier import CarriedActor
-from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.machine import disk_errors
 from quaestor_actors.adapters.members.processes import ProcessExit
 from quaestor_actors.adapters.output import rotation
@@ -25,7 +24,6 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import OutputSpec
 from quaestor_actors.util import paths
 
-LOG_POLL_WAKE_KEY = "outputs"
 POLL_INTERVAL_S = 1.0
 """The seconds between two polls of the log files.
 
@@ -131,27 +129,18 @@ class EndedProcessOutput:
 class MemberLogFiles:
     """The log files of one agent's members, by member id."""
 
-    def __init__(self, owner: CarriedActor, directory: Path, *, ring: EventRecorder) -> None:
-        """Create the object without any members.
-
-        Args:
-            owner: the agent's supervisor, whose log and clock are used. It gets `LOG_POLL_WAKE_KEY` when `poll_logs` is
-                due.
-            directory: the cluster's log directory.
-            ring: the agent's events, which also record what happens to the files.
-        """
-        self._supervisor = owner
-        self._directory = directory
-        self._event_recorder = ring
-        self._host_monitor = owner.get_shared_part(SharedHostMonitor)
-        self._host_monitor.follow_directory(owner, directory, self._resume_polling_all)
+    def __init__(self, agent: AgentContext) -> None:
+        self._agent = agent
+        self._directory = agent.log_directory
+        self._host_monitor = agent.get_shared_part(SharedHostMonitor)
+        self._host_monitor.follow_directory(agent, self._directory, self._resume_polling_all)
         self._files: dict[str, MemberLogFile] = {}
         self._polled_files: dict[str, MemberLogFile] = {}
         """The log files that are polled, by member id.
 
         The kernel reports the next change of the others.
         """
-        self._relays = MemberRelays(owner)
+        self._relays = MemberRelays(agent)
         self._maybe_unused_relays: set[str] = set()
         self._rotation_limits: OutputSpec | None = None
         self._log_sizes_at_process_start: dict[str, int] = {}
@@ -161,7 +150,7 @@ class MemberLogFiles:
         self._adopted_members: set[str] = set()
         self._rotation_retry_times: dict[str, float] = {}
         self._poll_count = 0
-        self._last_used_log = "", directory
+        self._last_used_log = "", self._directory
         """A member's id and its log file. A start asks for the same path several times, and building it is slow."""
 
     def prepare_log(self, member_id: str) -> Path:
@@ -236,12 +225,9 @@ class MemberLogFiles:
             new: its process from now on; None: it has ended.
             previous: its process until now; None: it has ended.
         """
-        own, second = (
-            self._log_sizes_at_process_start.pop(name, 0),
-            self._log_sizes_at_process_start.pop(to_successor_id(name), 0),
-        )
-        self._log_sizes_at_process_start.update({name: second, to_successor_id(name): own})
-        for member_id, process in ((name, new), (to_successor_id(name), previous)):
+        sizes, second = self._log_sizes_at_process_start, to_successor_id(name)
+        sizes[name], sizes[second] = sizes.get(second, 0), sizes.get(name, 0)
+        for member_id, process in ((name, new), (second, previous)):
             if process is None:
                 self.untrack_output(member_id)
             elif member_id in self._files:
@@ -264,7 +250,7 @@ class MemberLogFiles:
                 self._statuses_before_start.pop(member_id, None)
                 self._rotation_retry_times.pop(member_id, None)
                 self._adopted_members.discard(member_id)
-                self._host_monitor.stop_watching_file(self._supervisor, build_log_path(self._directory, name))
+                self._host_monitor.stop_watching_file(self._agent, build_log_path(self._directory, name))
 
     def take_last_output(self, member_id: str) -> EndedProcessOutput:
         """Stop tracking the log of a member that has ended, and return the output of its process.
@@ -287,12 +273,12 @@ class MemberLogFiles:
             is_shared=name in self._files or to_successor_id(name) in self._files,
         )
 
-    def poll_logs(self, limits: OutputSpec) -> None:
+    def poll_logs(self) -> None:
         """Repair killed relays and log files that were renamed or removed, and rotate logs that are too large."""
         for name, reader in self._relays.repair().items():
             for member_id in self._files.keys() & {name, to_successor_id(name)}:
                 self.track_output(member_id, reader)
-        now = self._supervisor.env.clock()
+        now, limits = self._agent.env.clock(), self._agent.plan.spec.output
         self._poll_count += 1
         if limits != self._rotation_limits:
             self._rotation_limits, self._polled_files = limits, dict(self._files)
@@ -315,7 +301,7 @@ class MemberLogFiles:
         if (state := file.inode_and_size_if_idle) is None:
             return False
         return self._host_monitor.notify_on_file_change(
-            self._supervisor, file.path, state, partial(self._resume_polling, member_id, file)
+            self._agent, file.path, state, partial(self._resume_polling, member_id, file)
         )
 
     def _resume_polling(self, member_id: str, file: MemberLogFile) -> None:
@@ -333,8 +319,8 @@ class MemberLogFiles:
 
         All agents poll at the same moment, which is cheaper.
         """
-        second = floor(self._supervisor.env.clock() / POLL_INTERVAL_S) + 1
-        self._supervisor.wake_at(LOG_POLL_WAKE_KEY, second * POLL_INTERVAL_S)
+        second = floor(self._agent.env.clock() / POLL_INTERVAL_S) + 1
+        self._agent.call_at(self.poll_logs, second * POLL_INTERVAL_S)
 
     def _check_log_file(self, member_id: str, file: MemberLogFile) -> bool:
         try:
@@ -344,7 +330,7 @@ class MemberLogFiles:
             return False
         if problem is not None:
             self._reset_start_offsets(member_id)
-            self._event_recorder.write_member_event(member_id, problem.label, problem.reason)
+            self._agent.events.write_member_event(member_id, problem.label, problem.reason)
         return True
 
     def _reset_start_offsets(self, name: str) -> None:
@@ -362,5 +348,5 @@ class MemberLogFiles:
 
     def _postpone_rotation(self, member_id: str, error: LogRotationError) -> None:
         if member_id not in self._rotation_retry_times:
-            self._supervisor.log.warning("%s", error)
-        self._rotation_retry_times[member_id] = self._supervisor.env.clock() + ROTATION_RETRY_DELAY_S
+            self._agent.log.warning("%s", error)
+        self._rotation_retry_times[member_id] = self._agent.env.clock() + ROTATION_RETRY_DELAY_S

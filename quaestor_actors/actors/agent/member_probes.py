@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from math import inf
 
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.agent.context import AgentContext
+from quaestor_actors.actors.agent.member_notifications import MemberNotifications
 from quaestor_actors.actors.messages.prober import (
     HealthUpdate,
     PingProber,
@@ -32,7 +32,6 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.states import MemberState
 
-PROBER_PING_WAKE_KEY = "ping the prober"
 PING_BEFORE_DEADLINE_S = 1.0
 """The seconds before a starting member's deadline at which its supervisor pings the prober."""
 PING_TIMEOUT_S = 0.5
@@ -42,19 +41,8 @@ PING_TIMEOUT_S = 0.5
 class MemberProbes:
     """Asks the prober actor to watch the health and idleness of one agent's members."""
 
-    def __init__(
-        self,
-        owner: TreeActor,
-        specs: AgentSpecifications,
-        report_notified_health: Callable[[SupervisedMember, AgentState], MemberEventReported],
-    ) -> None:
-        """Create the object without a prober.
-
-        Nothing is sent until a prober is attached.
-        """
-        self._supervisor = owner
-        self._agent_specs = specs
-        self._report_notified_health = report_notified_health
+    def __init__(self, agent: AgentContext, notifications: MemberNotifications) -> None:
+        self._agent, self._notifications = agent, notifications
         self._prober: ProberAvailable | None = None
         self._members_sharing_port_with_successor: set[str] = set()
         """The members that share their port with their successor.
@@ -77,25 +65,22 @@ class MemberProbes:
     def schedule_ping(self, group: AgentState) -> None:
         """Schedule a ping of the prober shortly before the next start would fail for lack of a good health check."""
         times = (get_deadline(member) - PING_BEFORE_DEADLINE_S for member in self._select_awaiting_check(group))
-        self._supervisor.wake_at(
-            PROBER_PING_WAKE_KEY, min((at for at in times if self._pinged_at < at < inf), default=None)
-        )
+        self._agent.call_at(self._ping_prober, min((at for at in times if self._pinged_at < at < inf), default=None))
 
-    def ping_prober(self, group: AgentState) -> None:
-        """Ask the prober for a sign of life."""
-        self._pinged_at = self._supervisor.env.clock()
+    def _ping_prober(self) -> None:
+        self._pinged_at = self._agent.env.clock()
         self._unanswered_since = min(self._unanswered_since, self._pinged_at)
-        self._send_to_prober(PingProber(supervisor=self._supervisor.identity.name))
-        self.schedule_ping(group)
+        self._send_to_prober(PingProber(supervisor=self._agent.identity.name))
+        self.schedule_ping(self._agent.state)
 
     def report_prober_silence(self, group: AgentState) -> list[MemberEventReported]:
         """Return the events that extend the deadlines of starting members if the prober has not answered a ping."""
-        is_silent = self._supervisor.env.clock() - self._unanswered_since >= PING_TIMEOUT_S
+        is_silent = self._agent.env.clock() - self._unanswered_since >= PING_TIMEOUT_S
         return self._report_missed_checks(group) if is_silent else []
 
     def record_answer(self, group: AgentState) -> list[MemberEventReported]:
         """Record that the prober works. If it was late, return the events that give it time to catch up."""
-        is_late = self._supervisor.env.clock() - self._unanswered_since >= PING_BEFORE_DEADLINE_S
+        is_late = self._agent.env.clock() - self._unanswered_since >= PING_BEFORE_DEADLINE_S
         self._unanswered_since = inf
         return self._report_missed_checks(group) if is_late else []
 
@@ -111,7 +96,7 @@ class MemberProbes:
             member
             for member in group.select_processes(is_starting)
             if member.port is not None
-            and self._agent_specs.select_running_member_spec(member, group).probe.kind.is_run_by_prober
+            and self._agent.specs.select_running_member_spec(member, group).probe.kind.is_run_by_prober
         )
 
     def is_from_current_prober(self, update: HealthUpdate) -> bool:
@@ -123,7 +108,7 @@ class MemberProbes:
 
     def convert_health_update_to_events(self, update: HealthUpdate) -> list[MemberEventReported]:
         """Convert a health update from the prober to events for the agent's state machine, with secrets masked."""
-        mask = self._agent_specs.mask_secrets
+        mask = self._agent.specs.mask_secrets
         health = [
             MemberEventReported(
                 member_id=each.member_id,
@@ -142,7 +127,8 @@ class MemberProbes:
         if self._prober is None:
             return
         requests = (self._build_watch_request(member, group) for member in group.all_processes)
-        self._replace_watches(tuple(each for each in requests if each is not None))
+        agent, members = self._agent.plan.spec.agent_type, tuple(each for each in requests if each is not None)
+        self._send_to_prober(WatchAgent(agent=agent, supervisor=self._agent.identity.name, members=members))
         for member in group.all_processes:
             if member.state is MemberState.DRAINING or member.idle_watched:
                 self.watch_idleness(member, group)
@@ -174,9 +160,9 @@ class MemberProbes:
         if own is not None and own is not member and group.is_port_shared_within_member(own):
             # From now on a connection to the port may reach either process.
             self._watch_health(own, group)
-        kind = self._agent_specs.select_probe_plan(member, group).probe.kind
+        kind = self._agent.specs.select_probe_plan(member, group).probe.kind
         if kind is ProbeKind.NOTIFY and member.process is not None:
-            return self._report_notified_health(member, group)
+            return self._notifications.report_health(member, group)
         if kind is not ProbeKind.NONE:
             return None
         health = HealthReported(incarnation=member.incarnation, health=Health.SERVING, detail="its process runs")
@@ -187,7 +173,7 @@ class MemberProbes:
 
         If the member reports no load, return an event that reports it as idle at once.
         """
-        plan = self._agent_specs.select_probe_plan(member, group)
+        plan = self._agent.specs.select_probe_plan(member, group)
         if group.is_port_shared_within_member(member):
             # New connections still reach it until it closes the port, which only the signal makes it do.
             return _build_member_idle_event(member.member_id, member.incarnation, "its successor has the same port")
@@ -206,13 +192,9 @@ class MemberProbes:
 
     def detach_prober(self, *, is_removed_for_good: bool) -> None:
         """Tell the prober to forget the agent, and send it nothing more."""
-        agent = self._agent_specs.plan.spec.agent_type
+        agent = self._agent.plan.spec.agent_type
         self._send_to_prober(UnwatchAgent(agent=agent, is_removed_for_good=is_removed_for_good))
         self._prober = None
-
-    def _replace_watches(self, members: tuple[WatchMember, ...]) -> None:
-        agent = self._agent_specs.plan.spec.agent_type
-        self._send_to_prober(WatchAgent(agent=agent, supervisor=self._supervisor.identity.name, members=members))
 
     def _watch_health(self, member: SupervisedMember, group: AgentState) -> None:
         if self._prober is not None and (request := self._build_watch_request(member, group)) is not None:
@@ -221,12 +203,12 @@ class MemberProbes:
     def _build_watch_request(self, member: SupervisedMember, group: AgentState) -> WatchMember | None:
         """Build the request for the prober to watch a member, or return None if it needs no health check now."""
         if (
-            not self._agent_specs.plan.member_rules.has_health_check
+            not self._agent.plan.member_rules.has_health_check
             or member.state not in HEALTH_CHECKED_STATES
             or member.port is None
         ):
             return None
-        if not (plan := self._agent_specs.select_probe_plan(member, group)).probe.kind.is_run_by_prober:
+        if not (plan := self._agent.specs.select_probe_plan(member, group)).probe.kind.is_run_by_prober:
             # It notifies its supervisor, or the first health check of the agent is on trial.
             return None
         shares_port = group.is_port_shared_within_member(member)
@@ -239,14 +221,12 @@ class MemberProbes:
             port=member.port,
             plan=plan,
             process=member.process if shares_port else None,
-            member_value=self._agent_specs.select_running_member_spec(member, group).find_member_value(number),
+            member_value=self._agent.specs.select_running_member_spec(member, group).find_member_value(number),
         )
 
-    def _send_to_prober(
-        self, request: WatchAgent | WatchMember | WatchIdleness | UnwatchMember | UnwatchAgent | PingProber
-    ) -> None:
+    def _send_to_prober(self, request: object) -> None:
         if self._prober is not None:
-            self._supervisor.send(self._prober.prober, request)
+            self._agent.send(self._prober.prober, request)
 
 
 def _build_member_idle_event(

@@ -5,21 +5,19 @@ from __future__ import annotations
 import os
 import re
 import signal
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from quaestor_actors.actors.agent.child_reaper import ChildReaper
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.host_watch import SharedHostMonitor
 from quaestor_actors.actors.agent.member_notifications import MemberNotifications
 from quaestor_actors.actors.agent.member_outputs import EndedProcessOutput, MemberLogFiles
 from quaestor_actors.actors.agent.port_pool import MemberPortPool
 from quaestor_actors.actors.agent.process_scan import ProcessScan
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
 from quaestor_actors.actors.agent.tagged_members import TaggedMemberScan
-from quaestor_actors.actors.carrier import CarriedActor
-from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
@@ -75,45 +73,19 @@ class MemberExit:
 class MemberProcesses:
     """The live processes of one agent's members, by member id."""
 
-    def __init__(
-        self,
-        owner: CarriedActor,
-        specs: AgentSpecifications,
-        *,
-        environment: Mapping[str, str],
-        log_directory: Path,
-        ring: EventRecorder,
-        tag: str,
-        notifications: MemberNotifications,
-    ) -> None:
-        """Create the object without any processes.
-
-        Args:
-            owner: the agent's supervisor, which watches the processes' descriptors.
-            specs: the agent's specifications.
-            environment: the variables that members inherit.
-            log_directory: the directory for their output.
-            ring: the agent's events.
-            tag: the agent's part of its members' environment tags, unique on this machine: the path of its state file.
-                The file `floating.term` in the same directory says which floating members this host may run.
-            notifications: the notify sockets of the processes.
-        """
-        self._notifications = notifications
-        self._agent_specs = specs
+    def __init__(self, agent: AgentContext, notifications: MemberNotifications) -> None:
+        self._agent, self._notifications = agent, notifications
+        self._env = agent.env
+        self.logs = MemberLogFiles(agent)
         self._cached_launch_spec: tuple[AgentSpec, LaunchSpec] | None = None
         """A cached pair of an agent's specification and the launch settings that were built from it.
 
         It is used only if all members of the agent have the same launch settings.
         """
-        self._supervisor = owner
-        self._env = owner.env
-        self._environment = environment
-        self._log_files = MemberLogFiles(owner, log_directory, ring=ring)
-        self._oom_kill_detector = owner.get_shared_part(SharedHostMonitor).oom_kill_detector
-        self._control_groups = owner.get_shared_part(SharedHostMonitor).get_control_groups(Path(tag).parent)
-        self._port_pool = owner.get_shared_part(MemberPortPool)
-        self._agent_tag = tag
-        self._floating_permission_file = LeaseTermFile(Path(tag).parent)
+        self._oom_kill_detector = agent.get_shared_part(SharedHostMonitor).oom_kill_detector
+        self._control_groups = agent.get_shared_part(SharedHostMonitor).get_control_groups(agent.state_path.parent)
+        self._port_pool = agent.get_shared_part(MemberPortPool)
+        self._floating_permission_file = LeaseTermFile(agent.state_path.parent)
         self._pending_exits: list[MemberExit] = []
         """The process exits that `pop_pending_exits` has not returned yet."""
         self._processes: dict[str, WatchedProcess] = {}
@@ -131,19 +103,16 @@ class MemberProcesses:
 
     @property
     def _spec(self) -> AgentSpec:
-        return self._agent_specs.plan.spec
+        return self._agent.plan.spec
 
     @property
     def _port_range(self) -> range:
-        return self._agent_specs.plan.member_rules.port_range
+        return self._agent.plan.member_rules.port_range
 
     # Starting and finding
 
-    def spawn(self, effect: SpawnProcess, spec: AgentSpec, others: Iterable[SupervisedMember]) -> MemberEvent:
-        """Start a member's process, unless its port is taken, and return the outcome.
-
-        `others` are the agent's members, which are used to find out whether one of them holds a taken port.
-        """
+    def spawn(self, effect: SpawnProcess, spec: AgentSpec) -> MemberEvent:
+        """Start a member's process, unless its port is taken, and return the outcome."""
         name = strip_successor_suffix(effect.member_id)
         number = MemberName.parse(name).number
         launch = self._get_launch_spec(spec, number)
@@ -171,12 +140,15 @@ class MemberProcesses:
                     extra_time_s=KILLED_GROUP_TIMEOUT_S,
                     needs_polling=True,
                 )
-            return self._handle_taken_port(effect, host, port, others)
-        environment_tag = f"{self._agent_tag} {name} {effect.incarnation} {port}"
-        environment = self._build_environment(name, launch)
+            return self._handle_taken_port(effect, host, port)
+        environment_tag = f"{self._agent.tag} {name} {effect.incarnation} {port}"
+        environment = add_xds_bootstrap(self._agent.environment, launch, self._agent.plan.xds_control_plane, name)
         try:
             if launch.has_notify_socket:
-                environment = {**environment, **self._notifications.open_socket(environment_tag, launch.watchdog_s)}
+                environment = {
+                    **environment,
+                    **self._notifications.open_socket(environment_tag, launch.watchdog_s),
+                }
         except OSError as error:
             return SpawnFailed(
                 incarnation=effect.incarnation, reason=f"cannot open its notify socket: {error.strerror}"
@@ -188,7 +160,7 @@ class MemberProcesses:
                 member=environment_tag,
                 port=port,
                 environment=environment,
-                log_path=self._log_files.prepare_log(effect.member_id),
+                log_path=self.logs.prepare_log(effect.member_id),
             )
         except SpawnError as error:
             return SpawnFailed(incarnation=effect.incarnation, reason=str(error))
@@ -209,12 +181,8 @@ class MemberProcesses:
                 environment_tag=environment_tag,
             )
         except OSError as error:
-            self._supervisor.log.warning("%s runs without its limits: %s: %s", member, error.strerror, error.filename)
+            self._agent.log.warning("%s runs without its limits: %s: %s", member, error.strerror, error.filename)
             return None
-
-    def _build_environment(self, member: str, launch: LaunchSpec) -> Mapping[str, str]:
-        """Return the environment variables that a member inherits, adding the xDS bootstrap if it is missing."""
-        return add_xds_bootstrap(self._environment, launch, self._agent_specs.plan.xds_control_plane, member)
 
     def _can_share_port(self, other: str, launch: LaunchSpec, spec: AgentSpec, port: int) -> bool:
         """Return whether a member's old and new processes can listen on the same port.
@@ -266,25 +234,22 @@ class MemberProcesses:
         del self._killed_groups[member]
         return False
 
-    def _handle_taken_port(
-        self, effect: SpawnProcess, host: str, port: int, others: Iterable[SupervisedMember]
-    ) -> MemberEvent:
+    def _handle_taken_port(self, effect: SpawnProcess, host: str, port: int) -> MemberEvent:
+        others = self._agent.state.all_processes
         on_port = (each for each in others if each.port == port and each.member_id != effect.member_id)
         known = (strip_successor_suffix(each.member_id) for each in on_port if each.process or each.has_foreign_process)
         if (member := next(known, None) or self._find_member_on_port(port, excluded=effect.member_id)) is not None:
             return PortHeldByMember(incarnation=effect.incarnation, port=port, holding_member=member)
-        holder, is_successor = (
-            self._env.ports.holder_of(port, host_name=host),
-            strip_successor_suffix(effect.member_id) != effect.member_id,
-        )
+        holder = self._env.ports.holder_of(port, host_name=host)
+        is_successor = strip_successor_suffix(effect.member_id) != effect.member_id
         if not self._spec.probe.kind.is_run_by_prober or self._spec.floating is not None or is_successor:
             # A floating member never adopts a foreign process: the host must know its start, and end it in time.
             return SpawnFailed(incarnation=effect.incarnation, reason=f"port {port} is taken by {holder.text}")
         found = None if holder.pid is None else self._env.processes.watch_pid(holder.pid)
-        if found is not None and self._env.processes.is_tagged(found.process, f"{self._agent_tag} {effect.member_id} "):
+        if found is not None and self._env.processes.is_tagged(found.process, f"{self._agent.tag} {effect.member_id} "):
             # It is this member, left by a cluster whose state file is lost.
             self._watch_process(effect.member_id, effect.incarnation, found)
-            self._control_groups.track_cgroup(found.process.pid, self._control_groups.find_cgroup(found.process.pid))
+            self._track_found_cgroup(found.process.pid)
             return ProcessSpawned(incarnation=effect.incarnation, process=found.process, port=port)
         if found is not None:
             self._watch_process(effect.member_id, effect.incarnation, found, is_foreign=True)
@@ -295,9 +260,12 @@ class MemberProcesses:
             process_description=holder.text,
         )
 
+    def _track_found_cgroup(self, pid: int) -> None:
+        self._control_groups.track_cgroup(pid, self._control_groups.find_cgroup(pid))
+
     def _find_member_on_port(self, port: int, *, excluded: str) -> str | None:
         """Return the id of a running member of any agent that was started on a port, or None."""
-        for tag in self._env.processes.find_tagged(f"{Path(self._agent_tag).parent}/").values():
+        for tag in self._env.processes.find_tagged(f"{self._agent.state_path.parent}/").values():
             found = re.fullmatch(rf"(.+)\.json (\1/[0-9]+) [0-9]+ {port}", tag)
             if found and found[2] != excluded:
                 return found[2]
@@ -309,18 +277,15 @@ class MemberProcesses:
         if watched is not None:
             self._watch_process(member.member_id, member.incarnation, watched, is_foreign=member.has_foreign_process)
             self._port_pool.record_holder(member.port, watched.process, self._port_range)
-            self._control_groups.track_cgroup(
-                watched.process.pid, self._control_groups.find_cgroup(watched.process.pid)
-            )
+            self._track_found_cgroup(watched.process.pid)
         return watched is not None
 
     def find_tagged_processes(self) -> list[TaggedMemberProcess]:
         """Return every live process with an environment tag of this agent."""
         found = []
-        directory = f"{Path(self._agent_tag).parent}/"
-        start = f"{self._agent_tag.removeprefix(directory)} "
-        scan = self._supervisor.get_shared_part(TaggedMemberScan)
-        for process, tag in scan.find_members(self._supervisor, directory, start).items():
+        directory, start = f"{self._agent.state_path.parent}/", f"{self._agent.state_path.name} "
+        scan = self._agent.get_shared_part(TaggedMemberScan)
+        for process, tag in scan.find_members(self._agent, directory, start).items():
             # The agent's name may hold spaces. Any program can put nonsense into an environment.
             numbers = re.fullmatch(r"(.+/[0-9]+) ([0-9]+) ([0-9]+)", tag)
             if numbers:
@@ -336,7 +301,7 @@ class MemberProcesses:
         """Kill a surplus process that runs for a member which already has one."""
         watched = self._env.processes.watch(duplicate.process)
         if watched is not None:
-            self._supervisor.log.warning("%s has a second process, %s: killed", duplicate.member_id, duplicate.process)
+            self._agent.log.warning("%s has a second process, %s: killed", duplicate.member_id, duplicate.process)
             self._env.processes.signal_group(watched, signal.SIGKILL)
             self._env.processes.forget(watched)
 
@@ -347,9 +312,9 @@ class MemberProcesses:
     ) -> None:
         self.unwatch_process(member_id)
         self._processes[member_id], self._incarnations[member_id] = watched, incarnation
-        self._untracked_outputs[member_id] = watched.process, self._log_files.take_status_at_start(member_id)
+        self._untracked_outputs[member_id] = watched.process, self.logs.take_status_at_start(member_id)
         handler = self._on_externally_started_process_exit if is_foreign else self._on_process_exited
-        self._supervisor.watch(watched.pidfd, lambda: handler(member_id, incarnation))
+        self._agent.watch(watched.pidfd, lambda: handler(member_id, incarnation))
 
     def follow_main_process(self, member_id: str, pid: int) -> ProcessId | None:
         """Make another process of a member its main process, and return it; or None if it is not the member's.
@@ -361,15 +326,15 @@ class MemberProcesses:
             return None
         new = next((self._env.processes.watch(each) for each in self._list_others(member_id) if each.pid == pid), None)
         if new is None:
-            self._supervisor.log.warning("%s has sent MAINPID=%d, which is none of its processes", member_id, pid)
+            self._agent.log.warning("%s has sent MAINPID=%d, which is none of its processes", member_id, pid)
             return None
-        self._supervisor.unwatch(former.pidfd)
-        self._supervisor.get_shared_part(ChildReaper).reap_later(former)
+        self._agent.unwatch(former.pidfd)
+        self._agent.get_shared_part(ChildReaper).reap_later(former)
         self._control_groups.untrack_cgroup(former.process.pid)
-        self._control_groups.track_cgroup(pid, self._control_groups.find_cgroup(pid))
+        self._track_found_cgroup(pid)
         self._announced_processes = self._announced_processes - {former.process} | {new.process}
         self._processes[member_id] = new
-        self._supervisor.watch(new.pidfd, partial(self._on_process_exited, member_id, incarnation))
+        self._agent.watch(new.pidfd, partial(self._on_process_exited, member_id, incarnation))
         return new.process
 
     def track_new_outputs(self) -> None:
@@ -379,8 +344,8 @@ class MemberProcesses:
         """
         new, self._untracked_outputs = self._untracked_outputs, {}
         for member_id, (process, found) in new.items():
-            self._log_files.track_output(member_id, process, found)
-        self._log_files.close_unused_relays()
+            self.logs.track_output(member_id, process, found)
+        self.logs.close_unused_relays()
 
     def pop_pending_exits(self) -> list[MemberExit]:
         """Return and clear the process exits that were collected since the last call."""
@@ -393,7 +358,7 @@ class MemberProcesses:
         if self._processes.get(member_id) is not watched:
             # It has named another main process, or has another id now.
             return
-        self._supervisor.unwatch(watched.pidfd)
+        self._agent.unwatch(watched.pidfd)
         if watched.process in self._exit_holds:
             self._exit_holds[watched.process]()
             return
@@ -415,7 +380,7 @@ class MemberProcesses:
             code=ending.code,
             leftover_process=self._describe_orphan(member_id, incarnation) if ending.normal else "",
         )
-        output = self._log_files.take_last_output(member_id)
+        output = self.logs.take_last_output(member_id)
 
         def build_detailed_exit_event() -> ProcessExited:
             by_limit = self._control_groups.remove_cgroup_and_explain_oom(watched.process.pid)
@@ -438,7 +403,7 @@ class MemberProcesses:
             reason = output.explain_exit(ending)
             if fact.is_normal and self._spec.job is None:
                 return replace(fact, reason=reason)
-            mask = self._agent_specs.mask_secrets
+            mask = self._agent.specs.mask_secrets
             error = "" if fact.is_normal else output.find_error_line(ending, mask, now=self._env.wall_clock())
             return replace(fact, reason=reason, error=error, output=output.read_last_line(mask))
         finally:
@@ -451,7 +416,7 @@ class MemberProcesses:
         """
         if self._spec.ports and self._spec.probe.kind.is_run_by_prober and not self._spec.runs_each_member_once:
             return ""
-        tag = f"{self._agent_tag} {strip_successor_suffix(member_id)}"
+        tag = f"{self._agent.tag} {strip_successor_suffix(member_id)}"
         left = (each for each in self._env.processes.list_orphans() if each.belongs_to(tag, incarnation))
         return next((f"pid {each.process.pid}" for each in left), "")
 
@@ -475,10 +440,10 @@ class MemberProcesses:
             # Any of them may have ended at this moment.
             if watched is not None:
                 self._processes[member_id], self._incarnations[member_id] = watched, incarnation
-                self._supervisor.unwatch(watched.pidfd)
-                self._supervisor.watch(watched.pidfd, partial(self._on_process_exited, member_id, incarnation))
+                self._agent.unwatch(watched.pidfd)
+                self._agent.watch(watched.pidfd, partial(self._on_process_exited, member_id, incarnation))
         both = (None if watched is None else watched.process for watched in (new, previous))
-        self._log_files.switch_to_successor(name, *both)
+        self.logs.switch_to_successor(name, *both)
 
     def unwatch_process(self, member_id: str) -> None:
         """Stop watching a member's process without ending it."""
@@ -486,21 +451,21 @@ class MemberProcesses:
         self._incarnations.pop(member_id, None)
         if watched := self._processes.pop(member_id, None):
             self._killed_members.discard(watched.process)
-            self._supervisor.unwatch(watched.pidfd)
-            self._log_files.untrack_output(member_id)
+            self._agent.unwatch(watched.pidfd)
+            self.logs.untrack_output(member_id)
             self._control_groups.untrack_cgroup(watched.process.pid)
             self._env.processes.forget(watched)
 
     def forget_removed_members(self, members: Mapping[str, SupervisedMember]) -> None:
         """Forget what the ended processes of all members but these have left."""
         self._killed_groups = {name: group for name, group in self._killed_groups.items() if name in members}
-        self._log_files.forget_removed_members(members)
+        self.logs.forget_removed_members(members)
 
     def release_all(self) -> None:
         """Stop watching the processes of all members without ending them."""
         for member_id in list(self._processes):
             self.unwatch_process(member_id)
-        self._log_files.close_unused_relays()
+        self.logs.close_unused_relays()
         self._exit_holds.clear()
 
     def find(self, member_id: str, process: ProcessId) -> WatchedProcess | None:
@@ -521,9 +486,9 @@ class MemberProcesses:
         del self._exit_holds[process]
         for member_id in (name, to_successor_id(name)):
             if (watched := self.find(member_id, process)) is not None:
-                self._supervisor.unwatch(watched.pidfd)
+                self._agent.unwatch(watched.pidfd)
                 handler = partial(self._on_process_exited, member_id, self._incarnations[member_id])
-                self._supervisor.watch(watched.pidfd, handler)
+                self._agent.watch(watched.pidfd, handler)
 
     def kill(self, member_id: str, process: ProcessId) -> None:
         """Kill the process group of a member, if that process still lives."""
@@ -546,10 +511,10 @@ class MemberProcesses:
         name = strip_successor_suffix(member.member_id)
         return self._env.processes.spawn(
             launch,
-            member=f"{self._agent_tag} {name} {member.incarnation} {member.port}",
+            member=f"{self._agent.tag} {name} {member.incarnation} {member.port}",
             port=member.port,
-            environment=self._environment,
-            log_path=self._log_files.get_output_path(name),
+            environment=self._agent.environment,
+            log_path=self.logs.get_output_path(name),
         )
 
     # Regular checks
@@ -566,10 +531,10 @@ class MemberProcesses:
 
     def _list_others(self, member_id: str) -> list[ProcessId]:
         """Return the processes of a running member other than its main process."""
-        tag, main = f"{self._agent_tag} {strip_successor_suffix(member_id)}", self._processes[member_id].process
+        tag, main = f"{self._agent.tag} {strip_successor_suffix(member_id)}", self._processes[member_id].process
         return [
             each.process
-            for each in self._supervisor.get_shared_part(ProcessScan).find_processes(tag)
+            for each in self._agent.get_shared_part(ProcessScan).find_processes(tag)
             if each.process != main
             and each.belongs_to(tag, self._incarnations[member_id])
             and self._env.processes.is_kin(each.process.pid, main.pid)
@@ -584,7 +549,3 @@ class MemberProcesses:
                 fact = CpuWaitMeasured(incarnation=member.incarnation, waited_s=waited_s)
                 measured.append(MemberEventReported(member_id=member.member_id, fact=fact))
         return measured
-
-    def poll_logs(self) -> None:
-        """Repair log files that were renamed or removed, and rotate files that are too large."""
-        self._log_files.poll_logs(self._spec.output)

@@ -9,13 +9,12 @@ from pathlib import Path
 from stat import S_ISREG
 
 from quaestor_actors.actors.agent.child_reaper import ChildReaper
-from quaestor_actors.actors.carrier import CarriedActor
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.adapters.members import output_relay
 from quaestor_actors.adapters.members.output_relay import OutputRelay
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.process_id import ProcessId
 
-RELAY_REPAIR_WAKE_KEY = "relays"
 REPAIR_DELAY_S = 0.5
 MAX_WAIT_FOR_LAST_OUTPUT_S = 0.5
 """How long all supervisors together wait for the last lines of the members that have ended at one moment."""
@@ -24,9 +23,8 @@ MAX_WAIT_FOR_LAST_OUTPUT_S = 0.5
 class MemberRelays:
     """The relays of one agent, by member name. A member and its successor share one."""
 
-    def __init__(self, owner: CarriedActor) -> None:
-        """Begin without any. The owner gets `RELAY_REPAIR_WAKE_KEY` when `repair` is due."""
-        self._supervisor = owner
+    def __init__(self, agent: AgentContext) -> None:
+        self._agent = agent
         self._relays: dict[str, OutputRelay] = {}
         self._without_reader: set[str] = set()
 
@@ -35,16 +33,14 @@ class MemberRelays:
         if name in self._relays and not self._relays[name].writes_to(status):
             self.close(name)
         if name not in self._relays and (status is None or S_ISREG(status.st_mode)):
-            self._add(name, self._supervisor.env.create_adapter(output_relay.open_relay, log))
+            self._add(name, self._agent.env.create_adapter(output_relay.open_relay, log))
         return self.get_path(name, log)
 
     def adopt(self, name: str, log: Path, process: ProcessId) -> None:
         """Take over the relay of a process that an earlier supervisor has started."""
         if name not in self._relays:
-            create = self._supervisor.env.create_adapter
-            readers = self._supervisor.cache_result_during_message(
-                "readers", partial(create, output_relay.find_readers)
-            )
+            create = self._agent.env.create_adapter
+            readers = self._agent.cache_result_during_message("readers", partial(create, output_relay.find_readers))
             self._add(name, create(output_relay.adopt_relay, log, process, readers))
 
     def get_path(self, name: str, log: Path) -> Path:
@@ -63,7 +59,7 @@ class MemberRelays:
     def wait_until_written(self, name: str) -> None:
         """Wait until a member's output so far is in its log."""
         if name in self._relays:
-            began = self._supervisor.cache_result_during_message("last output", time.monotonic)
+            began = self._agent.cache_result_during_message("last output", time.monotonic)
             self._relays[name].wait_until_written(began + MAX_WAIT_FOR_LAST_OUTPUT_S)
 
     def close(self, name: str) -> None:
@@ -75,8 +71,8 @@ class MemberRelays:
         if (relay := self._relays.pop(name, None)) is not None:
             relay.close()
             if relay.reader is not None:
-                self._supervisor.unwatch(relay.reader.pidfd)
-                self._supervisor.get_shared_part(ChildReaper).reap_later(relay.reader)
+                self._agent.unwatch(relay.reader.pidfd)
+                self._agent.get_shared_part(ChildReaper).reap_later(relay.reader)
 
     def _add(self, name: str, relay: OutputRelay | None) -> None:
         if relay is not None:
@@ -88,20 +84,20 @@ class MemberRelays:
         try:
             self._relays[name].start_reader()
         except OSError as error:
-            self._supervisor.log.warning("cannot start the output relay of %s: %s", name, error)
+            self._agent.log.warning("cannot start the output relay of %s: %s", name, error)
         self._watch_reader(name)
         return self.get_reader(name)
 
     def _watch_reader(self, name: str) -> None:
         if (reader := self._relays[name].reader) is not None:
-            self._supervisor.watch(reader.pidfd, partial(self._on_reader_ended, name, reader))
+            self._agent.watch(reader.pidfd, partial(self._on_reader_ended, name, reader))
             return
         # Meanwhile the pipe keeps the output.
         self._without_reader.add(name)
-        self._supervisor.wake_at(RELAY_REPAIR_WAKE_KEY, self._supervisor.env.clock() + REPAIR_DELAY_S)
+        self._agent.call_in(self._agent.poll_logs, REPAIR_DELAY_S)
 
     def _on_reader_ended(self, name: str, reader: WatchedProcess) -> None:
-        self._supervisor.unwatch(reader.pidfd)
-        self._relays[name].reader, ending = None, self._supervisor.env.processes.reap(reader)
-        self._supervisor.log.warning("the output relay of %s has ended: %s", name, ending.reason)
+        self._agent.unwatch(reader.pidfd)
+        self._relays[name].reader, ending = None, self._agent.env.processes.reap(reader)
+        self._agent.log.warning("the output relay of %s has ended: %s", name, ending.reason)
         self._watch_reader(name)

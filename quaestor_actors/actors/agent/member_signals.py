@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.event_ring import EventRecorder
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.messages.signals import SignalMembers, SignalReply
-from quaestor_actors.core.agent.state import AgentState
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.signals import (
     SignalOutcome,
@@ -17,19 +15,18 @@ from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util.signal_names import SIGNAL_NUMBERS
 
 
-def signal_members(
-    supervisor: TreeActor, message: SignalMembers, group: AgentState, ring: EventRecorder, *, is_job: bool
-) -> None:
+def signal_members(agent: AgentContext, message: SignalMembers) -> None:
     """Send a signal to each requested member that may get it, and tell the root the results."""
     request, results, events = message.request, [], []
-    is_late = supervisor.env.clock() >= message.deadline
+    group, is_job = agent.state, agent.plan.spec.job is not None
+    is_late = agent.env.clock() >= message.deadline
     for name in request.members:
         member = group.members.get(name)
         if member is None or is_late:
             refusal = "its supervisor got the request too late" if is_late else "it was removed"
         else:
             refusal = explain_signal_refusal(member, is_job=is_job) or _send_signal(
-                supervisor, member.process, request.signal
+                agent, member.process, request.signal
             )
         if member is None or refusal:
             results.append(SignalResult(member=name, outcome=SignalOutcome.NOT_SENT, reason=refusal))
@@ -38,7 +35,7 @@ def signal_members(
         results.append(SignalResult(member=name, outcome=SignalOutcome.SENT, pid=member.pid, reason=remark))
         events.append(
             Event(
-                at=ring.now,
+                at=agent.events.now,
                 kind=EventKind.MEMBER,
                 subject=name,
                 before=None,
@@ -48,15 +45,15 @@ def signal_members(
                 incarnation=member.incarnation,
             )
         )
-    ring.write(events)
-    supervisor.send(supervisor.parent, SignalReply(request_id=request.request_id, results=tuple(results)))
+    agent.events.write(events)
+    agent.send(agent.parent, SignalReply(request_id=request.request_id, results=tuple(results)))
 
 
-def _send_signal(supervisor: TreeActor, process: ProcessId | None, name: str) -> str:
+def _send_signal(agent: AgentContext, process: ProcessId | None, name: str) -> str:
     """Send a signal through a pidfd, which cannot reach a later owner of the pid; return why not, or nothing."""
     if name not in SIGNAL_NUMBERS:
         return f"its host has no {name}"
-    processes = supervisor.env.processes
+    processes = agent.env.processes
     if process is None or (watched := processes.watch(process)) is None:
         return "its process has just ended"
     try:

@@ -6,11 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.member_orphans import ORPHAN_SIGKILL_DELAY_S, Cleanup, OrphanCleaner
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.carrier import CarriedActor
-from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.agent.state import AgentState, MemberEventReported
 from quaestor_actors.core.agent.stop_command import build_stop_command_launch
@@ -48,19 +46,8 @@ class _Stop:
 class MemberStopper:
     """Asks the members of one agent to exit, and keeps the news of each exit back until nothing is left."""
 
-    def __init__(
-        self,
-        owner: CarriedActor,
-        specs: AgentSpecifications,
-        processes: MemberProcesses,
-        orphans: OrphanCleaner,
-        ring: EventRecorder,
-    ) -> None:
-        self._supervisor = owner
-        self._agent_specs = specs
-        self._processes = processes
-        self._orphan_cleaner = orphans
-        self._event_recorder = ring
+    def __init__(self, agent: AgentContext, processes: MemberProcesses, orphans: OrphanCleaner) -> None:
+        self._agent, self._processes, self._orphans = agent, processes, orphans
         self._stops: dict[ProcessId, _Stop] = {}
         self._commands: dict[WatchedProcess, None] = {}
         self._stops_with_news: dict[_Stop, None] = {}
@@ -72,7 +59,10 @@ class MemberStopper:
         A process that a change replaces stops in the way of its own configuration, because the new one may describe
         another program.
         """
-        member, main = group.find_process(effect.member_id), self._processes.find(effect.member_id, effect.process)
+        member, main = (
+            group.find_process(effect.member_id),
+            self._processes.find(effect.member_id, effect.process),
+        )
         if member is None or main is None or effect.process in self._stops:
             return
         stop = self._add_stop(member, effect.process, main, group)
@@ -80,7 +70,7 @@ class MemberStopper:
             stop.cleanup.sessions |= self._find_service_sessions(stop, member)
         self._processes.hold_exit(effect.process, partial(self._on_main_ended, stop))
         # A suspended process would not answer the command.
-        if stop.spec.stop.command and not self._supervisor.env.processes.is_stopped(effect.process.pid):
+        if stop.spec.stop.command and not self._agent.env.processes.is_stopped(effect.process.pid):
             self._start_command(stop, member)
         else:
             self._send_signal(stop, main)
@@ -89,22 +79,22 @@ class MemberStopper:
         """Kill a member's process group, and all else that its stop has waited for."""
         if (stop := self._stops.get(effect.process)) is not None:
             self._include_other_sessions(stop, group)
-            self._orphan_cleaner.kill(stop.cleanup)
+            self._orphans.kill(stop.cleanup)
             self._end_stop(effect.process)
         self._processes.kill(effect.member_id, effect.process)
 
     def end_orphans(self, effect: EndOrphans, group: AgentState) -> None:
         """End what the ended processes of a member have left. If it must never run twice, that begins at once."""
-        plan, member = self._agent_specs.plan, group.find_process(effect.member_id)
+        plan, member = self._agent.plan, group.find_process(effect.member_id)
         time_s = ORPHAN_SIGKILL_DELAY_S if member and member.should_run else plan.member_rules.shutdown_deadline_s
         cleanup = Cleanup(
             member=strip_successor_suffix(effect.member_id),
             settings=plan.spec.stop,
             incarnations=set() if effect.incarnation is None else {effect.incarnation},
             adds_orphans=effect.incarnation is None,
-            kill_at=self._supervisor.env.clock() + (0.0 if effect.force else time_s),
+            kill_at=self._agent.env.clock() + (0.0 if effect.force else time_s),
         )
-        self._orphan_cleaner.begin(cleanup, is_urgent=plan.spec.never_run_twice)
+        self._orphans.begin(cleanup, is_urgent=plan.spec.never_run_twice)
 
     def resume(self, member: SupervisedMember, main: ProcessId, group: AgentState) -> bool:
         """End the rest of a member whose main process no supervisor has seen end; return if that continues a stop.
@@ -113,23 +103,21 @@ class MemberStopper:
         """
         name = strip_successor_suffix(member.member_id)
         if member.state is not MemberState.STOPPING:
-            plan = self._agent_specs.plan
-            kill_at = self._supervisor.env.clock() + plan.member_rules.shutdown_deadline_s
-            self._orphan_cleaner.begin(
-                Cleanup(member=name, settings=plan.spec.stop, sessions={main.pid}, kill_at=kill_at)
-            )
+            plan = self._agent.plan
+            kill_at = self._agent.env.clock() + plan.member_rules.shutdown_deadline_s
+            self._orphans.begin(Cleanup(member=name, settings=plan.spec.stop, sessions={main.pid}, kill_at=kill_at))
             return False
         stop = self._add_stop(member, main, None, group)
         settings = stop.spec.stop
         # What has begun since the stop has, such as the stop command, is part of it and gets no signal.
-        found = self._orphan_cleaner.list_processes(name)
+        found = self._orphans.list_processes(name)
         late = [each for each in found if settings.command and each.process.start_ticks >= member.since * TICKS_PER_S]
         stop.cleanup.sessions.update(each.session for each in late)
         stop.cleanup.asked.update(leftovers.choose_unasked(late, (), settings.signal_target))
         if settings.signal_target == StopSignalTarget.GROUP and not settings.command:
             stop.cleanup.asked.add(main.pid)
         self._include_other_sessions(stop, group)
-        self._orphan_cleaner.begin(stop.cleanup)
+        self._orphans.begin(stop.cleanup)
         return True
 
     def take_exits(self, group: AgentState) -> list[MemberEventReported]:
@@ -150,21 +138,21 @@ class MemberStopper:
         self._stops_with_news.clear()
         for stop in ended:
             self._include_other_sessions(stop, group)
-            self._orphan_cleaner.begin(stop.cleanup)
+            self._orphans.begin(stop.cleanup)
         return bool(ended)
 
     def release_all(self) -> None:
         """Stop watching the stop commands. They are tagged, so the next supervisor waits for them."""
         for each in self._commands:
-            self._supervisor.unwatch(each.pidfd)
-            self._supervisor.env.processes.forget(each)
+            self._agent.unwatch(each.pidfd)
+            self._agent.env.processes.forget(each)
         self._commands.clear()
         self._stops.clear()
 
     def _add_stop(
         self, member: SupervisedMember, main: ProcessId, watched: WatchedProcess | None, group: AgentState
     ) -> _Stop:
-        spec = self._agent_specs.select_running_member_spec(member, group)
+        spec = self._agent.specs.select_running_member_spec(member, group)
         cleanup = Cleanup(
             member=strip_successor_suffix(member.member_id),
             settings=spec.stop,
@@ -181,14 +169,14 @@ class MemberStopper:
         others = {each.process.pid: each.session for each in found if each.session not in stop.cleanup.sessions}
         sessions = leftovers.find_wrapped_sessions(found)
         if others and stop.spec.ports and member.port is not None:
-            holder = self._supervisor.env.ports.holder_of(member.port, host_name=stop.spec.host_name)
+            holder = self._agent.env.ports.holder_of(member.port, host_name=stop.spec.host_name)
             sessions.update(session for pid, session in others.items() if pid == holder.pid)
         return sessions
 
     def _list_if_wrapper(self, stop: _Stop) -> Sequence[MemberProcess]:
         """Return a member's processes, but spare the scan if the main process has no children."""
-        has_children = self._supervisor.env.processes.list_children(stop.main.pid)
-        return self._orphan_cleaner.list_processes(stop.cleanup.member) if has_children else ()
+        has_children = self._agent.env.processes.list_children(stop.main.pid)
+        return self._orphans.list_processes(stop.cleanup.member) if has_children else ()
 
     def _include_other_sessions(self, stop: _Stop, group: AgentState) -> None:
         """Let a stop end the children in sessions of their own, unless they may outlive a restart."""
@@ -216,7 +204,7 @@ class MemberStopper:
         if cleanup.settings.signal_target == StopSignalTarget.GROUP:
             if first := leftovers.split_pipeline(self._list_if_wrapper(stop), main.group, stop.main.pid):
                 cleanup.settings = replace(cleanup.settings, signal_target=StopSignalTarget.MAIN.value)
-                self._orphan_cleaner.ask_to_exit(cleanup, first)
+                self._orphans.ask_to_exit(cleanup, first)
                 return
             cleanup.asked.add(main.group)
         self._processes.send_stop_signal(main, cleanup.settings)
@@ -231,12 +219,12 @@ class MemberStopper:
             return
         self._commands[command] = None
         stop.cleanup.sessions.add(command.process.pid)
-        self._supervisor.watch(command.pidfd, partial(self._on_command_ended, stop, command))
+        self._agent.watch(command.pidfd, partial(self._on_command_ended, stop, command))
 
     def _on_command_ended(self, stop: _Stop, command: WatchedProcess) -> None:
         del self._commands[command]
-        self._supervisor.unwatch(command.pidfd)
-        ending, stop.command = self._supervisor.env.processes.reap(command, ends_group=False), None
+        self._agent.unwatch(command.pidfd)
+        ending, stop.command = self._agent.env.processes.reap(command, ends_group=False), None
         if stop.main not in self._stops:
             return
         self._stops_with_news[stop] = None
@@ -244,7 +232,7 @@ class MemberStopper:
             self._fall_back_on_signal(stop, ending.reason)
 
     def _fall_back_on_signal(self, stop: _Stop, failure: str) -> None:
-        reason = f"{self._agent_specs.mask_secrets(failure)}; it gets {stop.spec.stop.signal} instead"
-        self._event_recorder.write_member_event(stop.cleanup.member, "stop command failed", reason, pid=stop.main.pid)
+        reason = f"{self._agent.specs.mask_secrets(failure)}; it gets {stop.spec.stop.signal} instead"
+        self._agent.events.write_member_event(stop.cleanup.member, "stop command failed", reason, pid=stop.main.pid)
         if stop.watched is not None:
             self._send_signal(stop, stop.watched)

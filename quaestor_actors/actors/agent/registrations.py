@@ -7,8 +7,7 @@ from dataclasses import replace
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.messages.registry import AnnounceRegistrations, DeregisterLocations, RegisterLocations
 from quaestor_actors.actors.messages.supervision import CarriedActorAddress
 from quaestor_actors.core.agent.state import AgentState
@@ -26,28 +25,23 @@ class AgentRegistrations:
     It remembers what it has registered. So it deregisters exactly that, even if the specification has changed since.
     """
 
-    def __init__(self, owner: TreeActor, specs: AgentSpecifications) -> None:
-        """Create the object without a registry.
-
-        Nothing is sent until a registry is attached.
-        """
-        self._supervisor = owner
-        self._agent_specs = specs
-        self._agent = specs.plan.spec.agent_type
+    def __init__(self, agent: AgentContext) -> None:
+        self._agent = agent
+        self._owner = agent.plan.spec.agent_type
         self._registry: ActorAddress | CarriedActorAddress | None = None
-        self._registry_connection_number = 0
-        self._registrations_by_member: dict[str, tuple[Registration, ...]] = {}
+        self._connection = 0
+        self._registered: dict[str, tuple[Registration, ...]] = {}
         self._uses_previous_spec = False
         """Whether members were still registered with their pre-trial settings when this was last checked."""
 
     def attach_registry(self, registry: ActorAddress | CarriedActorAddress, epoch: int, group: AgentState) -> None:
         """Start using a new registry actor, and send it all registrations."""
-        self._registry, self._registry_connection_number = registry, epoch
+        self._registry, self._connection = registry, epoch
         self._send_all_registrations(self._collect_registrations(group))
 
     def sync_registrations(self, group: AgentState) -> None:
         """Send all registrations again if any of them has changed."""
-        if (current := self._collect_registrations(group)) != self._registrations_by_member:
+        if (current := self._collect_registrations(group)) != self._registered:
             self._send_all_registrations(current)
 
     def refresh_outdated_registrations(self, group: AgentState) -> None:
@@ -58,55 +52,40 @@ class AgentRegistrations:
 
     def _collect_registrations(self, group: AgentState) -> MemberRegistrations:
         serving = [member for member in group.all_processes if member.state is MemberState.SERVING]
-        found = {member.member_id: self._agent_specs.list_registrations(member, group) for member in serving}
-        return self._reuse_incarnations_of_known_locations(
-            {name: registrations for name, registrations in found.items() if registrations}
-        )
-
-    def _reuse_incarnations_of_known_locations(self, by_member: MemberRegistrations) -> MemberRegistrations:
-        """Return the registrations, keeping the old incarnation of each location that is already registered.
-
-        A successor that shares its member's port has the same location, but a higher incarnation. If the registry got
-        that number, the balancers would drop the location and check its health from scratch.
-        """
-        known = {
-            each.location: each.incarnation
-            for member_registrations in self._registrations_by_member.values()
-            for each in member_registrations
-        }
+        found = {member.member_id: self._agent.specs.list_registrations(member, group) for member in serving}
+        # A successor that shares its member's port has the same location, but a higher incarnation. If the registry got
+        # that number, the balancers would drop the location and check its health from scratch.
+        known = {each.location: each.incarnation for others in self._registered.values() for each in others}
         return {
-            name: tuple(
-                replace(each, incarnation=known.get(each.location, each.incarnation)) for each in member_registrations
-            )
-            for name, member_registrations in by_member.items()
+            name: tuple(replace(each, incarnation=known.get(each.location, each.incarnation)) for each in registrations)
+            for name, registrations in found.items()
+            if registrations
         }
 
     def _send_all_registrations(self, by_member: MemberRegistrations) -> None:
         if self._registry is None:
             return
-        self._registrations_by_member = dict(by_member)
+        self._registered = dict(by_member)
         registrations = tuple(each for member_registrations in by_member.values() for each in member_registrations)
         message = AnnounceRegistrations(
-            owner=self._agent, registry_connection_number=self._registry_connection_number, registrations=registrations
+            owner=self._owner, registry_connection_number=self._connection, registrations=registrations
         )
-        self._supervisor.send(self._registry, message)
+        self._agent.send(self._registry, message)
 
     def switch_to_successor(self, name: str) -> None:
         """Record that the registrations of a member's successor now belong to the member itself.
 
         The registry is not told, because it knows only locations, and not the members that they belong to.
         """
-        if second := self._registrations_by_member.pop(to_successor_id(name), ()):
-            self._registrations_by_member.update(
-                {name: second, to_successor_id(name): self._registrations_by_member.get(name, ())}
-            )
+        if second := self._registered.pop(to_successor_id(name), ()):
+            self._registered.update({name: second, to_successor_id(name): self._registered.get(name, ())})
         # Otherwise both have the same port, and clients continue to use that location.
 
     def register(self, effect: RegisterMember, group: AgentState) -> None:
         """Register a member's locations, so that clients can discover it."""
         member = group.find_process(effect.member_id)
         if member is not None and member.incarnation == effect.incarnation:
-            self._set_registrations(effect.member_id, self._agent_specs.list_registrations(member, group))
+            self._set_registrations(effect.member_id, self._agent.specs.list_registrations(member, group))
         else:
             # A later decision has replaced this incarnation already.
             self.deregister(effect.member_id)
@@ -119,20 +98,18 @@ class AgentRegistrations:
         """Replace a member's registrations, or deregister the member if there are none."""
         if self._registry is None:
             return
-        known, current = self._registrations_by_member.pop(member_id, ()), {each.location for each in registrations}
+        known, current = self._registered.pop(member_id, ()), {each.location for each in registrations}
         if gone := tuple(each for each in known if each.location not in current):
             deregister = DeregisterLocations(
-                owner=self._agent, registry_connection_number=self._registry_connection_number, registrations=gone
+                owner=self._owner, registry_connection_number=self._connection, registrations=gone
             )
-            self._supervisor.send(self._registry, deregister)
+            self._agent.send(self._registry, deregister)
         if known and {each.location for each in known} == current:
             # Its successor now has the port.
-            self._registrations_by_member[member_id] = known
+            self._registered[member_id] = known
         elif registrations:
-            self._registrations_by_member[member_id] = registrations
+            self._registered[member_id] = registrations
             register = RegisterLocations(
-                owner=self._agent,
-                registry_connection_number=self._registry_connection_number,
-                registrations=registrations,
+                owner=self._owner, registry_connection_number=self._connection, registrations=registrations
             )
-            self._supervisor.send(self._registry, register)
+            self._agent.send(self._registry, register)

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
-from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.carrier import CarriedActor
-from quaestor_actors.actors.event_ring import EventRecorder
+from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.adapters.records import success_file
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile, remove_counter_files_of_agent
 from quaestor_actors.adapters.records.state_file import AgentStateFile
@@ -21,22 +18,13 @@ from quaestor_actors.core.metrics.counter_files import build_restart_counter_fil
 class AgentStateAndEventWriter:
     """Writes the state file, the event log, the restart counters and the successful runs of one agent."""
 
-    def __init__(
-        self, owner: CarriedActor, specs: AgentSpecifications, *, state_path: Path, log_directory: Path
-    ) -> None:
-        """Create the recorder without reading or writing any file."""
-        agent = specs.plan.spec.agent_type
-        self._supervisor = owner
-        self._agent_specs = specs
-        self.event_recorder = EventRecorder(owner, log_directory / f"{agent}.events")
-        """The writer of the agent's event log, which all components of the supervisor share.
-
-        So events that wait for disk space keep their order.
-        """
-        self._state_file = owner.env.create_adapter(AgentStateFile, state_path)
-        self._restart_counters = MetricCounterFile(state_path.with_name(build_restart_counter_file_name(agent)))
-        owner.hold(MetricCounterFile, self._restart_counters.close)
-        self._success_path = log_directory / f"{agent}.succeeded"
+    def __init__(self, agent: AgentContext) -> None:
+        self._agent = agent
+        name, path = agent.plan.spec.agent_type, agent.state_path
+        self._state_file = agent.env.create_adapter(AgentStateFile, path)
+        self._restart_counters = MetricCounterFile(path.with_name(build_restart_counter_file_name(name)))
+        agent.hold(MetricCounterFile, self._restart_counters.close)
+        self._success_path = agent.log_directory / f"{name}.succeeded"
         self._saved_runs: frozenset[str] = frozenset()
         self._last_saved_state = AgentState()
         self._has_write_failed = False
@@ -52,11 +40,11 @@ class AgentStateAndEventWriter:
         The next `save` compares the new state with this one, and writes the differences to the event log.
         """
         self._last_saved_state = self._state_file.load()
-        if self._agent_specs.plan.member_rules.is_one_off:
+        if self._agent.plan.member_rules.is_one_off:
             try:
                 self._saved_runs = success_file.read_successful_runs(self._success_path)
             except OSError as error:
-                self._supervisor.log.warning("cannot read %s: %s", self._success_path, error.strerror or error)
+                self._agent.log.warning("cannot read %s: %s", self._success_path, error.strerror or error)
         return replace(self._last_saved_state, successful_runs=self._saved_runs)
 
     def save(self, group: AgentState) -> None:
@@ -73,12 +61,12 @@ class AgentStateAndEventWriter:
                 self._saved_runs = group.successful_runs
         except OSError as error:
             if not self._has_write_failed:
-                self._supervisor.log.error("cannot write %s: %s", path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+                self._agent.log.error("cannot write %s: %s", path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
             self._has_write_failed = True
         else:
             self._has_write_failed = False
         before, self._last_saved_state = self._last_saved_state, group
-        spec = self._agent_specs.plan.spec
+        spec = self._agent.plan.spec
         if spec.job is not None:
             # The events of a job are about its runs, and none of them is a restart.
             before = replace(before, members=group.members)
@@ -87,8 +75,8 @@ class AgentStateAndEventWriter:
             self._restart_counters.add(
                 (number - 1) * len(restart_kind.RESTART_KINDS) + restart_kind.RESTART_KINDS.index(kind)
             )
-        self.event_recorder.write(
-            list_state_change_events(before, group, agent=spec.agent_type, at=self.event_recorder.now)
+        self._agent.events.write(
+            list_state_change_events(before, group, agent=spec.agent_type, at=self._agent.events.now)
         )
         self._restart_counters.restore_file_if_removed()
 
@@ -101,4 +89,4 @@ class AgentStateAndEventWriter:
 
     def remove_counters(self) -> None:
         """Remove the agent's counter files, when it is no longer configured."""
-        remove_counter_files_of_agent(self._state_file.path.parent, self._agent_specs.plan.spec.agent_type)
+        remove_counter_files_of_agent(self._state_file.path.parent, self._agent.plan.spec.agent_type)

@@ -33,7 +33,7 @@ class TaggedMemberScan:
             tagged = processes.find_tagged(directory)
             self._found = sorted(zip(tagged.values(), tagged, strict=True), key=itemgetter(0))
         supervisor.hold(TaggedMemberScan, self._forget_scan)
-        self._carrier.wake_at(self._forget_scan, self._carrier.env.clock() + KEEP_UNUSED_SCAN_S)
+        self._carrier.call_in(self._forget_scan, KEEP_UNUSED_SCAN_S)
         following = map(
             self._found.__getitem__, range(bisect_left(self._found, prefix, key=itemgetter(0)), len(self._found))
         )

@@ -5,7 +5,7 @@ It merges their answers into one reply.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import assert_never
@@ -78,7 +78,7 @@ class OfferRequestAggregator:
         self._member_views_by_name = members
         self._pending_requests: dict[str, _PendingOfferRequest] = {}
         """The requests about offers that wait for answers, by request number."""
-        self._reply_times = WakeupQueue()
+        self._reply_times: WakeupQueue[Hashable] = WakeupQueue()
         """When each pending request is finished at the latest, by request number."""
         self._last_request_number = 0
         self._compared_agents: tuple[Sequence[AgentSpec], Sequence[AgentSpec]] = (), ()

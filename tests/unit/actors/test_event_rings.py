@@ -129,7 +129,7 @@ def test__too_many_events_wait__their_number_is_recorded(start: Start, tmp_path:
         log=logging.getLogger("test"),
         identity=SimpleNamespace(name="agent/W"),
         env=outside,
-        wake_at=lambda *_: None,
+        call_at=lambda *_: None,
     )
     ring = EventRecorder(owner, tmp_path / "later" / "W.events")
     (first, *_) = events_in(tree.directory / "logs" / "Worker.events")
@@ -150,7 +150,7 @@ def test__clock_is_set_while_events_wait__they_are_written_by_the_new_clock(tmp_
     clocks = SimpleNamespace(
         clock=lambda: uptime_s, boot_clock=lambda: uptime_s, wall_clock=lambda: booted_at + uptime_s
     )
-    owner = SimpleNamespace(log=logging.getLogger("test"), env=clocks, wake_at=lambda *_: None)
+    owner = SimpleNamespace(log=logging.getLogger("test"), env=clocks, call_at=lambda *_: None)
     ring = EventRecorder(owner, tmp_path / "later" / "W.events")
     for step_s in (1000, 9e7, -9e7 - 500, 500):
         uptime_s, booted_at = uptime_s + 10, booted_at + step_s

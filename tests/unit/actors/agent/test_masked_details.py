@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-import pytest
-
 from quaestor_actors.actors.agent.member_probes import MemberProbes
 from quaestor_actors.actors.agent.specifications import AgentSpecifications
-from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.actors.messages.prober import HealthUpdate, MemberHealthChanged, MemberIdle
 from quaestor_actors.adapters.records import kept_secrets
@@ -28,7 +25,7 @@ def test__details_of_the_prober__lose_their_secrets_and_keep_harmless_values(tmp
         changes=(MemberHealthChanged(health=Health.NOT_SERVING, **said),),
         idle_members=(MemberIdle(**said),),
     )
-    facts = MemberProbes(TreeActor(), specs, pytest.fail).convert_health_update_to_events(update)
+    facts = MemberProbes(SimpleNamespace(specs=specs), None).convert_health_update_to_events(update)
     assert [each.fact.detail for each in facts] == ["*** is wrong in production"] * 2
 
 

@@ -30,10 +30,12 @@ def outputs(tmp_path: Path) -> MemberLogFiles:
         identity=SimpleNamespace(name="W"),
         env=env,
         get_shared_part=lambda _: SimpleNamespace(follow_directory=lambda *_: None),
-        wake_at=lambda *_: None,
+        call_at=lambda *_: None,
+        log_directory=tmp_path,
         cache_result_during_message=lambda *_: None,
     )
-    return MemberLogFiles(owner, tmp_path, ring=EventRecorder(owner, tmp_path / "Worker.events"))
+    owner.events = EventRecorder(owner, tmp_path / "Worker.events")
+    return MemberLogFiles(owner)
 
 
 @pytest.fixture

@@ -83,7 +83,8 @@ def test__successor_on_a_shared_port__is_no_new_location_for_the_balancers(tmp_p
     member = SupervisedMember(member_id="Web/1", state=MemberState.SERVING, port=5001)
     old, new = (AgentState(members={"Web/1": replace(member, incarnation=incarnation)}) for incarnation in (1, 2))
     specs = AgentSpecifications(AgentPlan(spec=FREE, member_rules=MemberRules(), heartbeat_interval_s=1), tmp_path)
-    registrations = AgentRegistrations(owner, specs)
+    owner.specs, owner.plan = specs, specs.plan
+    registrations = AgentRegistrations(owner)
     registrations.attach_registry(registry, 1, old)
     registrations.switch_to_successor("Web/1")
     registrations.sync_registrations(new)

@@ -94,7 +94,7 @@ def test__change_of_one_agent__reaches_no_other_supervisor(start):
     stays, old = agent("Stays", count=1), agent("Changes", count=1, ports=(), arguments="1")
     tree = start(stays, old)
     tree.pass_time(1.0)
-    plan, pids = tree.actors["agent/Stays"]._agent_specs.plan, tree.pids
+    plan, pids = tree.actors["agent/Stays"].plan, tree.pids
 
     changes = TreeChanges(tree)
     changes.begin(stays, replace(old, arguments="2"))
@@ -102,7 +102,7 @@ def test__change_of_one_agent__reaches_no_other_supervisor(start):
     changes.commit()
 
     assert [name for name, pid in tree.pids.items() if pid != pids[name]] == ["Changes/1"]
-    assert tree.actors["agent/Stays"]._agent_specs.plan is plan
+    assert tree.actors["agent/Stays"].plan is plan
 
 
 def test__difference_after_a_lost_one__ends_the_root_instead_of_being_applied(start):
