@@ -5,8 +5,8 @@ A shell waits for the answer, and cannot show an error: if no cluster answers th
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
@@ -14,7 +14,10 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import QuaestorError
 
 if TYPE_CHECKING:
+    from quaestor_actors.operations.queries.hosts import RunningCluster
     from quaestor_actors.operations.views.peers import GroupView
+
+T = TypeVar("T")
 
 # All other imports are in the functions: only a shell that completes names needs them.
 
@@ -24,20 +27,22 @@ def _filter_by_prefix(names: Iterable[str], incomplete: str) -> list[str]:
     return [name for name in dict.fromkeys(names) if name.lower().startswith(incomplete.lower())]
 
 
-def complete_selectors(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return shell completions for the members and agents of the running cluster."""
-    from quaestor_actors.operations.queries.hosts import fetch_status_by_cluster_name, index_hosts_by_name
-    from quaestor_actors.operations.views.status import sort_members
+def _ask_cluster(context: click.Context, ask: Callable[[RunningCluster], Iterable[T]]) -> Iterable[T]:
+    from quaestor_actors.operations.queries.hosts import find_running_cluster
 
     try:
-        hosts = index_hosts_by_name(fetch_status_by_cluster_name(context.params.get("name")))
+        return ask(find_running_cluster(context.params.get("name")))
     except QuaestorError:
-        return []
+        return ()
+
+
+def complete_selectors(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return shell completions for the members and agents of the running cluster."""
+    from quaestor_actors.operations.views.status import sort_members
+
+    hosts = _ask_cluster(context, lambda cluster: cluster.fetch_status().all_hosts)
     found = [
-        (member.member, host.name)
-        for host in hosts.values()
-        if host.tree is not None
-        for member in sort_members(host.tree)
+        (member.member, host.name) for host in hosts if host.tree is not None for member in sort_members(host.tree)
     ]
     agents = [MemberName.parse(member).agent for member, _ in found]
     members = [member for member, _ in found]
@@ -87,33 +92,23 @@ def _fetch_groups_ignoring_errors() -> tuple[GroupView, ...]:
 
 def complete_agent_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return shell completions for the agents of the running cluster on this host."""
-    from quaestor_actors.operations.queries.hosts import fetch_local_status_by_cluster_name
-
-    try:
-        tree = fetch_local_status_by_cluster_name(context.params.get("name")).tree
-    except QuaestorError:
-        return []
-    return _filter_by_prefix((agent.agent for agent in tree.agents), incomplete)
+    agents = _ask_cluster(context, lambda cluster: cluster.fetch_tree().agents)
+    return _filter_by_prefix((each.agent for each in agents), incomplete)
 
 
 def complete_local_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return shell completions for the agents and members of the running cluster on this host."""
-    from quaestor_actors.operations.queries.hosts import fetch_local_status_by_cluster_name
 
-    try:
-        tree = fetch_local_status_by_cluster_name(context.params.get("name")).tree
-    except QuaestorError:
-        return []
-    return _filter_by_prefix((*(each.agent for each in tree.agents), *(m.member for m in tree.members)), incomplete)
+    def list_names(cluster: RunningCluster) -> list[str]:
+        tree = cluster.fetch_tree()
+        return [each.agent for each in tree.agents] + [each.member for each in tree.members]
+
+    return _filter_by_prefix(_ask_cluster(context, list_names), incomplete)
 
 
 def complete_service_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
     """Return shell completions for the services that the running cluster's balancers know."""
-    from quaestor_actors.operations.queries.hosts import find_running_cluster
     from quaestor_actors.operations.queries.registry import fetch_registry_contents
 
-    try:
-        entries = fetch_registry_contents(find_running_cluster(context.params.get("name"))).entries
-    except QuaestorError:
-        return []
+    entries = _ask_cluster(context, lambda cluster: fetch_registry_contents(cluster).entries)
     return _filter_by_prefix((entry.location.service_name for entry in entries), incomplete)

@@ -21,7 +21,7 @@ from quaestor_actors.adapters.records import refused_configuration, runtime_dire
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError, NotRunningError, QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.queries.peers import fetch_groups
 from quaestor_actors.operations.views.changes import format_config_error_lines
 from quaestor_actors.operations.views.peers import GroupView, explain_missing_leader, has_elections, sort_peers
@@ -44,7 +44,7 @@ class HostUpdatePoller:
 
     def __init__(self, directory: Path, name: str, *, is_own: bool) -> None:
         """Create a poller for the named host of a cluster. The name is empty in a single-host cluster."""
-        self._runtime_directory = directory
+        self._cluster = RunningCluster(directory)
         self._polled_host_name = LOCAL_HOST_PLACEHOLDER if is_own else name
         self._observed_tree = TreeCopy()
         self._uses_periodic_status_polls = False
@@ -67,12 +67,7 @@ class HostUpdatePoller:
     def _fetch_update(self) -> HostStatusSnapshot:
         observer, number = self._observed_tree.version
         request = ObservationRequest(request_id="", observer=observer, number=number, takes_differences=True)
-        hosts, answers = send_requests_to_hosts(
-            self._runtime_directory,
-            {self._polled_host_name: request},
-            timeout_s=HOST_UPDATE_TIMEOUT_S,
-            others_timeout_s=HOST_UPDATE_TIMEOUT_S,
-        )
+        hosts, answers = self._cluster.ask_hosts({self._polled_host_name: request}, timeout_s=HOST_UPDATE_TIMEOUT_S)
         view, reply = hosts[self._polled_host_name], answers.get(self._polled_host_name)
         if isinstance(reply, ObservationReply) and reply.difference is not None:
             return self._apply_update(view, reply, reply.difference)
@@ -81,9 +76,8 @@ class HostUpdatePoller:
             or self._latest_host_snapshot.view.tree is None
         ):
             # Every version answers this, and the last tree of a lost host comes with it.
-            view = send_requests_to_hosts(
-                self._runtime_directory, {self._polled_host_name: StatusRequest(request_id="")}
-            )[0][self._polled_host_name]
+            hosts, _ = self._cluster.ask_hosts({self._polled_host_name: StatusRequest(request_id="")})
+            view = hosts[self._polled_host_name]
         return self._switch_to_periodic_status_polls(view)
 
     def _apply_update(self, view: HostView, reply: ObservationReply, difference: TreeDifference) -> HostStatusSnapshot:
@@ -106,14 +100,14 @@ class HostUpdatePoller:
         return HostStatusSnapshot(view=replace(view, name=before.name))
 
 
-def fetch_member_usage(directory: Path, member: str, host: str) -> UsageReply:
+def fetch_member_usage(cluster: RunningCluster, member: str, host: str) -> UsageReply:
     """Fetch a member's resource usage over the last hour from the named host or from `LOCAL_HOST_PLACEHOLDER`.
 
     Raises:
         ConflictError: there is no such member, or its host does not answer or keeps no such records.
         NotRunningError: this host's root has ended, or does not answer.
     """
-    hosts, answers = send_requests_to_hosts(directory, {host: UsageRequest(request_id="", member=member)})
+    hosts, answers = cluster.ask_hosts({host: UsageRequest(request_id="", member=member)})
     reply = answers.get(host)
     if not isinstance(reply, UsageReply):
         raise ConflictError(f"host {host} sends no usage of members: {hosts[host].reason}")

@@ -10,8 +10,8 @@ from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.core.access.api_access import derive_api_token_from_cookie
 from quaestor_actors.core.alerts.links import replace_wildcard_address
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.hosts import fetch_local_status, find_running_cluster
-from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
+from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.transport.running_clusters import load_cluster_cookie
 
 
 @click.command()
@@ -28,12 +28,12 @@ def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
     """
     if is_token and is_page:
         raise click.UsageError("the link from --page contains the token: use either --page or --token")
-    directory = find_running_cluster(name)
-    tree = fetch_local_status(directory).tree
+    cluster = find_running_cluster(name)
+    tree = cluster.fetch_tree()
     if (url := tree.api_url) is None:
-        raise ConflictError(f"the cluster {directory.name!r} has no API: add `api: {{port: 5180}}` to clusterConfig")
+        raise ConflictError(f"the cluster {cluster.name!r} has no API: add `api: {{port: 5180}}` to clusterConfig")
     if is_token or is_page:
-        token = derive_api_token_from_cookie(load_cluster_cookie(directory, require_system_record(directory)))
+        token = derive_api_token_from_cookie(load_cluster_cookie(cluster.directory, cluster.record))
         click.echo(build_page_link(tree.page_url or url, token) if is_page else token)
     else:
         click.echo(url)

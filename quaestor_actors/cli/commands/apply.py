@@ -10,14 +10,14 @@ import click
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.adapters.machine.user_name import find_user_name
-from quaestor_actors.adapters.records import kept_secrets, runtime_directory
+from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAME_PATTERN
 from quaestor_actors.cli.commands.control import add_wait_options
 from quaestor_actors.cli.commands.host_by_host import ChangeOptions, run_rollout
 from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_option, hosts_option, parse_with
 from quaestor_actors.core.changes.verdict import Canary, parse_canary
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.errors import ConfigError, ConfigFaultKind, ConflictError, NotRunningError, OperationError
+from quaestor_actors.errors import ConfigError, ConfigFaultKind, ConflictError
 from quaestor_actors.operations.actions.host_rollout import ConfigurationRefusedError, HostRollout, begin_host_rollout
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
@@ -26,8 +26,7 @@ from quaestor_actors.operations.queries.configuration import (
     read_load_balancer_config,
     read_with_launcher_environment,
 )
-from quaestor_actors.operations.queries.hosts import find_running_cluster
-from quaestor_actors.transport.running_clusters import format_launch_command
+from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal.")
 
@@ -87,7 +86,7 @@ def apply(
 
     Example: quaestor apply --yes
     """
-    directory = find_running_cluster(name)
+    cluster = find_running_cluster(name)
     options = ChangeOptions(
         command_name="apply",
         skips_confirmation=yes,
@@ -98,15 +97,19 @@ def apply(
     if hosts is not None or carry:
         if canary is not None or no_wait:
             raise click.UsageError("--hosts waits for each host before the next one: leave out --canary and --no-wait")
-        run_rollout(build_rollout(directory, hosts, carry=carry), options)
+        run_rollout(build_rollout(cluster, hosts, carry=carry), options)
         return
     change_local_configuration(
-        directory, ConfigurationRequest(request_id="", by=find_user_name(), canary=str(canary or "")), options
+        cluster, ConfigurationRequest(request_id="", by=find_user_name(), canary=str(canary or "")), options
     )
 
 
 def change_local_configuration(
-    directory: Path, request: ConfigurationRequest, options: ChangeOptions, *, previous: Configuration | None = None
+    cluster: RunningCluster,
+    request: ConfigurationRequest,
+    options: ChangeOptions,
+    *,
+    previous: Configuration | None = None,
 ) -> None:
     """Change the configuration of this host alone.
 
@@ -114,26 +117,28 @@ def change_local_configuration(
     to exit with the right code for each kind of error.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         request: the request for the launcher.
         options: the command's options.
         previous: the configuration of the history that the request names, or None if it is about the files.
     """
-    read = partial(read_running_configuration, directory, previous=previous)
+    read = partial(read_running_configuration, cluster, previous=previous)
     reading = read()
     for remark in reading.warnings:
         click.echo(remark, err=True)
     try:
-        run_rollout(HostRollout(directory=directory, request=request), options, file=str(reading.watched_files[0]))
+        run_rollout(HostRollout(cluster=cluster, request=request), options, file=str(reading.watched_files[0]))
     except ConfigurationRefusedError as error:
         raise read().prerequisite_error or error from None
 
 
-def read_running_configuration(directory: Path, *, previous: Configuration | None = None) -> ConfigurationReadResult:
+def read_running_configuration(
+    cluster: RunningCluster, *, previous: Configuration | None = None
+) -> ConfigurationReadResult:
     """Read the configuration of a running cluster as its launcher does.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         previous: the previous configuration to read, or None to read the current files.
 
     Raises:
@@ -141,20 +146,14 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
         OperationError: the launcher was killed.
         ConflictError: the cluster has no files.
     """
-    record = runtime_directory.read_system_record(directory)
-    if record is None:
-        raise NotRunningError(f"the cluster {directory.name!r} has just stopped")
-    if runtime_directory.find_launcher_pid(directory) is None:
-        raise OperationError(
-            f"the launcher of {directory.name!r} was killed, so no change can be applied; start it again with: "
-            f"{format_launch_command(directory)}"
-        )
+    record = cluster.record
+    cluster.require_launcher()
     if record.configuration is None:
-        raise ConflictError(f"the cluster {directory.name!r} was started from Python, and has no files to read again")
+        raise ConflictError(f"the cluster {cluster.name!r} was started from Python, and has no files to read again")
     file = Path(record.configuration)
-    previous = None if previous is None else kept_secrets.fill_in_saved_secrets(previous, directory)
+    previous = None if previous is None else kept_secrets.fill_in_saved_secrets(previous, cluster.directory)
     # Both programs may run from a `quaestor.config.yml`.
-    if BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(directory.name) and not file.name.lower().startswith(
+    if BALANCER_ONLY_CLUSTER_NAME_PATTERN.fullmatch(cluster.name) and not file.name.lower().startswith(
         "quaestor.cluster."
     ):
         read: Callable[[Path | None], ConfigurationReadResult] = partial(read_load_balancer_config, previous=previous)
@@ -173,15 +172,15 @@ def read_running_configuration(directory: Path, *, previous: Configuration | Non
         ) from error
 
 
-def build_rollout(directory: Path, hosts: str | None, *, carry: bool) -> HostRollout:
+def build_rollout(cluster: RunningCluster, hosts: str | None, *, carry: bool) -> HostRollout:
     """Return the `HostRollout` that applies the configuration to the hosts named in `--hosts`, one at a time.
 
     If `carry` is True (option `--carry`), this host's configuration files are copied to those hosts.
     """
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
-    files = _list_files_to_copy_to_hosts(read_running_configuration(directory).configuration) if carry else ()
-    return begin_host_rollout(directory, hosts, ConfigurationRequest(request_id="", by=find_user_name(), files=files))
+    files = _list_files_to_copy_to_hosts(read_running_configuration(cluster).configuration) if carry else ()
+    return begin_host_rollout(cluster, hosts, ConfigurationRequest(request_id="", by=find_user_name(), files=files))
 
 
 def _list_files_to_copy_to_hosts(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:

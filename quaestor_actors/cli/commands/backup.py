@@ -27,7 +27,7 @@ from quaestor_actors.operations.actions.backup_restore import (
 )
 from quaestor_actors.operations.exit_codes import ExitCode, TimedOutError
 from quaestor_actors.operations.queries.backup import collect_backup
-from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.backup import RestorePlan, describe_backup, describe_restore_plan
 
@@ -92,8 +92,8 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
     """
     _reject_cluster_with_group(name, group)
     found = _read_backup_file(file, group)
-    directory = _find_cluster_to_restore(found, name)
-    with treat_sigterm_as_ctrl_c(), open_restore_target(found, directory) as target:
+    cluster = _find_cluster_to_restore(found, name)
+    with treat_sigterm_as_ctrl_c(), open_restore_target(found, cluster) as target:
         plan = plan_restore(found, target)
         _print_restore_plan(file, found, plan)
         if not yes:
@@ -103,7 +103,7 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
         except KeyboardInterrupt:
             emit_remark(INCOMPLETE_RESTORE_MESSAGE)
             raise
-    if directory is not None and (late := wait_for_restored_cluster(directory, plan, DEFAULT_WAIT_TIMEOUT_S)):
+    if cluster is not None and (late := wait_for_restored_cluster(cluster, plan, DEFAULT_WAIT_TIMEOUT_S)):
         raise TimedOutError(
             f"the backup is written, but {', '.join(late)} has not followed within {DEFAULT_WAIT_TIMEOUT_S:g} s"
         )
@@ -132,7 +132,7 @@ def _read_backup_file(file: Path, group: str | None) -> Backup:
     return found if group is None else select_group(found, group)
 
 
-def _find_cluster_to_restore(found: Backup, name: str | None) -> Path | None:
+def _find_cluster_to_restore(found: Backup, name: str | None) -> RunningCluster | None:
     if name is not None:
         return find_running_cluster(name)
     try:

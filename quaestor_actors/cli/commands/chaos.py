@@ -11,14 +11,12 @@ from pathlib import Path
 
 import click
 
-from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
-from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.chaos.plan import ALL_FAULTS, FaultKind, generate_chaos_steps
 from quaestor_actors.chaos.report import ChaosRunReport
 from quaestor_actors.cli.options import config_directory_option
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.hosts import ask_root
+from quaestor_actors.operations.queries.hosts import RunningCluster
 
 MAX_SEED = 2**31
 
@@ -83,7 +81,9 @@ def chaos(
     _print_progress(f"seed {seed}; repeat it with: {command}")
     _check_writable(report)
     environ = dict(os.environ)
-    with ChaosCluster(config_directory, environ=environ, fetch_tree=fetch_tree) as cluster:
+    with ChaosCluster(
+        config_directory, environ=environ, fetch_tree=lambda path: RunningCluster(path).fetch_tree()
+    ) as cluster:
         _print_progress(f"a copy of {cluster.config_copy.original_directory} runs in {cluster.directory}")
         outcome = run_chaos_plan(
             cluster,
@@ -108,15 +108,6 @@ def chaos(
     if report is not None:
         report.write_text(verdict.to_json() + "\n", encoding="utf-8")
     return ExitCode.OK if verdict.has_passed else ExitCode.FAILED
-
-
-def fetch_tree(directory: Path) -> TreeView:
-    """Fetch the supervision tree of a running cluster.
-
-    Raises:
-        QuaestorError: the cluster does not answer.
-    """
-    return ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply).tree
 
 
 def _print_progress(text: str) -> None:

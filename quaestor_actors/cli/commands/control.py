@@ -36,10 +36,10 @@ def _run_and_wait(
     command: MemberCommand, selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None
 ) -> None:
     """Send a command to the selected members, and wait until they have carried it out."""
-    directory, verb, is_run = find_running_cluster(name), name_command(command), command is MemberCommand.RUN_NOW
+    cluster, verb, is_run = find_running_cluster(name), name_command(command), command is MemberCommand.RUN_NOW
     if timeout_s is None and command not in {MemberCommand.RESTART_ROLLING, MemberCommand.RUN_NOW}:
         timeout_s = DEFAULT_WAIT_TIMEOUT_S
-    change = run_member_command(directory, command, selectors)
+    change = run_member_command(cluster, command, selectors)
 
     def print_reached_goal(state: GoalCheckResult) -> None:
         result = escape_unprintable(state.reason) if is_run else format_state(state.state)
@@ -50,7 +50,7 @@ def _run_and_wait(
             click.echo(f"{verb} {goal.name}: requested")
     elif change.goals:
         # A remark has reported the error already.
-        wait_for_change(replace(change, error=""), directory.name, timeout_s, print_reached_goal)
+        wait_for_change(replace(change, error=""), cluster, timeout_s, print_reached_goal)
     if change.error:
         raise click.exceptions.Exit(ExitCode.FAILED)
 

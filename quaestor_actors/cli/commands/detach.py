@@ -185,20 +185,19 @@ def _wait_on_descriptors_with_progress(descriptors: list[int], cluster: str, tim
         return ready
     # The launcher has been forked by now, so it does not get these modules.
     from quaestor_actors.cli.terminal.following import create_stderr_progress
-    from quaestor_actors.operations.queries.hosts import fetch_local_status, index_hosts_by_name
+    from quaestor_actors.operations.queries.hosts import RunningCluster
     from quaestor_actors.operations.waiting.goals import WaitBlocker, WantedState, format_blocker_line
     from quaestor_actors.operations.waiting.waiting import find_wait_blockers
 
     progress = create_stderr_progress()
+    running = RunningCluster(runtime_directory.find_runtime_base_directory(os.environ) / cluster)
     try:
         while not ready and (left_s := deadline - time.monotonic()) > 0:
             store = ""
             try:
-                status = fetch_local_status(runtime_directory.find_runtime_base_directory(os.environ) / cluster)
-                blockers = find_wait_blockers(
-                    index_hosts_by_name(status).values(), (), WantedState.SERVING, now=time.time()
-                ).blockers
-                if (registry := status.tree.registry) is not None and registry.reason:
+                (host,) = running.fetch_hosts(only_here=True).values()
+                blockers = find_wait_blockers([host], (), WantedState.SERVING, now=time.time()).blockers
+                if host.tree is not None and (registry := host.tree.registry) is not None and registry.reason:
                     store = f"; {registry.store} cannot be used yet"
             except (NotRunningError, OperationError):
                 blockers = (

@@ -203,20 +203,21 @@ def discover(
 def _find_cluster_balancer(name: str | None) -> tuple[str, Mapping[LocationKey, bool]]:
     """Return the address of a running cluster's balancer, and for each location whether it uses TLS."""
     # Not needed with --address.
-    from quaestor_actors.operations.queries.hosts import fetch_local_status, find_running_cluster
+    from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
     from quaestor_actors.operations.queries.registry import fetch_registry_contents
     from quaestor_actors.transport.running_clusters import find_standalone_balancer
 
     try:
-        directory = find_running_cluster(name)
+        cluster = find_running_cluster(name)
     except NotRunningError as error:
         raise NotRunningError(f"{error}, or name a balancer with --address HOST:PORT") from error
-    tree = fetch_local_status(directory).tree
-    if tree.balancer_address is None and name is None and (alone := find_standalone_balancer(directory)) is not None:
-        directory, tree = alone, fetch_local_status(alone).tree
+    tree = cluster.fetch_tree()
+    if tree.balancer_address is None and name is None and (alone := find_standalone_balancer(cluster.directory)):
+        cluster = RunningCluster(alone)
+        tree = cluster.fetch_tree()
     if tree.balancer_address is None:
         raise OperationError(f"the cluster {tree.cluster!r} has no listening balancer; name one with --address")
-    locations = [entry.location for entry in fetch_registry_contents(directory).entries]
+    locations = [entry.location for entry in fetch_registry_contents(cluster).entries]
     return tree.balancer_address, {
         (one.scope, one.service_name, one.host_name, one.port): one.use_tls for one in locations
     }

@@ -29,7 +29,7 @@ from quaestor_actors.daemon.launcher.leftover_members import (
 from quaestor_actors.daemon.launcher.service_unit import find_systemctl_start_command
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.hosts import fetch_status_of_all_hosts, read_own_host_name
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.waiting.shutdown import ClusterShutdown
 from quaestor_actors.transport.running_clusters import (
     find_live_cluster,
@@ -148,12 +148,9 @@ def _collect_hints_to_print_after_stop(directory: Path) -> list[str]:
     if launcher is not None and (command := find_systemctl_start_command(launcher)) is not None:
         found.append(f"it ran as a service: `{command}` starts it again")
     with suppress(NotRunningError, OperationError):
-        if here := read_own_host_name(directory):
-            others = [
-                host.name
-                for host in fetch_status_of_all_hosts(directory).hosts
-                if host.state == HostConnectionState.JOINED
-            ]
+        cluster = RunningCluster(directory)
+        if here := cluster.own_host:
+            others = [host.name for host in cluster.fetch_hosts().values() if host.state == HostConnectionState.JOINED]
             if others:
                 keeps = "keeps" if len(others) == 1 else "keep"
                 found.append(

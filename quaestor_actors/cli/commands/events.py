@@ -20,9 +20,9 @@ from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_DIS
 from quaestor_actors.operations.queries.group_events import GroupEventReader
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.records import (
-    create_remote_log_fetcher_by_name,
     explain_default_cluster_choice,
     find_log_directory,
+    read_on_all_hosts,
 )
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.events import (
@@ -63,15 +63,12 @@ def events(
     cluster = "" if logs is None else logs.name
     if count is None and not period:
         count = DEFAULT_EVENT_DISPLAY_LIMIT
-    try:
-        source = AllHostsEventReader(
-            logs, create_remote_log_fetcher_by_name(cluster) if cluster else RemoteLogFetcher(), selectors
-        )
-        found = source.select_newest_events(period, count)
-    except NotRunningError as error:
-        emit_remark(f"these are the events of this host alone ({error})")
-        source = AllHostsEventReader(logs, RemoteLogFetcher(), selectors)
-        found = source.select_newest_events(period, count)
+
+    def read(others: RemoteLogFetcher) -> tuple[AllHostsEventReader, Iterable[HostEvent]]:
+        source = AllHostsEventReader(logs, others, selectors)
+        return source, source.select_newest_events(period, count)
+
+    source, found = read_on_all_hosts(cluster, read, fallback="these are the events of this host alone")
     if is_followed:
         _follow_events(source, found, cluster=cluster, output=output)
     form, screen, is_empty = output.output_format, output.measure_screen(), True

@@ -35,15 +35,15 @@ def explain(who: str | None, name: str | None, output: OutputOptions) -> None:
     def build_listing() -> OutputListing[Event]:
         width = ExplainLayout(width=output.measure_screen().width, is_wide=output.output_format is OutputFormat.WIDE)
         try:
-            directory = find_running_cluster(name)
+            cluster = find_running_cluster(name)
         except (NotRunningError, OperationError) as error:
             if who is None or name is not None:
                 raise
             return fetch_group_explain_listing(who, error, width)
         if who is not None:
-            return fetch_explain_listing(directory, who, width, has_groups=name is None)
-        if not (found := list_problems(fetch_status_with_loads(directory))):
+            return fetch_explain_listing(cluster, who, width, has_groups=name is None)
+        if not (found := list_problems(fetch_status_with_loads(cluster))):
             raise click.UsageError("no member fails; name one, such as Worker/2: `quaestor status` lists them")
-        return fetch_explain_listing(directory, found[0].members[0], width, other_problems=len(found) - 1)
+        return fetch_explain_listing(cluster, found[0].members[0], width, other_problems=len(found) - 1)
 
     output.print_or_watch_listing(build_listing)

@@ -71,8 +71,8 @@ def _fetch_history(name: str | None, host: str, number: int | None) -> tuple[Pat
     from quaestor_actors.operations.queries.history_of_hosts import fetch_history_of_host
     from quaestor_actors.operations.queries.hosts import find_running_cluster
 
-    directory = find_running_cluster(name)
-    return directory, fetch_history_of_host(directory, host, number)
+    cluster = find_running_cluster(name)
+    return cluster.directory, fetch_history_of_host(cluster, host, number)
 
 
 def _select_file_content(entry: HistoryEntry, name: str | None) -> bytes:

@@ -24,7 +24,7 @@ from quaestor_actors.operations.actions.host_rollout import (
 )
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_local_status
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.views.changes import format_config_change_lines
 from quaestor_actors.operations.views.plan import (
     describe_empty_plan,
@@ -83,7 +83,7 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, file: str = "")
     with _report_other_hosts_on_failure(rollout.host_order, pending, options.command_name):
         for change in roll_out(rollout, lambda host: _begin_change(rollout, host, plans[host], options, file)):
             if not options.skips_waiting_for_completion:
-                wait_for_config_change(change, rollout.directory.name, options.timeout_s)
+                wait_for_config_change(change, rollout.cluster, options.timeout_s)
             if pending and change.configuration is not None:
                 click.echo(f"{pending.pop(0)}: configuration {change.configuration.number} is in force")
 
@@ -96,7 +96,7 @@ def _print_plans(rollout: HostRollout, plans: Mapping[str, ChangePlan], file: st
             click.echo(str(action))
         remarks += format_plan_steps(plan, host)
     if LOCAL_HOST_PLACEHOLDER in plans and not plans[LOCAL_HOST_PLACEHOLDER].actions:
-        tree = fetch_local_status(rollout.directory).tree
+        tree = rollout.cluster.fetch_tree()
         remarks = [
             describe_empty_plan(file, list_unfinished_actions(tree)),
             *format_config_change_lines(tree.change, tree.agents, time.time()),
@@ -162,7 +162,7 @@ def _describe_other_hosts(order: tuple[str, ...], current: str) -> str:
     return "; ".join(parts) or "there is no other host"
 
 
-def wait_for_config_change(change: RequestedChange, cluster: str, timeout_s: float | None) -> None:
+def wait_for_config_change(change: RequestedChange, cluster: RunningCluster, timeout_s: float | None) -> None:
     """Wait for a change of one host's configuration. If it is about this host alone, print each member that is done."""
     limit_s = DEFAULT_CONFIG_CHANGE_TIMEOUT_S if timeout_s is None else timeout_s
     wait_for_change(change, cluster, limit_s, None if change.reconfigured_host else print_member_change)

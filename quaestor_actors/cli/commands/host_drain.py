@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -13,7 +12,7 @@ import click
 from quaestor_actors.cli.options import cluster_option, declare_timeout_option
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.exit_codes import TimedOutError
-from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION
 
 if TYPE_CHECKING:
@@ -81,25 +80,25 @@ def rebalance(name: str | None, *, timeout_s: float, by: str) -> None:
 
 
 def _run_maintenance(
-    action: Callable[[Path, CommandRun], None], name: str | None, timeout_s: float, *, is_for_api: bool
+    action: Callable[[RunningCluster, CommandRun], None], name: str | None, timeout_s: float, *, is_for_api: bool
 ) -> None:
     from quaestor_actors.cli.terminal.following import run_with_progress
     from quaestor_actors.operations.waiting.command_run import CommandRun
     from quaestor_actors.operations.waiting.goals import GoalProgress
 
-    directory = find_running_cluster(name)
+    cluster = find_running_cluster(name)
     if not is_for_api:
         with run_with_progress(timeout_s) as run:
-            action(directory, run)
+            action(cluster, run)
         return
     document: MaintenanceResponseDocument = {
         "schemaVersion": SCHEMA_VERSION,
-        "cluster": directory.name,
+        "cluster": cluster.name,
         "progress": GoalProgress.REACHED.value,
         "steps": [],
     }
     try:
-        action(directory, CommandRun(timeout_s=timeout_s, report=document["steps"].append))
+        action(cluster, CommandRun(timeout_s=timeout_s, report=document["steps"].append))
     except OperationError as error:
         outcome = GoalProgress.OPEN if isinstance(error, TimedOutError) else GoalProgress.FAILED
         document["progress"], document["error"] = outcome.value, str(error)

@@ -14,7 +14,6 @@ from quaestor_actors.cli.options import RenamedOption, add_period_options, clust
 from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.screen import ColourChoice, inspect_screen
 from quaestor_actors.core.member.newest_lines import OutputLines
-from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
@@ -28,9 +27,9 @@ from quaestor_actors.operations.queries.output_of_hosts import (
     select_matching_lines,
 )
 from quaestor_actors.operations.queries.records import (
-    create_remote_log_fetcher_by_name,
     explain_default_cluster_choice,
     find_log_directory,
+    read_on_all_hosts,
 )
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.text import (
@@ -162,11 +161,7 @@ def _open_output(
     def open_with(records: RemoteLogFetcher) -> AllHostsOutputReader:
         return AllHostsOutputReader(directory, records, selectors, count=count, period=period, line_filter=line_filter)
 
-    try:
-        return open_with(create_remote_log_fetcher_by_name(directory.name))
-    except NotRunningError as error:
-        emit_remark(f"this is the output of this host alone ({error})")
-        return open_with(RemoteLogFetcher())
+    return read_on_all_hosts(directory.name, open_with, fallback="this is the output of this host alone")
 
 
 class LogLineWriter:

@@ -24,7 +24,7 @@ from quaestor_actors.operations.actions.host_rollout import fetch_plans
 from quaestor_actors.operations.queries.configuration import (
     read_for_command,
 )
-from quaestor_actors.operations.queries.hosts import ask_root, fetch_local_status, find_running_cluster
+from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.views.changes import format_config_change_lines
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.plan import build_host_plans_listing, build_plan_listing, list_unfinished_actions
@@ -65,21 +65,21 @@ def plan(
                 raise click.UsageError(
                     "--hosts reads the files of the running cluster: leave out --config-dir and --host"
                 )
-            directory = find_running_cluster(name)
-            rollout = build_rollout(directory, hosts, carry=carry)
+            cluster = find_running_cluster(name)
+            rollout = build_rollout(cluster, hosts, carry=carry)
             found = build_host_plans_listing(
-                fetch_plans(rollout), cluster=directory.name, width=output.measure_screen().width
+                fetch_plans(rollout), cluster=cluster.name, width=output.measure_screen().width
             )
             return replace(found, remarks=(*(f"left out: {each}" for each in rollout.skipped_hosts), *found.remarks))
         reading = read_for_command(config_directory, host=host, cluster=name, allow_missing=True)
-        directory = find_running_cluster(reading.spec.name if name is None else name)
-        reply = ask_root(directory, lambda request_id: PlanRequest(request_id=request_id, spec=reading.spec), PlanReply)
+        cluster = find_running_cluster(reading.spec.name if name is None else name)
+        reply = cluster.ask(PlanRequest(request_id="", spec=reading.spec), PlanReply)
         if reply.plan.refusal is not None:
             raise reading.prerequisite_error or ConflictError(reply.plan.refusal)
-        tree = fetch_local_status(directory).tree
+        tree = cluster.fetch_tree()
         return build_plan_listing(
             reply.plan,
-            cluster=directory.name,
+            cluster=cluster.name,
             file=str(reading.watched_files[0]),
             remarks=(*reading.warnings, *format_config_change_lines(tree.change, tree.agents, time.time())),
             unfinished_actions=list_unfinished_actions(tree),

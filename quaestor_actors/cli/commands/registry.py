@@ -20,8 +20,8 @@ from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError
 from quaestor_actors.operations.queries.configuration import ConfigurationReader, read_cluster_or_balancer_config
-from quaestor_actors.operations.queries.hosts import find_running_cluster
-from quaestor_actors.operations.queries.registry import fetch_registry_contents, fetch_registry_state
+from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
+from quaestor_actors.operations.queries.registry import fetch_registry_contents
 from quaestor_actors.operations.queries.registry_store import (
     RegistryEntryToRemove,
     build_removal_target_for_key,
@@ -57,8 +57,8 @@ etcd_config_dir_option = declare_config_directory_option(
 )
 
 
-RegistrySource = Path | tuple[StoreSpec, ...]
-"""Where to read the registry from: a running cluster's directory, or a tuple of etcd stores.
+RegistrySource = RunningCluster | tuple[StoreSpec, ...]
+"""Where to read the registry from: a running cluster, or a tuple of etcd stores.
 
 Of the stores, the first that answers is used.
 """
@@ -125,14 +125,16 @@ class _RegistryLister:
         """Read the registry, check each service's health, and return the output listing."""
         source = self._source
         contents = (
-            fetch_registry_contents(source) if isinstance(source, Path) else asyncio.run(_read_store_contents(source))
+            asyncio.run(_read_store_contents(source)) if isinstance(source, tuple) else fetch_registry_contents(source)
         )
         locations = [entry.location for entry in contents.entries]
         if self._tls_settings_by_service is None:
             # Only now: reading the configuration forks this process, and gRPC starts threads in it.
             has_tls = any(location.use_tls for location in locations)
-            self._tls_settings_by_service = _read_tls_or_warn(source) if has_tls and isinstance(source, Path) else {}
-        remarks = _describe_registry_source(source) if isinstance(source, Path) else ()
+            self._tls_settings_by_service = (
+                _read_tls_or_warn(source.directory) if has_tls and isinstance(source, RunningCluster) else {}
+            )
+        remarks = _describe_registry_source(source) if isinstance(source, RunningCluster) else ()
         return build_registry_listing(
             contents, check_services_health(locations, self._tls_settings_by_service), extra_remarks=remarks
         )
@@ -152,8 +154,8 @@ async def _read_store_contents(specs: tuple[StoreSpec, ...]) -> RegistryContents
         return contents
 
 
-def _describe_registry_source(directory: Path) -> tuple[str, ...]:
-    registry_view = fetch_registry_state(directory)
+def _describe_registry_source(cluster: RunningCluster) -> tuple[str, ...]:
+    registry_view = cluster.fetch_tree().registry
     if registry_view is None or registry_view.store == IN_MEMORY_STORE_NAME:
         return ()
     return (
@@ -189,7 +191,7 @@ def watch(config_directory: Path | None, name: str | None, form: OutputFormat) -
         for change in changes:
             click.echo(line(change, datetime.now().astimezone()))
 
-    if isinstance(source, Path):
+    if isinstance(source, RunningCluster):
         poll_and_print_registry_changes(
             lambda: fetch_registry_contents(source), print_changes=show, report=print_with_time
         )
@@ -232,7 +234,7 @@ def remove_(
     """
     target = _parse_removal_target(what, scope=scope, use_tls=use_tls)
     source, _ = _find_source_and_spec(config_directory, name)
-    if isinstance(source, Path):
+    if isinstance(source, RunningCluster):
         raise ConflictError(_explain_impossible_removal(source))
     key = asyncio.run(_remove_from_stores(source, target, is_forced=force))
     click.echo(f"removed {escape_unprintable(key)}")
@@ -246,14 +248,14 @@ async def _remove_from_stores(specs: tuple[StoreSpec, ...], target: RegistryEntr
         return await remove_entry(store, target, found, is_forced=is_forced)
 
 
-def _explain_impossible_removal(directory: Path) -> str:
-    registry_view = fetch_registry_state(directory)
+def _explain_impossible_removal(cluster: RunningCluster) -> str:
+    registry_view = cluster.fetch_tree().registry
     if registry_view is None or registry_view.store == IN_MEMORY_STORE_NAME:
         return (
-            f"the registry of {directory.name} is in the cluster's own memory, and has only members that serve: to "
+            f"the registry of {cluster.name} is in the cluster's own memory, and has only members that serve: to "
             "remove one, stop the member or change the configuration"
         )
-    return f"the registry of {directory.name} is in {registry_view.store}: name its configuration directory with -c"
+    return f"the registry of {cluster.name} is in {registry_view.store}: name its configuration directory with -c"
 
 
 def _parse_removal_target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> RegistryEntryToRemove:

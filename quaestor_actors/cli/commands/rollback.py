@@ -40,7 +40,7 @@ def rollback(
 
     Example: quaestor rollback 7
     """
-    directory = find_running_cluster(name)
+    cluster = find_running_cluster(name)
     options = ChangeOptions(
         command_name="rollback", skips_confirmation=yes, skips_waiting_for_completion=no_wait, timeout_s=timeout_s
     )
@@ -48,16 +48,16 @@ def rollback(
         if number is not None or no_wait:
             raise click.UsageError("--hosts rolls back one host at a time: leave out NUMBER and --no-wait")
         request = ConfigurationRequest(request_id="", by=find_user_name(), goes_back=True)
-        run_rollout(begin_host_rollout(directory, hosts, request), options)
+        run_rollout(begin_host_rollout(cluster, hosts, request), options)
         return
-    _, past = load_cluster_history(directory.name)
+    _, past = load_cluster_history(cluster.name)
     entry = require_previous_good_entry(past) if number is None else require_history_entry(past, number)
     click.echo(f"the rollback returns to configuration {entry.number} ({entry.how} by {entry.by})", err=True)
     for link, release in entry.configuration.links.items():
         if not paths.is_directory(release):
             click.echo(f"its release {release} is gone, so members start from the current target of {link}", err=True)
     request = ConfigurationRequest(request_id="", by=find_user_name(), entry=entry.number)
-    change_local_configuration(directory, request, options, previous=entry.configuration)
+    change_local_configuration(cluster, request, options, previous=entry.configuration)
     for line in _describe_changed_files(entry):
         click.echo(line, err=True)
 

@@ -53,9 +53,9 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
 
     Example: quaestor scale Worker 6
     """
-    directory = find_running_cluster(name)
+    cluster = find_running_cluster(name)
     try:
-        scaled = scale_agent(directory, agent, count)
+        scaled = scale_agent(cluster, agent, count)
     except ScalingRefusedError as error:
         emit_remark(str(error))
         raise click.exceptions.Exit(ExitCode.USAGE) from error
@@ -72,7 +72,7 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
             click.echo(f"{action.verb} {append_host_to_member_name(action.subject, scaled.host)}: requested")
         return
     limit_s = DEFAULT_WAIT_TIMEOUT_S if timeout_s is None else timeout_s
-    wait_for_change(scaled.change, directory.name, limit_s, print_member_change)
+    wait_for_change(scaled.change, cluster, limit_s, print_member_change)
 
 
 def print_member_change(state: GoalCheckResult) -> None:

@@ -10,7 +10,7 @@ from quaestor_actors.cli.shell_completion import complete_selectors
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_static_output_options
 from quaestor_actors.operations.actions.silences import add_silences, end_silences
 from quaestor_actors.operations.periods import parse_duration_with_unit
-from quaestor_actors.operations.queries.hosts import fetch_cluster_status, find_running_cluster
+from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.views.silences import build_silence_listing
 
 
@@ -55,11 +55,11 @@ def silence(
         raise click.UsageError("name an agent (Web), a host (@a3), or `all`")
     if selectors and not is_end and duration_s is None:
         raise click.UsageError("say how long, such as --for 2h, or use --end")
-    directory = find_running_cluster(name)
+    cluster = find_running_cluster(name)
     if is_end:
-        for each in end_silences(directory, selectors, by=find_user_name()):
+        for each in end_silences(cluster, selectors, by=find_user_name()):
             click.echo(f"the silence of {each.target} has ended", err=True)
     elif duration_s is not None:
-        add_silences(directory, selectors, duration_s=duration_s, comment=comment, by=find_user_name())
-    status = fetch_cluster_status(directory)
+        add_silences(cluster, selectors, duration_s=duration_s, comment=comment, by=find_user_name())
+    status = cluster.fetch_status()
     output.print_or_watch_listing(lambda: build_silence_listing(status.tree.cluster, status.silences, status.now))

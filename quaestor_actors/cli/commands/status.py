@@ -46,8 +46,8 @@ def status(selectors: tuple[str, ...], name: str | None, output: OutputOptions) 
 
 def _build_status_output(name: str | None, selectors: tuple[str, ...], output: OutputOptions) -> OutputListing[Any]:
     try:
-        directory = find_running_cluster(name)
-        snapshot = restrict_status_to_selectors(fetch_status_with_loads(directory), selectors)
+        cluster = find_running_cluster(name)
+        snapshot = restrict_status_to_selectors(fetch_status_with_loads(cluster), selectors)
     except NotRunningError as error:
         if name is None and (names := _list_group_names()):
             hint = f"services here are in groups ({', '.join(names)}), which `quaestor peers` shows"
@@ -59,7 +59,7 @@ def _build_status_output(name: str | None, selectors: tuple[str, ...], output: O
             raise NotRunningError(f"{error}. {ending}; see `{format_advised_command('events')}`") from error
         raise
     listing = fetch_status_listing(
-        directory, snapshot, width=None if output.output_format is OutputFormat.WIDE else output.measure_screen().width
+        cluster, snapshot, width=None if output.output_format is OutputFormat.WIDE else output.measure_screen().width
     )
     # Programs that read the list expect the list alone, and each of its lines whole.
     return _fit_to_terminal(listing, snapshot, output) if output.measure_screen().width else listing

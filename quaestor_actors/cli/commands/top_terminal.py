@@ -22,14 +22,7 @@ from quaestor_actors.core.states import (
 )
 from quaestor_actors.errors import NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.actions.members import WANTED_STATE_BY_COMMAND, send_member_command_to_hosts
-from quaestor_actors.operations.queries.hosts import (
-    explain_unreachable_host,
-    fetch_host_views,
-    fetch_local_status_as_fallback,
-    fetch_status_of_all_hosts,
-    find_running_cluster,
-    index_hosts_by_name,
-)
+from quaestor_actors.operations.queries.hosts import explain_unreachable_host, find_running_cluster
 from quaestor_actors.operations.queries.loads import add_member_loads
 from quaestor_actors.operations.queries.measurements import UsageSampler
 from quaestor_actors.operations.queries.member_log import MAX_RECENT_LOG_LINES, MemberLogReader
@@ -148,14 +141,15 @@ class TopTerminal:
 
         Only this host's members are included if the other hosts cannot be queried.
         """
-        directory = find_running_cluster(self._cluster)
+        cluster = find_running_cluster(self._cluster)
         problems: tuple[str, ...] = ()
         try:
-            status = fetch_status_of_all_hosts(directory)
+            hosts = cluster.fetch_hosts()
         except NotRunningError as error:
-            status = fetch_local_status_as_fallback(directory, error)
-            problems = (f"only this host is shown: {error}",)
-        status = add_member_loads(directory, restrict_status_to_selectors(status, self._selectors))
+            if not cluster.own_host:
+                raise
+            hosts, problems = cluster.fetch_hosts(only_here=True), (f"only this host is shown: {error}",)
+        status = add_member_loads(cluster, restrict_status_to_selectors(cluster.build_status(hosts), self._selectors))
         return status, replace(self._resource_usage_sampler.measure(status), errors=problems)
 
     def _on_poll_result(self, answer: tuple[ClusterStatus, TopMeasurements] | QuaestorError) -> None:
@@ -250,7 +244,7 @@ class TopTerminal:
     def _show_command_progress(self) -> None:
         """Show the progress of the last command."""
         is_late = time.monotonic() > self._command_sent_at + DEFAULT_WAIT_TIMEOUT_S
-        for state in check_goals(index_hosts_by_name(self._status).values(), self._goals_of_last_command):
+        for state in check_goals(self._status.all_hosts, self._goals_of_last_command):
             has_failed = state.progress is GoalProgress.FAILED or state.state == MemberState.BACKING_OFF
             reason = f": {state.reason}" if has_failed else ""
             is_settled = is_late or state.progress is not GoalProgress.OPEN
@@ -342,17 +336,17 @@ class TopTerminal:
         return f"{format_clock_time(self._status.now)}  {remark}"
 
 
-def _send_member_command(cluster: str, command: MemberCommand, member: str, host: str) -> tuple[MemberGoal, ...]:
+def _send_member_command(name: str, command: MemberCommand, member: str, host: str) -> tuple[MemberGoal, ...]:
     """Send a command to a member, and return the member states that show when it is complete.
 
     Raises:
         QuaestorError: the member did not get it, or its host did not answer.
     """
-    directory = find_running_cluster(cluster)
-    view = fetch_host_views(directory)[host]
+    cluster = find_running_cluster(name)
+    view = cluster.fetch_hosts()[host]
     if view.tree is None or not view.is_current:
         raise OperationError(f"nothing was done, as it is on {explain_unreachable_host(view)}")
-    reply = send_member_command_to_hosts(directory, command, {host: (member,)}).get(host)
+    reply = send_member_command_to_hosts(cluster, command, {host: (member,)}).get(host)
     if reply is None:
         raise OperationError(f"{host} does not answer, so the command may or may not have arrived")
     if reply.unknown:

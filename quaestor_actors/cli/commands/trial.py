@@ -29,17 +29,17 @@ def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | No
 
     Example: quaestor promote --yes
     """
-    directory = find_running_cluster(name)
-    decision = prepare_promotion(directory)
+    cluster = find_running_cluster(name)
+    decision = prepare_promotion(cluster)
     change = decision.change
     whom = format_member_list(decision.affected_members) if decision.affected_members else "no further member"
     click.echo(f"configuration {change.number} replaces {change.former} for {whom}")
     for action, members in (("starts", decision.added_members), ("stops", decision.removed_members)):
         if members:
             click.echo(f"configuration {change.number} {action} {format_member_list(members)}")
-    begun = submit_decision(directory, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
+    begun = submit_decision(cluster, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
     if not no_wait:
-        wait_for_config_change(begun, directory.name, timeout_s)
+        wait_for_config_change(begun, cluster, timeout_s)
 
 
 @click.command()
@@ -56,8 +56,8 @@ def abort(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None
 
     Example: quaestor abort --yes
     """
-    directory = find_running_cluster(name)
-    decision = prepare_abort(directory)
+    cluster = find_running_cluster(name)
+    decision = prepare_abort(cluster)
     change = decision.change
     whom = (
         format_member_list(decision.affected_members)
@@ -65,6 +65,6 @@ def abort(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None
         else "no member, because none has received it yet"
     )
     click.echo(f"configuration {change.former} replaces {change.number} for {whom}")
-    begun = submit_decision(directory, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
+    begun = submit_decision(cluster, decision, by=find_user_name(), confirm=None if yes else ask_for_confirmation)
     if not no_wait:
-        wait_for_config_change(begun, directory.name, timeout_s)
+        wait_for_config_change(begun, cluster, timeout_s)

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import click
 
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.cli.shell_completion import complete_service_names
 from quaestor_actors.cli.terminal.output_options import OutputOptions, add_output_options
-from quaestor_actors.operations.queries.hosts import fetch_cluster_status, find_running_cluster
+from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
 from quaestor_actors.operations.queries.xds_clients import list_xds_addresses
 from quaestor_actors.operations.reports.xds import fetch_xds_listing
 from quaestor_actors.operations.views.status import ClusterStatus
@@ -32,13 +30,14 @@ def xds(services: tuple[str, ...], name: str | None, output: OutputOptions) -> N
     output.print_or_watch_listing(lambda: fetch_xds_listing(*_find_xds_cluster(name), services))
 
 
-def _find_xds_cluster(name: str | None) -> tuple[Path, ClusterStatus]:
-    """Return the directory and status of the running cluster or standalone balancer that serves xDS.
+def _find_xds_cluster(name: str | None) -> tuple[RunningCluster, ClusterStatus]:
+    """Return the running cluster or standalone balancer that serves xDS, and its status.
 
     The standalone balancer is chosen only if the cluster serves no xDS.
     """
-    directory = find_running_cluster(name)
-    status = fetch_cluster_status(directory)
-    if name is None and not list_xds_addresses(status) and (alone := find_standalone_balancer(directory)) is not None:
-        return alone, fetch_cluster_status(alone)
-    return directory, status
+    cluster = find_running_cluster(name)
+    status = cluster.fetch_status()
+    if name is None and not list_xds_addresses(status) and (alone := find_standalone_balancer(cluster.directory)):
+        cluster = RunningCluster(alone)
+        status = cluster.fetch_status()
+    return cluster, status

@@ -23,6 +23,7 @@ from quaestor_actors.daemon.launcher.leftover_members import find_unconfigured_m
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.cookies import describe_unfinished_cookie_change
 from quaestor_actors.operations.queries.disks import find_disk_errors
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
 from quaestor_actors.operations.views.status import ClusterStatus, list_problems
 from quaestor_actors.transport.host_endpoint import COOKIE_FILE_NAME
@@ -164,8 +165,9 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             where=str(cookie),
             remedy=f"unset {COOKIE_VARIABLE}; or set it to the value with which the cluster was launched",
         )
+    cluster = RunningCluster(directory)
     try:
-        status = fetch_status_with_loads(directory)
+        status = fetch_status_with_loads(cluster)
     except NotRunningError as error:
         yield Finding(
             check="answer",
@@ -186,7 +188,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
         )
     else:
         tree = status.tree
-        yield from _check_cookie_change(directory, cookie)
+        yield from _check_cookie_change(cluster, cookie)
         yield from _check_orphans(directory, tree)
         yield from _check_descriptor_use(tree)
         yield from _check_suspended_members(tree)
@@ -195,7 +197,7 @@ def _check_running_cluster(directory: Path) -> Iterator[Finding]:
             # Most clusters serve no xDS.
             from quaestor_actors.cli.doctor.xds import check_xds
 
-            yield from check_xds(directory)
+            yield from check_xds(cluster)
 
 
 def _check_orphans(directory: Path, tree: TreeView) -> Iterator[Finding]:
@@ -250,21 +252,21 @@ def _check_suspended_members(tree: TreeView) -> Iterator[Finding]:
             )
 
 
-def _check_cookie_change(directory: Path, file: Path) -> Iterator[Finding]:
+def _check_cookie_change(cluster: RunningCluster, file: Path) -> Iterator[Finding]:
     """Yield a finding for an unfinished change of the cookie, or else for a cookie file that was replaced."""
     unfinished = ""
     # Other checks report a cluster that does not answer.
     with suppress(NotRunningError):
-        unfinished = describe_unfinished_cookie_change(directory)
+        unfinished = describe_unfinished_cookie_change(cluster)
     if not unfinished:
-        yield from _check_replaced_cookie(directory, file)
+        yield from _check_replaced_cookie(cluster.directory, file)
         return
-    command = shlex.join(("quaestor", "hosts", "rotate-cookie", "--cluster", directory.name))
+    command = shlex.join(("quaestor", "hosts", "rotate-cookie", "--cluster", cluster.name))
     yield Finding(
         check="cookie",
         severity=Severity.WARNING,
         what=f"{unfinished}, so the old cookie may still be accepted",
-        where=directory.name,
+        where=cluster.name,
         remedy=f"unless its command still runs, repeat it, with --from-file if it had that: {command}",
     )
 

@@ -13,7 +13,7 @@ from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.operations.queries.hosts import read_own_host_name, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import RunningCluster
 
 REPLY_TIMEOUT_S = CONNECT_TIMEOUT_S + 2.0
 
@@ -39,11 +39,11 @@ def check_firewall(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
 
 def _fetch_probes_of_hosts(directory: Path) -> tuple[dict[str, tuple[PortProbe, ...]], set[str]]:
     """Return the attempts of the hosts that answer, and the hosts whose greetings arrive."""
+    cluster = RunningCluster(directory)
     try:
-        if not read_own_host_name(directory):
+        if not cluster.own_host:
             return {}, set()
-        request = PortProbesRequest(request_id="")
-        hosts, answers = send_requests_to_hosts(directory, request, others_timeout_s=REPLY_TIMEOUT_S)
+        hosts, answers = cluster.ask_hosts(PortProbesRequest(request_id=""), timeout_s=REPLY_TIMEOUT_S)
     except (NotRunningError, OperationError):
         # The cluster need not run, and another check reports one that does not answer.
         return {}, set()

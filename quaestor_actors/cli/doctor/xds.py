@@ -4,33 +4,32 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 
 from quaestor_actors.actors.messages.operator import XdsClientsReply, XdsClientsRequest
 from quaestor_actors.actors.messages.view import XdsClientView
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.hosts import ask_root
+from quaestor_actors.operations.queries.hosts import RunningCluster
 
 
-def check_xds(directory: Path) -> Iterator[Finding]:
+def check_xds(cluster: RunningCluster) -> Iterator[Finding]:
     """Ask a running local cluster for its xDS clients, and yield the findings about them.
 
     The cluster must serve xDS, and its root must answer.
     """
     try:
-        reply = ask_root(directory, lambda request_id: XdsClientsRequest(request_id=request_id), XdsClientsReply)
+        reply = cluster.ask(XdsClientsRequest(request_id=""), XdsClientsReply)
     except NotRunningError as error:
-        tree = shlex.join(("quaestor", "tree", "--cluster", directory.name))
+        tree = shlex.join(("quaestor", "tree", "--cluster", cluster.name))
         yield Finding(
             check="xds",
             severity=Severity.ERROR,
             what=f"a balancer does not name its xDS clients: {error}",
-            where=directory.name,
+            where=cluster.name,
             remedy=f"{tree} shows the balancers, with their pids",
         )
     else:
-        yield from check_xds_clients(reply.clients, directory.name)
+        yield from check_xds_clients(reply.clients, cluster.name)
 
 
 def check_xds_clients(clients: Iterable[XdsClientView], cluster: str) -> Iterator[Finding]:

@@ -8,7 +8,6 @@ import sys
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from functools import partial
 
 import click
 
@@ -18,7 +17,8 @@ from quaestor_actors.cli.terminal.screen import ColourChoice, inspect_screen
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode, TimedOutError
-from quaestor_actors.operations.queries.hosts import find_running_cluster
+from quaestor_actors.operations.queries.hosts import RunningCluster
+from quaestor_actors.operations.retries import POLL_INTERVAL_S
 from quaestor_actors.operations.views.changes import (
     CONFIG_OUTCOMES_DURING_TRIAL,
     describe_settle_time,
@@ -38,7 +38,7 @@ from quaestor_actors.operations.waiting.outcome import (
     RequestedChange,
     describe_timeout,
 )
-from quaestor_actors.operations.waiting.polling import POLL_INTERVAL_S, follow_change
+from quaestor_actors.operations.waiting.polling import follow_change
 from quaestor_actors.transport.running_clusters import find_orphans_of_cluster
 
 DEFAULT_WAIT_TIMEOUT_S = 60.0
@@ -73,7 +73,7 @@ def run_with_progress(timeout_s: float, *, reports_to_stderr: bool = False) -> I
 
 def wait_for_change(
     change: RequestedChange,
-    cluster: str,
+    cluster: RunningCluster,
     timeout_s: float | None,
     on_goal_reached: Callable[[GoalCheckResult], None] | None = None,
 ) -> None:
@@ -83,7 +83,7 @@ def wait_for_change(
 
     Args:
         change: the change that the cluster has accepted.
-        cluster: its name.
+        cluster: that cluster.
         timeout_s: the seconds to wait, or None for no limit.
         on_goal_reached: called once for each goal that has been reached.
 
@@ -95,14 +95,17 @@ def wait_for_change(
     answered_at, show_at = time.monotonic(), 0.0
     deadline = math.inf if timeout_s is None else answered_at + timeout_s
     try:
-        for outcome, look in follow_change(partial(find_running_cluster, cluster), change, deadline):
+        for outcome, look in follow_change(cluster.find_again, change, deadline):
             now = time.monotonic()
             if look.outage is None:
                 answered_at = now
             else:
                 progress.show(f"waiting for the cluster: {look.outage}")
-            if now > answered_at + CLUSTER_RESTART_GRACE_S and find_orphans_of_cluster(os.environ, cluster) is not None:
-                raise NotRunningError(f"the cluster {cluster!r} has stopped, and {change.display_name} with it")
+            if (
+                now > answered_at + CLUSTER_RESTART_GRACE_S
+                and find_orphans_of_cluster(os.environ, cluster.name) is not None
+            ):
+                raise NotRunningError(f"the cluster {cluster.name!r} has stopped, and {change.display_name} with it")
             for each in outcome.member_goal_results:
                 if on_goal_reached and each.progress is GoalProgress.REACHED and each.goal.name not in reported:
                     reported.add(each.goal.name)

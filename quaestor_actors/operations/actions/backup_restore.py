@@ -8,7 +8,6 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from pathlib import Path
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.operator import CommandRequest
@@ -27,15 +26,14 @@ from quaestor_actors.core.states import (
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.queries.backup import list_floating_members, list_members
 from quaestor_actors.operations.queries.backup_etcd import EtcdToBackUpOrRestore, find_cluster_etcd, list_daemon_etcds
-from quaestor_actors.operations.queries.hosts import explain_unreachable_host, fetch_host_views, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
+from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.operations.views.backup import RestorePlan
-from quaestor_actors.operations.waiting.polling import poll_until
 from quaestor_actors.util.data_classes import dataclass
 
 RESTORE_REQUESTER_NAME = "a restore"
 MAX_RECORDS_PER_REQUEST = 100
 """The maximum number of job records in one request, so that they fit into a message."""
-POLL_INTERVAL_S = 0.1
 INCOMPLETE_RESTORE_MESSAGE = "the restore is incomplete: run it again"
 ETCD_FULL_REMEDY = "delete data, raise its --quota-backend-bytes, or restore one group with --group"
 
@@ -44,14 +42,14 @@ ETCD_FULL_REMEDY = "delete data, raise its --quota-backend-bytes, or restore one
 class RestoreDestination:
     """The cluster and the etcd into which a backup is restored."""
 
-    cluster: Path | None
-    """The cluster's runtime directory, or None if only groups are restored."""
+    cluster: RunningCluster | None
+    """The running cluster, or None if only groups are restored."""
     etcd: EtcdToBackUpOrRestore | None
     """The etcd to restore into, or None if only jobs are restored."""
 
 
 @contextmanager
-def open_restore_target(backup: Backup, cluster: Path | None) -> Iterator[RestoreDestination]:
+def open_restore_target(backup: Backup, cluster: RunningCluster | None) -> Iterator[RestoreDestination]:
     """Yield the target of a restore, with the cluster's etcd or else the etcd of the backup's groups.
 
     If no member of these groups runs here, this process connects to the default etcd, provided that it may be the right
@@ -63,7 +61,7 @@ def open_restore_target(backup: Backup, cluster: Path | None) -> Iterator[Restor
         OperationError: the peers daemon does not start.
     """
     etcds = list_daemon_etcds()
-    etcd = None if cluster is None else find_cluster_etcd(cluster, etcds)
+    etcd = None if cluster is None else find_cluster_etcd(cluster.directory, etcds)
     with ExitStack() as stack:
         if etcd is None and (backup.groups or cluster is None):
             found = [each for each in etcds.values() if each.group_names & backup.groups]
@@ -98,7 +96,7 @@ def plan_restore(backup: Backup, target: RestoreDestination) -> RestorePlan:
         ConflictError: this host is not listed, a one-off step runs whose result would be lost, or etcd lacks the space.
         StoreError: etcd refuses, or does not answer.
     """
-    hosts = {} if target.cluster is None else fetch_host_views(target.cluster)
+    hosts = {} if target.cluster is None else target.cluster.fetch_hosts()
     plan = RestorePlan() if target.cluster is None else _plan_cluster_restore(backup, hosts, target.etcd)
     if (etcd := target.etcd) is None:
         return plan
@@ -165,7 +163,7 @@ def restore_backup(backup: Backup, target: RestoreDestination, plan: RestorePlan
         return
     try:
         for request in _build_job_restore_requests(plan.job_histories):
-            if not send_requests_to_hosts(target.cluster, request)[1]:
+            if not target.cluster.ask_hosts(request)[1]:
                 raise OperationError(f"{', '.join(request)} does not answer")
     except QuaestorError as error:
         raise OperationError(f"{error}; {INCOMPLETE_RESTORE_MESSAGE}") from error
@@ -204,7 +202,7 @@ def _build_job_restore_requests(jobs: Mapping[JobHistoryKey, JobHistory]) -> Ite
             }
 
 
-def wait_for_restored_cluster(directory: Path, plan: RestorePlan, timeout_s: float) -> list[str]:
+def wait_for_restored_cluster(cluster: RunningCluster, plan: RestorePlan, timeout_s: float) -> list[str]:
     """Wait until a restore has taken effect, and return the members on which it has not by the timeout.
 
     It has taken effect when each job is paused or resumed as in the backup, and each floating member has been
@@ -212,7 +210,7 @@ def wait_for_restored_cluster(directory: Path, plan: RestorePlan, timeout_s: flo
     """
     for _ in poll_until(time.monotonic() + timeout_s):
         late = []
-        hosts = {name: host for name, host in fetch_host_views(directory).items() if host.is_current}
+        hosts = {name: host for name, host in cluster.fetch_hosts().items() if host.is_current}
         for name, each, floats in list_members(hosts):
             record = (
                 plan.floating_job_histories.get(JobHistoryKey(name.agent)) if floats else plan.job_histories.get(name)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.cookies import CookieReply, CookieRequest
@@ -31,13 +30,9 @@ from quaestor_actors.errors import ConflictError, NotRunningError, OperationErro
 from quaestor_actors.operations.actions.members import send_member_command_to_hosts
 from quaestor_actors.operations.exit_codes import TimedOutError
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
-from quaestor_actors.operations.queries.hosts import (
-    fetch_host_views,
-    read_own_host_name,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.remarks import emit_remark
-from quaestor_actors.operations.waiting.polling import poll_until
+from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.transport.cookie_exchange import encrypt_cookie
 
 LAUNCHER_REPLY_TIMEOUT_S = 10.0
@@ -56,14 +51,16 @@ _OUTAGE_WARNING = "etcd has fewer than three members, so it pauses while one res
 _RESUME_ADVICE = "the change is unfinished, and the same command resumes it"
 
 
-def rotate_cookie(directory: Path, supplied: bytes | None, *, timeout_s: float, report: Callable[[str], None]) -> None:
+def rotate_cookie(
+    cluster: RunningCluster, supplied: bytes | None, *, timeout_s: float, report: Callable[[str], None]
+) -> None:
     """Change the cookie of all hosts, or resume an unfinished change.
 
     etcd reads its CAs only at its start. So each of its members restarts twice: to accept the new certificates, and
     to refuse the old ones. On a single machine they do not come from the cookie, and nothing restarts.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         supplied: the new cookie, or None for a random one.
         timeout_s: the time for the whole change.
         report: gets a line about each step.
@@ -76,8 +73,8 @@ def rotate_cookie(directory: Path, supplied: bytes | None, *, timeout_s: float, 
     if COOKIE_VARIABLE in os.environ:
         raise ConflictError(f"{COOKIE_VARIABLE} is set, and would keep the old cookie: unset it; nothing was changed")
     deadline = time.monotonic() + timeout_s
-    with hold_rotation_lock(directory):
-        rotation = _Rotation(directory, supplied, report)
+    with hold_rotation_lock(cluster.directory):
+        rotation = _Rotation(cluster, supplied, report)
         try:
             is_needed = rotation.prepare()
         except (ConflictError, OperationError) as error:
@@ -93,8 +90,8 @@ class _Rotation:
     A `ConflictError` ends it. An `OperationError` is about something that may pass, such as a host that reboots.
     """
 
-    def __init__(self, directory: Path, supplied: bytes | None, report: Callable[[str], None]) -> None:
-        self._directory = directory
+    def __init__(self, cluster: RunningCluster, supplied: bytes | None, report: Callable[[str], None]) -> None:
+        self._cluster = cluster
         self._report = report
         self._is_supplied = supplied is not None
         self._cookie = supplied or os.urandom(COOKIE_BYTES)
@@ -106,7 +103,7 @@ class _Rotation:
 
     def prepare(self) -> bool:
         """Choose the new cookie, check that all hosts can change to it, and return whether any still has to."""
-        statuses, own = self._fetch_statuses(), read_own_host_name(self._directory)
+        statuses, own = self._fetch_statuses(), self._cluster.own_host
         if others := [host for host, each in statuses.items() if each.has_command and host != own]:
             raise ConflictError(f"another command is changing the cookie, on {others[0]}; wait for its end")
         resumed = find_change_to_resume(statuses.values(), self._digest if self._is_supplied else "")
@@ -187,17 +184,17 @@ class _Rotation:
             raise ConflictError(f"a host has left, and {_OUTAGE_WARNING}")
         # The leader comes last, so that it changes only once.
         host = min(outdated, key=lambda name: any(each.is_leader and each.host == name for each in voters))
-        if leader := move_etcd_leader_away(self._directory, voters, host, drained=drained):
+        if leader := move_etcd_leader_away(self._cluster.directory, voters, host, drained=drained):
             self._report(f"{host} has handed the leadership of etcd to {leader}")
             return
         self._restarting_host, self._restart_lost_at = host, time.monotonic() + RESTART_REPEAT_S
         members = {host: (ETCD_MEMBER_NAME,)}
-        send_member_command_to_hosts(self._directory, MemberCommand.RESTART, members, by="a change of the cookie")
+        send_member_command_to_hosts(self._cluster, MemberCommand.RESTART, members, by="a change of the cookie")
         self._report(f"{host} restarts its etcd")
 
     def _require_safe_restarts(self) -> tuple[tuple[EtcdVoter, ...], list[str]]:
         """Return etcd's members and the drained hosts, if any one member may restart now."""
-        hosts, drained = fetch_host_views(self._directory), []
+        hosts, drained = self._cluster.fetch_hosts(), []
         for name, host in hosts.items():
             if host.tree is None or not host.is_current:
                 raise OperationError(_explain_silence(name, host))
@@ -207,7 +204,7 @@ class _Rotation:
                 # An etcd that is stopping may still answer.
                 if member.member == ETCD_MEMBER_NAME and member.state != MemberState.SERVING:
                     raise OperationError(f"{ETCD_MEMBER_NAME}@{name} is {member.state}, and has to serve first")
-        voters = fetch_etcd_voters(self._directory, hosts.values())
+        voters = fetch_etcd_voters(self._cluster.directory, hosts.values())
         if reason := explain_unsafe_restarts(voters, drained):
             raise OperationError(f"{reason}; start or undrain what is missing")
         return voters, drained
@@ -217,11 +214,8 @@ class _Rotation:
 
     def _ask(self, request: CookieRequest, host: str | None = None) -> Mapping[str, CookieReply]:
         """Return the replies of one host, or of all."""
-        hosts, answers = send_requests_to_hosts(
-            self._directory,
-            request if host is None else {host: request},
-            timeout_s=LAUNCHER_REPLY_TIMEOUT_S,
-            others_timeout_s=LAUNCHER_REPLY_TIMEOUT_S,
+        hosts, answers = self._cluster.ask_hosts(
+            request if host is None else {host: request}, timeout_s=LAUNCHER_REPLY_TIMEOUT_S
         )
         for name in hosts if host is None else (host,):
             if (reply := answers.get(name)) is None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from pathlib import Path
 
 from quaestor_actors.actors.messages.host_drain import DrainRequest
 from quaestor_actors.actors.messages.offers import OffersRequest
@@ -20,7 +19,7 @@ from quaestor_actors.operations.actions.host_maintenance import (
     wait_for_hosts,
 )
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import read_own_host_name, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.host_drain import HostsSnapshot, explain_floating_trial, plan_rebalance_moves
@@ -45,9 +44,9 @@ class FloatingMemberMover:
     given up starts anew.
     """
 
-    def __init__(self, directory: Path, run: CommandRun, *, force: bool = False) -> None:
+    def __init__(self, cluster: RunningCluster, run: CommandRun, *, force: bool = False) -> None:
         """Begin without moves. With `force`, a member that fails does not stop the others."""
-        self._directory, self._run = directory, run
+        self._cluster, self._run = cluster, run
         self._force = force
         self._moves: dict[Slot, _Move] = {}
         self._serving_since: dict[tuple[str, int], float] = {}
@@ -97,7 +96,7 @@ class FloatingMemberMover:
         if not questions:
             return ""
         request = OffersRequest(request_id="", questions=questions)
-        _, answers = send_requests_to_hosts(self._directory, dict.fromkeys(hosts.agents, request))
+        _, answers = self._cluster.ask_hosts(dict.fromkeys(hosts.agents, request))
         found = {host: answers[host].objections if host in answers else ["does not answer"] for host in hosts.agents}
         return next((f"{host}: {each}" for host, objections in found.items() for each in objections if each), "")
 
@@ -110,7 +109,7 @@ class FloatingMemberMover:
             if move.target not in hosts.list_eligible_hosts(slot):
                 return ""
             request = DrainRequest(request_id="", moves=((name, move.target),))
-            silence = send_drain_request(self._directory, move.source, request)
+            silence = send_drain_request(self._cluster, move.source, request)
             has_run = member is not None and member.job is not None and member.pid is not None
             return next(iter(silence), f"{name} {'finishes its run' if has_run else f'moves to {move.target}'}")
         if (blocker := self._check_arrival(hosts, slot)) or member is None:
@@ -142,20 +141,20 @@ class FloatingMemberMover:
         )
 
 
-def rebalance_hosts(directory: Path, run: CommandRun) -> None:
+def rebalance_hosts(cluster: RunningCluster, run: CommandRun) -> None:
     """Spread the floating members by `spread` and `prefer`, one member at a time.
 
     Raises:
         ConflictError: a floating member is on trial. Nothing was moved.
         OperationError: a member fails on its new host, or the time is over.
     """
-    own = read_own_host_name(directory)
-    hosts = wait_for_hosts(directory, run, own, _list_unknown_places)
+    own = cluster.own_host
+    hosts = wait_for_hosts(cluster, run, own, _list_unknown_places)
     moves = plan_rebalance_moves(hosts)
     for slot in moves:
         if trial := explain_floating_trial(hosts, hosts.places[slot].host):
             raise ConflictError(f"{trial}; nothing was moved")
-    mover = FloatingMemberMover(directory, run)
+    mover = FloatingMemberMover(cluster, run)
 
     def move_member(slot: Slot, target: str) -> None:
         def advance(now: HostsSnapshot) -> list[str]:
@@ -164,7 +163,7 @@ def rebalance_hosts(directory: Path, run: CommandRun) -> None:
                 return [f"{target} cannot take {slot.member_name} at the moment"]
             return mover.advance(now, {slot: target} if is_open else {})
 
-        wait_for_hosts(directory, run, own, advance)
+        wait_for_hosts(cluster, run, own, advance)
 
     for slot, target in moves.items():
         move_member(slot, target)

@@ -26,9 +26,9 @@ from quaestor_actors.operations.actions.host_list import (
 from quaestor_actors.operations.actions.join_files import read_cluster_setting
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.cookies import require_no_cookie_change
-from quaestor_actors.operations.queries.hosts import read_own_host_name
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.waiting.command_run import CommandRun
-from quaestor_actors.transport.running_clusters import load_cluster_cookie, require_system_record
+from quaestor_actors.transport.running_clusters import load_cluster_cookie
 from quaestor_actors.util.atomic_file import sync_directory, write_atomically
 from quaestor_actors.util.data_classes import dataclass
 
@@ -47,23 +47,23 @@ class AdmissionOptions:
     own_address: str | None = None
 
 
-def admit_host(directory: Path, options: AdmissionOptions, run: CommandRun) -> str | None:
+def admit_host(cluster: RunningCluster, options: AdmissionOptions, run: CommandRun) -> str | None:
     """List a host everywhere, and return its token, or None if it has joined already. Earlier tokens are revoked.
 
     Raises:
         ConflictError: a host refuses, or the name belongs to another machine.
         OperationError: a step has failed. Calling this again continues.
     """
-    hosts = fetch_settled_hosts(directory, run)
-    require_no_cookie_change(directory)
-    if read_own_host_name(directory):
-        new = _describe_new_host(hosts, read_own_host_name(directory), options)
+    hosts = fetch_settled_hosts(cluster, run)
+    require_no_cookie_change(cluster)
+    if cluster.own_host:
+        new = _describe_new_host(hosts, cluster.own_host, options)
         if new.name in hosts and is_reachable(hosts[new.name]):
             return None
         edit = HostListEdit(added=(new,), cookie_file=_COOKIE_FILE)
-        change = HostListChange(directory=directory, edit=edit, subject=new.name, run=run)
+        change = HostListChange(cluster=cluster, edit=edit, subject=new.name, run=run)
         for name in change.check():
-            ask_launcher(directory, name, JoinTokenRequest(request_id="", host=new.name))
+            ask_launcher(cluster, name, JoinTokenRequest(request_id="", host=new.name))
         change.apply()
         for lost in (each for each in hosts.values() if each.name != new.name and _is_lost_with_etcd(each)):
             run.report(
@@ -71,10 +71,10 @@ def admit_host(directory: Path, options: AdmissionOptions, run: CommandRun) -> s
                 f"`{format_advised_command('hosts', 'remove', lost.name)}`, before {new.name} joins"
             )
     else:
-        _add_second_host(directory, options, run)
-        run.wait(directory, lambda: explain_unready_etcd(directory, ()))
+        _add_second_host(cluster, options, run)
+        run.wait(cluster, lambda: explain_unready_etcd(cluster, ()))
     request = JoinTokenRequest(request_id="", host=options.name, valid_s=options.valid_s)
-    return str(ask_launcher(directory, read_own_host_name(directory), request).token)
+    return str(ask_launcher(cluster, cluster.own_host, request).token)
 
 
 def _is_lost_with_etcd(host: HostView) -> bool:
@@ -93,8 +93,8 @@ def _describe_new_host(hosts: Mapping[str, HostView], own: str, options: Admissi
     return ListedHost(name=listed.name if listed else options.name, address=options.address, admin_port=port)
 
 
-def _add_second_host(directory: Path, options: AdmissionOptions, run: CommandRun) -> None:
-    record = require_system_record(directory)
+def _add_second_host(cluster: RunningCluster, options: AdmissionOptions, run: CommandRun) -> None:
+    record = cluster.record
     if record.configuration is None:
         raise ConflictError("this cluster was started from Python, and has no configuration files")
     new = ListedHost(name=options.name, address=options.address, admin_port=options.admin_port or ADMIN_PORT)
@@ -103,8 +103,8 @@ def _add_second_host(directory: Path, options: AdmissionOptions, run: CommandRun
     if own_name.lower() == new.name.lower():
         raise ConflictError(f"{own_name} is the name of this machine; give the new host another one")
     edit = HostListEdit(added=(*own, new), cookie_file=_COOKIE_FILE)
-    change = HostListChange(directory=directory, edit=edit, subject=new.name, run=run, own_name=own_name)
-    created = _create_cookie_file(Path(record.configuration), load_cluster_cookie(directory, record))
+    change = HostListChange(cluster=cluster, edit=edit, subject=new.name, run=run, own_name=own_name)
+    created = _create_cookie_file(Path(record.configuration), load_cluster_cookie(cluster.directory, record))
     try:
         (reply,) = change.check().values()
     except ConflictError:
@@ -114,7 +114,7 @@ def _add_second_host(directory: Path, options: AdmissionOptions, run: CommandRun
     where = f"becomes the host {own_name} at {own[0].address}" if own else "gets a second host"
     run.report(f"this machine {where}; its actors restart once")
     for action in reply.plan.actions if reply.plan else ():
-        if action.subject != directory.name:
+        if action.subject != cluster.name:
             run.report(f"  {action.verb} {action.subject}{f': {action.effect}' if action.effect else ''}")
     if created is not None:
         run.report(f"{own_name}: wrote {created}")

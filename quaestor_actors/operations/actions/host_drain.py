@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from pathlib import Path
 
 from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
 from quaestor_actors.actors.messages.loads import LoadsRequest
@@ -28,7 +27,7 @@ from quaestor_actors.operations.actions.host_maintenance import (
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.etcd_groups import fetch_cluster_groups
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_host_views, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.host_drain import (
     HostsSnapshot,
@@ -44,12 +43,12 @@ OBJECTION_TIMEOUT_S = 3.0
 
 
 def drain_host(
-    directory: Path, run: CommandRun, name: str, *, force: bool = False, is_removal: bool = False, by: str = ""
+    cluster: RunningCluster, run: CommandRun, name: str, *, force: bool = False, is_removal: bool = False, by: str = ""
 ) -> None:
     """Drain a host, and return when it may be switched off.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         run: the timeout and the output.
         name: the host.
         force: drain it even if the cluster needs it, and give running calls at most `drainSeconds`.
@@ -61,19 +60,19 @@ def drain_host(
         NotRunningError: the host does not answer.
         OperationError: the drain is not complete. The host stays drained.
     """
-    views = fetch_host_views(directory)
+    views = cluster.fetch_hosts()
     if LOCAL_HOST_PLACEHOLDER in views:
-        raise ConflictError(f"the cluster {directory.name!r} runs on this machine alone, so no host can take over")
-    _HostDrain(directory, run, match_name_ignoring_case(name, views), force=force, is_removal=is_removal).perform(by)
+        raise ConflictError(f"the cluster {cluster.name!r} runs on this machine alone, so no host can take over")
+    _HostDrain(cluster, run, match_name_ignoring_case(name, views), force=force, is_removal=is_removal).perform(by)
 
 
-def undrain_host(directory: Path, run: CommandRun, name: str, *, by: str = "") -> None:
+def undrain_host(cluster: RunningCluster, run: CommandRun, name: str, *, by: str = "") -> None:
     """Put a host's members back into discovery, and let it take floating members again."""
-    views = fetch_host_views(directory)
+    views = cluster.fetch_hosts()
     # All other hosts may have been removed since the drain.
     host = LOCAL_HOST_PLACEHOLDER if LOCAL_HOST_PLACEHOLDER in views else match_name_ignoring_case(name, views)
     request = DrainRequest(request_id="", is_drained=False, by=by)
-    before = wait_for_hosts(directory, run, host, lambda _: send_drain_request(directory, host, request))
+    before = wait_for_hosts(cluster, run, host, lambda _: send_drain_request(cluster, host, request))
 
     def iter_blockers(hosts: HostsSnapshot) -> Iterator[str]:
         if (view := hosts.coordination) is None:
@@ -82,13 +81,13 @@ def undrain_host(directory: Path, run: CommandRun, name: str, *, by: str = "") -
             yield f"{view.host} is undrained, but etcd does not list it yet" + (view.trouble and f": {view.trouble}")
             return
         try:
-            peers = list_own_peers(hosts, fetch_cluster_groups(directory))
+            peers = list_own_peers(hosts, fetch_cluster_groups(cluster.directory))
         except OperationError as error:
             yield str(error)
         else:
             yield from (f"{each.identifier} is still drained in its group" for each in peers if each.is_drained)
 
-    wait_for_hosts(directory, run, host, iter_blockers)
+    wait_for_hosts(cluster, run, host, iter_blockers)
     if before.tree.drain is None:
         run.report(f"{host or 'this machine'} is not drained")
     else:
@@ -98,12 +97,12 @@ def undrain_host(directory: Path, run: CommandRun, name: str, *, by: str = "") -
 
 
 class _HostDrain:
-    def __init__(self, directory: Path, run: CommandRun, host: str, *, force: bool, is_removal: bool) -> None:
-        self._directory, self._run = directory, run
+    def __init__(self, cluster: RunningCluster, run: CommandRun, host: str, *, force: bool, is_removal: bool) -> None:
+        self._cluster, self._run = cluster, run
         self._host = host
         self._force = force
         self._is_removal = is_removal
-        self._mover = FloatingMemberMover(directory, run, force=force)
+        self._mover = FloatingMemberMover(cluster, run, force=force)
         self._groups: Mapping[str, GroupState] = {}
         self._is_etcd_down = False
         """Whether etcd has failed at the last check for objections, so that a forced drain does without it."""
@@ -113,10 +112,10 @@ class _HostDrain:
     def perform(self, by: str) -> None:
         run, host = self._run, self._host
         if (objections := self._collect_objections()) and not self._force:
-            send_drain_request(self._directory, host, DrainRequest(request_id="", is_announced=False))
+            send_drain_request(self._cluster, host, DrainRequest(request_id="", is_announced=False))
             raise ConflictError(f"{objections}; nothing was changed. To drain {host} anyway, add --force")
         request = DrainRequest(request_id="", is_drained=True, is_announced=False, by=by)
-        wait_for_hosts(self._directory, run, host, lambda _: send_drain_request(self._directory, host, request))
+        wait_for_hosts(self._cluster, run, host, lambda _: send_drain_request(self._cluster, host, request))
         if not self._is_etcd_down:
             self._hand_over_groups()
         self._wait(self._iter_discovery_blockers)
@@ -141,7 +140,7 @@ class _HostDrain:
                 raise OperationError(f"{self._host} was undrained meanwhile")
             return list(_iter_start_blockers(hosts)) or list_blockers(hosts)
 
-        return wait_for_hosts(self._directory, self._run, self._host, check)
+        return wait_for_hosts(self._cluster, self._run, self._host, check)
 
     def _collect_objections(self) -> str:
         found: list[str] = []
@@ -157,7 +156,7 @@ class _HostDrain:
             is_final = time.monotonic() >= min(first_at + timeout_s, self._run.deadline)
             return [] if is_final else found
 
-        wait_for_hosts(self._directory, self._run, self._host, check)
+        wait_for_hosts(self._cluster, self._run, self._host, check)
         return "; ".join(found)
 
     def _announce_drain(self, hosts: HostsSnapshot) -> list[str]:
@@ -172,7 +171,7 @@ class _HostDrain:
             self._has_announced and self._host in hosts.announced,
             all(self._host < each for each in others),
         )
-        silence = send_drain_request(self._directory, self._host, DrainRequest(request_id="", is_announced=is_first))
+        silence = send_drain_request(self._cluster, self._host, DrainRequest(request_id="", is_announced=is_first))
         self._has_announced = is_first and not silence
         if others:
             return [f"another command is about to drain {others[0]}"]
@@ -183,8 +182,8 @@ class _HostDrain:
         if hosts.coordination is not None and hosts.coordination.trouble:
             return f"{self._host} cannot hand anything over without etcd: {hosts.coordination.trouble}"
         try:
-            self._groups = fetch_cluster_groups(self._directory)
-            voters = () if self._is_removal else fetch_etcd_voters(self._directory, hosts.views.values())
+            self._groups = fetch_cluster_groups(self._cluster.directory)
+            voters = () if self._is_removal else fetch_etcd_voters(self._cluster.directory, hosts.views.values())
         except OperationError as error:
             return str(error)
         self._is_etcd_down = False
@@ -193,7 +192,7 @@ class _HostDrain:
     def _hand_over_groups(self) -> None:
         def list_blockers(hosts: HostsSnapshot) -> Iterable[str]:
             try:
-                self._groups = fetch_cluster_groups(self._directory)
+                self._groups = fetch_cluster_groups(self._cluster.directory)
             except OperationError as error:
                 return [str(error)]
             return iter_group_blockers(hosts, self._groups)
@@ -220,7 +219,7 @@ class _HostDrain:
             return
         asked = [self._host] if self._is_etcd_down else list(hosts.trees)
         request = LoadsRequest(request_id="", addresses=tuple(addresses))
-        _, answers = send_requests_to_hosts(self._directory, dict.fromkeys(asked, request))
+        _, answers = self._cluster.ask_hosts(dict.fromkeys(asked, request))
         for host in asked:
             if host not in answers or not answers[host].is_complete:
                 yield f"the balancer of {host} does not answer"
@@ -247,9 +246,7 @@ class _HostDrain:
             return
         servers = {m.member: m.agent for m in hosts.list_staying_servers() if m.member not in self._idle_members}
         request = RunningCallsRequest(request_id="", members=tuple(servers))
-        _, answers = send_requests_to_hosts(
-            self._directory, {self._host: request}, others_timeout_s=SLOW_REPLY_TIMEOUT_S
-        )
+        _, answers = self._cluster.ask_hosts({self._host: request}, timeout_s=SLOW_REPLY_TIMEOUT_S)
         if self._host not in answers:
             yield f"{self._host} does not report its running calls"
             return
@@ -266,8 +263,8 @@ class _HostDrain:
 
     def _hand_over_etcd(self, hosts: HostsSnapshot) -> list[str]:
         try:
-            voters = fetch_etcd_voters(self._directory, hosts.views.values())
-            leader = move_etcd_leader_away(self._directory, voters, self._host, drained=hosts.drained_hosts)
+            voters = fetch_etcd_voters(self._cluster.directory, hosts.views.values())
+            leader = move_etcd_leader_away(self._cluster.directory, voters, self._host, drained=hosts.drained_hosts)
         except OperationError as error:
             return [str(error)]
         if leader:

@@ -37,7 +37,7 @@ from quaestor_actors.operations.actions.join_files import (
     write_fetched_files,
 )
 from quaestor_actors.operations.exit_codes import TimedOutError
-from quaestor_actors.operations.queries.hosts import fetch_host_views, read_own_host_name
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.registry_store import query_first_available_store
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.transport.routing import open_routed_connection
@@ -74,8 +74,9 @@ def join_cluster(token: JoinToken, directory: Path, run: CommandRun, *, should_s
         raise OperationError(
             f"cannot use {error.filename or directory}: {error.strerror}; fix that, {_AGAIN}"
         ) from error
-    run.wait(runtime, lambda: _explain_unfinished_join(runtime))
-    run.report(f"{read_own_host_name(runtime)} has joined {runtime.name}")
+    cluster = RunningCluster(runtime)
+    run.wait(cluster, lambda: _explain_unfinished_join(cluster))
+    run.report(f"{cluster.own_host} has joined {cluster.name}")
 
 
 def _require_own_address(token: JoinToken) -> None:
@@ -225,14 +226,14 @@ def _start_cluster(arguments: list[str], run: CommandRun) -> None:
         raise OperationError(f"the cluster has not started; fix the error above, {_AGAIN}")
 
 
-def _explain_unfinished_join(runtime: Path) -> str:
-    hosts = fetch_host_views(runtime)
+def _explain_unfinished_join(cluster: RunningCluster) -> str:
+    hosts = cluster.fetch_hosts()
     if not any(each.state == HostConnectionState.JOINED and each.is_current for each in hosts.values()):
         return "no other host answers yet, see `quaestor hosts`"
-    own = hosts[read_own_host_name(runtime)]
+    own = hosts[cluster.own_host]
     for member in own.tree.members if own.tree else ():
         if member.member == ETCD_MEMBER_NAME:
             if member.state != MemberState.SERVING:
                 return f"{member.member} is {member.state}: {member.reason}"
-            return explain_unready_etcd(runtime, hosts.values(), own.name)
-    return explain_unready_etcd(runtime, ())
+            return explain_unready_etcd(cluster, hosts.values(), own.name)
+    return explain_unready_etcd(cluster, ())

@@ -6,7 +6,6 @@ import time
 from collections.abc import Iterable
 from dataclasses import field
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from quaestor_actors.actors.messages.host_list import HostListReply, HostListRequest
@@ -17,12 +16,7 @@ from quaestor_actors.core.hosts.list_edit import HostListEdit
 from quaestor_actors.core.states import ConfigurationOutcome, HostConnectionState
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters
-from quaestor_actors.operations.queries.hosts import (
-    LOCAL_HOST_PLACEHOLDER,
-    fetch_host_views,
-    read_own_host_name,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.util.data_classes import dataclass
 
@@ -37,13 +31,13 @@ def is_reachable(host: HostView) -> bool:
     return host.state in {HostConnectionState.HERE, HostConnectionState.JOINED}
 
 
-def fetch_settled_hosts(directory: Path, run: CommandRun) -> dict[str, HostView]:
+def fetch_settled_hosts(cluster: RunningCluster, run: CommandRun) -> dict[str, HostView]:
     """Return the hosts, once no restart and no trial is under way. An interrupted command may have begun one."""
     hosts: dict[str, HostView] = {}
 
     def find_blocker() -> str:
         nonlocal hosts
-        hosts = fetch_host_views(directory)
+        hosts = cluster.fetch_hosts()
         for host in hosts.values():
             if not host.is_current:
                 if is_reachable(host) or 0 <= time.time() - host.since < RETURN_TIMEOUT_S:
@@ -52,7 +46,7 @@ def fetch_settled_hosts(directory: Path, run: CommandRun) -> dict[str, HostView]
                 return f"configuration {change.number} is on trial on {host.name or 'this host'}"
         return ""
 
-    run.wait(directory, find_blocker)
+    run.wait(cluster, find_blocker)
     return hosts
 
 
@@ -60,20 +54,22 @@ def _is_on_trial(change: ConfigurationView) -> bool:
     return change.result == ConfigurationOutcome.TRIAL and change.former is not None
 
 
-def describe_operator(directory: Path) -> str:
+def describe_operator(cluster: RunningCluster) -> str:
     """Return the user's name with that of this host."""
-    return "@".join(filter(None, (find_user_name(), read_own_host_name(directory))))
+    return "@".join(filter(None, (find_user_name(), cluster.own_host)))
 
 
-def ask_launcher(directory: Path, host: str, request: LauncherRequest, *, timeout_s: float = REPLY_TIMEOUT_S) -> Any:
+def ask_launcher(
+    cluster: RunningCluster, host: str, request: LauncherRequest, *, timeout_s: float = REPLY_TIMEOUT_S
+) -> Any:
     """Return the reply of a host's launcher.
 
     Raises:
         ConflictError: it refuses.
         OperationError: it does not answer.
     """
-    key = LOCAL_HOST_PLACEHOLDER if host == read_own_host_name(directory) else host
-    views, answers = send_requests_to_hosts(directory, {key: request}, timeout_s=timeout_s, others_timeout_s=timeout_s)
+    key = LOCAL_HOST_PLACEHOLDER if host == cluster.own_host else host
+    views, answers = cluster.ask_hosts({key: request}, timeout_s=timeout_s)
     if key not in answers:
         raise OperationError(f"{host}: {views[key].reason if key in views else 'it is no longer listed'}")
     if answers[key].refusal:
@@ -81,9 +77,9 @@ def ask_launcher(directory: Path, host: str, request: LauncherRequest, *, timeou
     return answers[key]
 
 
-def explain_unready_etcd(directory: Path, hosts: Iterable[HostView], host: str | None = None) -> str:
+def explain_unready_etcd(cluster: RunningCluster, hosts: Iterable[HostView], host: str | None = None) -> str:
     """Return "" once the cluster's etcd serves, with a vote on `host` if one is named; else what is missing."""
-    voters = fetch_etcd_voters(directory, hosts)
+    voters = fetch_etcd_voters(cluster.directory, hosts)
     if not voters or any(each.is_serving and host in {None, each.host} for each in voters):
         return ""
     return f"the etcd of {host} does not vote yet" if host else "etcd does not serve yet"
@@ -93,7 +89,7 @@ def explain_unready_etcd(directory: Path, hosts: Iterable[HostView], host: str |
 class HostListChange:
     """An edit for all hosts but the one that it is about."""
 
-    directory: Path
+    cluster: RunningCluster
     edit: HostListEdit
     subject: str
     """The name of the host that comes or goes."""
@@ -114,7 +110,7 @@ class HostListChange:
         # Hosts may come back meanwhile.
         while pending := self._list_pending_hosts():
             name = pending[0]
-            is_own = name == read_own_host_name(self.directory)
+            is_own = name == self.cluster.own_host
             self.run.show_progress(f"{name or 'this host'} changes its list of hosts")
             try:
                 reply = self._send(name, only_plans=False)
@@ -124,20 +120,18 @@ class HostListChange:
                 self.run.report(f"{name or self.own_name or 'this host'}: wrote {file}")
             self._done.add(name)
             if is_own:
-                self.run.wait(self.directory, partial(self._explain_old_list, reply.number))
-                self._done.add(read_own_host_name(self.directory))
-        for name in sorted(fetch_host_views(self.directory).keys() - self._done - {self.subject}):
+                self.run.wait(self.cluster, partial(self._explain_old_list, reply.number))
+                self._done.add(self.cluster.own_host)
+        for name in sorted(self.cluster.fetch_hosts().keys() - self._done - {self.subject}):
             self.run.report(f"{name}: cannot be reached; it makes the change when it is back")
 
     def _list_pending_hosts(self) -> list[str]:
-        hosts = sorted(
-            fetch_host_views(self.directory).values(), key=lambda each: each.state == HostConnectionState.HERE
-        )
+        hosts = sorted(self.cluster.fetch_hosts().values(), key=lambda each: each.state == HostConnectionState.HERE)
         return [each.name for each in hosts if is_reachable(each) and each.name not in {self.subject, *self._done}]
 
     def _explain_old_list(self, number: int) -> str:
         """Return why the configuration with this number is not in force here yet, or ""."""
-        hosts = fetch_host_views(self.directory)
+        hosts = self.cluster.fetch_hosts()
         tree = next(each.tree for each in hosts.values() if each.state == HostConnectionState.HERE)
         if tree is not None and (change := tree.change) is not None and change.number == number:
             if change.result == ConfigurationOutcome.TRIAL:
@@ -151,8 +145,8 @@ class HostListChange:
         return "" if is_listed == bool(self.edit.added) else "the actors of this host still have the previous list"
 
     def _send(self, host: str, *, only_plans: bool) -> HostListReply:
-        by = describe_operator(self.directory)
+        by = describe_operator(self.cluster)
         request = HostListRequest(request_id="", edit=self.edit, by=by, only_plans=only_plans, own_name=self.own_name)
         timeout_s = REPLY_TIMEOUT_S if only_plans else self.run.left_s
-        reply: HostListReply = ask_launcher(self.directory, host, request, timeout_s=timeout_s)
+        reply: HostListReply = ask_launcher(self.cluster, host, request, timeout_s=timeout_s)
         return reply

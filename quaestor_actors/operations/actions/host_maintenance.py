@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from pathlib import Path
 
 from quaestor_actors.actors.messages.host_drain import DrainReply, DrainRequest
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import fetch_host_views, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.host_drain import HostsSnapshot
 
@@ -24,7 +23,7 @@ CLIENT_UPDATE_DELAY_S = 1.0
 
 
 def wait_for_hosts(
-    directory: Path, run: CommandRun, host: str, list_blockers: Callable[[HostsSnapshot], Iterable[str]]
+    cluster: RunningCluster, run: CommandRun, host: str, list_blockers: Callable[[HostsSnapshot], Iterable[str]]
 ) -> HostsSnapshot:
     """Poll the hosts until there is no blocker, and return the last poll.
 
@@ -37,7 +36,7 @@ def wait_for_hosts(
     def find_blocker() -> str:
         nonlocal hosts, answered_at
         try:
-            hosts, answered_at = _fetch_snapshot(directory, host), time.monotonic()
+            hosts, answered_at = _fetch_snapshot(cluster, host), time.monotonic()
             return format_name_list(list(list_blockers(hosts)))
         except NotRunningError as error:
             if time.monotonic() > answered_at + SILENCE_TIMEOUT_S:
@@ -48,13 +47,13 @@ def wait_for_hosts(
     return hosts
 
 
-def send_drain_request(directory: Path, host: str, request: DrainRequest) -> list[str]:
+def send_drain_request(cluster: RunningCluster, host: str, request: DrainRequest) -> list[str]:
     """Send a request to a host, and return a blocker if it does not confirm it.
 
     Raises:
         OperationError: it refuses.
     """
-    views, answers = send_requests_to_hosts(directory, {host: request}, others_timeout_s=SLOW_REPLY_TIMEOUT_S)
+    views, answers = cluster.ask_hosts({host: request}, timeout_s=SLOW_REPLY_TIMEOUT_S)
     if host not in answers:
         return [f"{host}: {views[host].reason if host in views else 'is no longer listed'}"]
     if answers[host].refusal:
@@ -62,9 +61,9 @@ def send_drain_request(directory: Path, host: str, request: DrainRequest) -> lis
     return []
 
 
-def _fetch_snapshot(directory: Path, host: str) -> HostsSnapshot:
-    asked, answers = send_requests_to_hosts(directory, DrainRequest(request_id=""))
-    views = fetch_host_views(directory)
+def _fetch_snapshot(cluster: RunningCluster, host: str) -> HostsSnapshot:
+    asked, answers = cluster.ask_hosts(DrainRequest(request_id=""))
+    views = cluster.fetch_hosts()
     if host not in views or host not in asked:
         raise ConflictError(f"there is no host {host!r}; the hosts are {format_name_list(list(views))}")
     view = views[host]

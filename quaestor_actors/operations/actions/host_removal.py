@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from pathlib import Path
 from typing import Final
 
 from quaestor_actors.actors.messages.host_list import HostVersionsReply, HostVersionsRequest
@@ -26,15 +25,15 @@ from quaestor_actors.operations.actions.host_list import (
     is_reachable,
 )
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away, remove_etcd_member
-from quaestor_actors.operations.queries.hosts import fetch_host_views, read_own_host_name, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import RunningCluster
+from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.operations.waiting.command_run import CommandRun
-from quaestor_actors.operations.waiting.polling import poll_until
 
 ELECTION_TIMEOUT_S: Final = 6.0
 """The seconds for which etcd may have no majority before a removal is refused. It may be electing a leader."""
 
 
-def remove_host(directory: Path, name: str, run: CommandRun, *, force: bool) -> None:
+def remove_host(cluster: RunningCluster, name: str, run: CommandRun, *, force: bool) -> None:
     """Drain a host, take it out of etcd, stop it, and take it off the lists of the others.
 
     It stays listed until the last step, so that calling this again continues. `force` is that of `drain_host`.
@@ -43,52 +42,50 @@ def remove_host(directory: Path, name: str, run: CommandRun, *, force: bool) -> 
         ConflictError: the removal is refused.
         OperationError: a step has failed.
     """
-    hosts = fetch_settled_hosts(directory, run)
+    hosts = fetch_settled_hosts(cluster, run)
     host = next((each for each in hosts.values() if each.name.lower() == name.lower()), None)
     if host is None:
-        _report_unlisted_name(directory, name, list(hosts), run)
+        _report_unlisted_name(cluster, name, list(hosts), run)
         return
-    name, by = host.name, describe_operator(directory)
+    name, by = host.name, describe_operator(cluster)
     if host.state == HostConnectionState.HERE:
         raise ConflictError(f"{name} is this host; run the command on a host that stays")
-    change = HostListChange(directory=directory, edit=HostListEdit(removed=(name,)), subject=name, run=run)
+    change = HostListChange(cluster=cluster, edit=HostListEdit(removed=(name,)), subject=name, run=run)
     change.check()
-    voters = _require_majority(directory, name)
-    if is_running := _is_running(directory, name):
+    voters = _require_majority(cluster, name)
+    if is_running := _is_running(cluster, name):
         if not _has_left_etcd(host, voters):
-            drain_host(directory, run, name, force=force, is_removal=True)
-            _require_majority(directory, name)
-        ask_launcher(directory, name, LeaveRequest(request_id="", by=by))
-    run.wait(directory, lambda: _remove_from_etcd(directory, name, run))
+            drain_host(cluster, run, name, force=force, is_removal=True)
+            _require_majority(cluster, name)
+        ask_launcher(cluster, name, LeaveRequest(request_id="", by=by))
+    run.wait(cluster, lambda: _remove_from_etcd(cluster, name, run))
     if is_running:
-        ask_launcher(directory, name, LeaveRequest(request_id="", by=by, should_stop=True))
-        run.wait(directory, lambda: f"{name} stops its members" if _is_running(directory, name) else "")
+        ask_launcher(cluster, name, LeaveRequest(request_id="", by=by, should_stop=True))
+        run.wait(cluster, lambda: f"{name} stops its members" if _is_running(cluster, name) else "")
         run.report(f"{name}: stopped; disable its service, if it has one")
     else:
         run.report(f"{name}: cannot be reached; if anything still runs there, run `quaestor down --members` there")
     change.apply()
-    run.wait(directory, lambda: explain_unready_etcd(directory, ()))
+    run.wait(cluster, lambda: explain_unready_etcd(cluster, ()))
     run.report(
         f"{name} is removed. If it has ever joined, it has the cookie until a `quaestor hosts rotate-cookie` "
         "that begins from now on"
     )
 
 
-def _report_unlisted_name(directory: Path, name: str, hosts: list[str], run: CommandRun) -> None:
+def _report_unlisted_name(cluster: RunningCluster, name: str, hosts: list[str], run: CommandRun) -> None:
     """Report that no host lists a name, or refuse if only this host lacks it: it cannot reach that machine."""
-    _, answers = send_requests_to_hosts(directory, HostVersionsRequest(request_id=""))
+    _, answers = cluster.ask_hosts(HostVersionsRequest(request_id=""))
     for other, reply in answers.items():
         versions = reply.versions if isinstance(reply, HostVersionsReply) else ()
-        if other != read_own_host_name(directory) and any(
-            each.host and each.name.lower() == name.lower() for each in versions
-        ):
+        if other != cluster.own_host and any(each.host and each.name.lower() == name.lower() for each in versions):
             raise ConflictError(f"this host does not list {name}, but {other} does; run the command there")
     listed = f"the hosts are {format_name_list(hosts)}" if len(hosts) > 1 else "this is the only host"
     run.report(f"nothing to remove for {name}: {listed}")
 
 
-def _is_running(directory: Path, name: str) -> bool:
-    host = fetch_host_views(directory).get(name)
+def _is_running(cluster: RunningCluster, name: str) -> bool:
+    host = cluster.fetch_hosts().get(name)
     return host is not None and is_reachable(host)
 
 
@@ -100,31 +97,31 @@ def _has_left_etcd(host: HostView, voters: tuple[EtcdVoter, ...]) -> bool:
     return has_etcd and all(each.host != host.name for each in voters)
 
 
-def _check_etcd(directory: Path, name: str) -> tuple[tuple[EtcdVoter, ...], str]:
+def _check_etcd(cluster: RunningCluster, name: str) -> tuple[tuple[EtcdVoter, ...], str]:
     """Return etcd's members, and why the host's member cannot be removed."""
-    hosts = fetch_host_views(directory).values()
-    voters = fetch_etcd_voters(directory, hosts)
+    hosts = cluster.fetch_hosts().values()
+    voters = fetch_etcd_voters(cluster.directory, hosts)
     drained = [each.name for each in hosts if each.tree is not None and each.tree.drain is not None]
     return voters, explain_refused_removal(voters, name, drained=drained)
 
 
-def _require_majority(directory: Path, name: str) -> tuple[EtcdVoter, ...]:
+def _require_majority(cluster: RunningCluster, name: str) -> tuple[EtcdVoter, ...]:
     for _ in poll_until(time.monotonic() + ELECTION_TIMEOUT_S):
-        voters, refusal = _check_etcd(directory, name)
+        voters, refusal = _check_etcd(cluster, name)
         if not refusal:
             return voters
     # The last check may have begun during an election, and have waited for a silent member since.
-    voters, refusal = _check_etcd(directory, name)
+    voters, refusal = _check_etcd(cluster, name)
     if refusal:
         raise ConflictError(f"{name} is not removed: {refusal}")
     return voters
 
 
-def _remove_from_etcd(directory: Path, name: str, run: CommandRun) -> str:
+def _remove_from_etcd(cluster: RunningCluster, name: str, run: CommandRun) -> str:
     """Remove the host's member if it has one, and return why that is not possible yet, or ""."""
-    voters, refusal = _check_etcd(directory, name)
+    voters, refusal = _check_etcd(cluster, name)
     if not refusal and any(each.host == name for each in voters):
-        move_etcd_leader_away(directory, voters, name)
-        remove_etcd_member(directory, voters, name)
+        move_etcd_leader_away(cluster.directory, voters, name)
+        remove_etcd_member(cluster.directory, voters, name)
         run.report(f"{name}: removed its member of etcd")
     return refusal

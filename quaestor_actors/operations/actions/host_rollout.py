@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from pathlib import Path
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, TreeView
@@ -23,13 +22,7 @@ from quaestor_actors.core.states import (
     PlanActionKind,
 )
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.operations.queries.hosts import (
-    LOCAL_HOST_PLACEHOLDER,
-    explain_unreachable_host,
-    fetch_host_views,
-    read_own_host_name,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.waiting.goals import build_plan_goals
 from quaestor_actors.operations.waiting.outcome import (
     FAILED_CONFIG_OUTCOMES,
@@ -37,7 +30,6 @@ from quaestor_actors.operations.waiting.outcome import (
     RequestedChange,
     explain_why_canary_is_too_late,
 )
-from quaestor_actors.operations.waiting.polling import fetch_status_of_affected_hosts
 from quaestor_actors.util.data_classes import dataclass
 
 CONFIG_READ_TIMEOUT_S = 35.0
@@ -66,8 +58,7 @@ class OutdatedPlanError(ConflictError):
 class HostRollout:
     """The rollout of a configuration to one host after the other."""
 
-    directory: Path
-    """The cluster's runtime directory on this host."""
+    cluster: RunningCluster
     request: ConfigurationRequest
     """The request to change the configuration, which is sent to each host."""
     host_order: tuple[str, ...] = (LOCAL_HOST_PLACEHOLDER,)
@@ -76,11 +67,11 @@ class HostRollout:
     """The hosts that are skipped, each with the reason."""
 
 
-def begin_host_rollout(directory: Path, host_names: str, request: ConfigurationRequest) -> HostRollout:
+def begin_host_rollout(cluster: RunningCluster, host_names: str, request: ConfigurationRequest) -> HostRollout:
     """Return a rollout to the hosts that an operator has named.
 
     Args:
-        directory: the cluster's runtime directory on this host.
+        cluster: the running cluster.
         host_names: the hosts with commas between them, or `all`.
         request: the request for each host.
 
@@ -88,17 +79,17 @@ def begin_host_rollout(directory: Path, host_names: str, request: ConfigurationR
         ConflictError: there is no such host.
         OperationError: a named host cannot be reached.
     """
-    own = read_own_host_name(directory)
+    own = cluster.own_host
     if not own:
-        raise ConflictError(f"the cluster {directory.name!r} has no other hosts; name none")
-    hosts = fetch_host_views(directory)
+        raise ConflictError(f"the cluster {cluster.name!r} has no other hosts; name none")
+    hosts = cluster.fetch_hosts()
     chosen = plan_host_rollout(host_names.split(","), {name: host.is_current for name, host in hosts.items()}, own=own)
     if chosen.unknown_hosts:
         raise ConflictError(f"there is no host {chosen.unknown_hosts[0]!r}; the hosts are {', '.join(hosts)}")
     if chosen.unreachable_hosts:
         raise OperationError(f"{explain_unreachable_host(hosts[chosen.unreachable_hosts[0]])}; nothing was done")
     return HostRollout(
-        directory=directory,
+        cluster=cluster,
         host_order=chosen.ordered_hosts,
         skipped_hosts=tuple(explain_unreachable_host(hosts[name]) for name in chosen.skipped_hosts),
         request=replace(request, by=f"{request.by} on {own}"),
@@ -177,7 +168,7 @@ def request_host_config_change(
         # A canary must know whether the change has begun meanwhile.
         plan = _fetch_plan_and_check_unchanged(rollout, host, confirmed_plan)
     for _ in range(MAX_CHANGE_REQUEST_ATTEMPTS):
-        before = fetch_status_of_affected_hosts(rollout.directory, has_others=bool(host))[host].tree
+        before = rollout.cluster.fetch_hosts(only_here=not host)[host].tree
         _reject_canary_if_rollout_is_ahead(rollout.request, plan, before)
         reply = _send_config_request_to_hosts(
             rollout, (host,), replace(rollout.request, digest=plan.digest if is_binding else "")
@@ -259,12 +250,7 @@ def _send_config_request_to_hosts(
 
     If a host refuses or does not answer, the field `refusal` of its reply says why.
     """
-    views, replies = send_requests_to_hosts(
-        rollout.directory,
-        dict.fromkeys(hosts, request),
-        timeout_s=CONFIG_READ_TIMEOUT_S,
-        others_timeout_s=CONFIG_READ_TIMEOUT_S,
-    )
+    views, replies = rollout.cluster.ask_hosts(dict.fromkeys(hosts, request), timeout_s=CONFIG_READ_TIMEOUT_S)
     for host in hosts:
         reply = replies.get(host) or ConfigurationReply(request_id="", refusal=views[host].reason or "does not answer")
         replies[host] = replace(reply, refusal=reply.refusal or (reply.plan and reply.plan.refusal) or "")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
 
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest
@@ -11,12 +10,7 @@ from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.core.hosts.selector import MembersKnownOnHost, MultiHostMemberSelection, select_members_on_hosts
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import (
-    LOCAL_HOST_PLACEHOLDER,
-    explain_unreachable_host,
-    fetch_host_views,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.queries.selection import build_unknown_member_error
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
@@ -33,7 +27,7 @@ WANTED_STATE_BY_COMMAND = {
 
 
 def run_member_command(
-    directory: Path, command: MemberCommand, selectors: Sequence[str], *, by: str = ""
+    cluster: RunningCluster, command: MemberCommand, selectors: Sequence[str], *, by: str = ""
 ) -> RequestedChange:
     """Send a command to the selected members on their hosts, and return the change to wait for.
 
@@ -41,7 +35,7 @@ def run_member_command(
     and the change has an error.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         command: the command.
         selectors: as on a command line.
         by: a name for the reasons of the members, or empty for `by hand`.
@@ -50,11 +44,11 @@ def run_member_command(
         ConflictError: a selector names no member, or a service where a job is needed.
         OperationError: a selector names only members of a host that cannot be reached.
     """
-    hosts = fetch_host_views(directory)
-    chosen = select_reachable_members(hosts, selectors, directory.name)
+    hosts = cluster.fetch_hosts()
+    chosen = select_reachable_members(hosts, selectors, cluster.name)
     if command is MemberCommand.RUN_NOW:
         _require_only_jobs(hosts, chosen)
-    answers = send_member_command_to_hosts(directory, command, chosen.members_by_host, by=by)
+    answers = send_member_command_to_hosts(cluster, command, chosen.members_by_host, by=by)
     for host in chosen.skipped_hosts:
         emit_remark(f"left out: {explain_unreachable_host(hosts[host])}")
     goals: list[MemberGoal] = []
@@ -116,7 +110,7 @@ def select_reachable_members(
 
 
 def send_member_command_to_hosts(
-    directory: Path, command: MemberCommand, members: Mapping[str, tuple[str, ...]], *, by: str = ""
+    cluster: RunningCluster, command: MemberCommand, members: Mapping[str, tuple[str, ...]], *, by: str = ""
 ) -> dict[str, CommandReply]:
     """Send a command to the hosts of the given members, and return the replies by host.
 
@@ -127,11 +121,11 @@ def send_member_command_to_hosts(
     requests = {
         host: CommandRequest(request_id="", command=command, selectors=names, by=by) for host, names in members.items()
     }
-    _, answers = send_requests_to_hosts(directory, requests)
+    _, answers = cluster.ask_hosts(requests)
     if (reply := answers.get(LOCAL_HOST_PLACEHOLDER)) is not None and reply.unknown:
         names = ", ".join(map(repr, reply.unknown))
         raise ConflictError(
-            f"the cluster {directory.name!r} has no member {names}; nothing was done. Its configuration has changed"
+            f"the cluster {cluster.name!r} has no member {names}; nothing was done. Its configuration has changed"
         )
     return answers
 

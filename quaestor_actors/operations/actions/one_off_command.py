@@ -17,7 +17,7 @@ from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.hosts.member_choice import choose_member
 from quaestor_actors.core.wire_message import fill_missing_fields
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.queries.hosts import ask_root
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.transport.running_clusters import find_live_cluster
 from quaestor_actors.util.directory_names import find_current_directory
@@ -82,9 +82,7 @@ def _reject_files_of_other_cluster(running: Path) -> None:
 
 
 def _fetch_member_settings(directory: Path, selector: str) -> MemberSettings:
-    reply = ask_root(
-        directory, lambda number: MemberSettingsRequest(request_id=number, selector=selector), MemberSettingsReply
-    )
+    reply = RunningCluster(directory).ask(MemberSettingsRequest(request_id="", selector=selector), MemberSettingsReply)
     if reply.settings is None:
         raise ConflictError(reply.refusal)
     # The launcher may be of a version with fewer keys.

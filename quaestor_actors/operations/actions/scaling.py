@@ -3,22 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
 from quaestor_actors.actors.messages.operator import ScaleReply, ScaleRequest
-from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.changes.plan import PlanAction
 from quaestor_actors.core.hosts.selector import append_host_to_member_name, match_name_ignoring_case
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import (
-    LOCAL_HOST_PLACEHOLDER,
-    explain_unreachable_host,
-    read_own_host_name,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.waiting.goals import WantedState, build_plan_goals
 from quaestor_actors.operations.waiting.outcome import RequestedChange
 from quaestor_actors.util.data_classes import dataclass
@@ -41,11 +34,11 @@ class ScaleOutcome:
     change: RequestedChange
 
 
-def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> ScaleOutcome:
+def scale_agent(cluster: RunningCluster, agent: str, count: int, *, by: str = "") -> ScaleOutcome:
     """Set an agent's number of members, until the cluster reads its configuration again.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         agent: its name, on this host; or `Worker@a3`.
         count: the number of members.
         by: a name for the events, or empty for `by hand`.
@@ -55,23 +48,23 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
         ScalingRefusedError: the agent cannot have that many members.
         OperationError: the host cannot be reached, or does not answer.
     """
-    here = read_own_host_name(directory)
+    here = cluster.own_host
     agent, host = _split_agent_and_host(agent, here)
     other_host = "" if host.lower() == here.lower() else host
-    other_host, before = _find_agent_host(directory, other_host, agent)
+    other_host, before = _find_agent_host(cluster, other_host, agent)
     agents = [each.agent for each in before.agents]
     agent = match_name_ignoring_case(agent, agents)
-    reply = _send_scale_request(directory, other_host, ScaleRequest(request_id="", agent=agent, count=count, by=by))
+    reply = _send_scale_request(cluster, other_host, ScaleRequest(request_id="", agent=agent, count=count, by=by))
     if (refused := reply.refused) is not None:
         if refused.is_unknown:
             # Only a wrong name needs this.
             from quaestor_actors.core.hosts.near_names import suggest_names
 
-            what = f"{refused.reason} in the cluster {directory.name!r}; nothing was done"
+            what = f"{refused.reason} in the cluster {cluster.name!r}; nothing was done"
             raise ConflictError(f"{what}. {suggest_names(agent, (), agents)}")
         raise ScalingRefusedError(f"{refused.reason}; nothing was done")
     # The plan names each new member, so no specification is needed.
-    found = build_plan_goals(reply.plan, ClusterSpec(name=directory.name), replace(before, agents=()), host=other_host)
+    found = build_plan_goals(reply.plan, ClusterSpec(name=cluster.name), replace(before, agents=()), host=other_host)
     # A change that is under way may replace the members later. This command does not wait for that.
     goals = tuple(
         each if each.outcome is WantedState.GONE else replace(each, outcome=WantedState.SERVING) for each in found
@@ -92,13 +85,13 @@ def _split_agent_and_host(text: str, here: str) -> tuple[str, str]:
     return agent, host
 
 
-def _find_agent_host(directory: Path, other_host: str, agent: str) -> tuple[str, TreeView]:
+def _find_agent_host(cluster: RunningCluster, other_host: str, agent: str) -> tuple[str, TreeView]:
     """Return the name and supervision tree of the host on which an agent is to be scaled.
 
     The name is returned in the cluster's own spelling, even if the user typed it in another case.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         other_host: the name of another host, or empty for this one.
         agent: for the message if the host cannot be reached.
 
@@ -107,12 +100,11 @@ def _find_agent_host(directory: Path, other_host: str, agent: str) -> tuple[str,
         OperationError: the host cannot be reached.
         NotRunningError: this host's root has ended, or does not answer.
     """
-    status = StatusRequest(request_id="")
-    hosts, _ = send_requests_to_hosts(directory, status if other_host else {LOCAL_HOST_PLACEHOLDER: status})
+    hosts = cluster.fetch_hosts(only_here=not other_host)
     host = next((each for each in hosts.values() if each.name.lower() == other_host.lower()), None)
     if host is None:
         hint = f"`{format_advised_command('hosts')}` shows them"
-        raise ConflictError(f"the cluster {directory.name!r} has no host {other_host!r}; nothing was done ({hint})")
+        raise ConflictError(f"the cluster {cluster.name!r} has no host {other_host!r}; nothing was done ({hint})")
     if not host.is_current or host.tree is None:
         raise OperationError(
             f"{append_host_to_member_name(agent, other_host)!r} is on {explain_unreachable_host(host)}; "
@@ -121,14 +113,14 @@ def _find_agent_host(directory: Path, other_host: str, agent: str) -> tuple[str,
     return host.name, host.tree
 
 
-def _send_scale_request(directory: Path, host: str, request: ScaleRequest) -> ScaleReply:
+def _send_scale_request(cluster: RunningCluster, host: str, request: ScaleRequest) -> ScaleReply:
     """Send a scale request to a host, and return its reply.
 
     Raises:
         OperationError: the host does not answer.
         NotRunningError: this host's root has ended, or does not answer.
     """
-    _, answers = send_requests_to_hosts(directory, {host: request})
+    _, answers = cluster.ask_hosts({host: request})
     reply = answers.get(host)
     if not isinstance(reply, ScaleReply):
         who = host or "the cluster"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
 
 from quaestor_actors.actors.messages.signals import SUPERVISOR_SIGNAL_TIMEOUT_S, SignalRequest
 from quaestor_actors.core.hosts.selector import (
@@ -12,12 +11,7 @@ from quaestor_actors.core.hosts.selector import (
 from quaestor_actors.core.member.signals import SignalOutcome, SignalResult
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.actions.members import select_reachable_members
-from quaestor_actors.operations.queries.hosts import (
-    explain_unreachable_host,
-    fetch_host_views,
-    read_own_host_name,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.util.data_classes import dataclass
 
@@ -52,13 +46,13 @@ class SignalReport:
         return f"signal {append_host_to_member_name(result.member, host)}: {self.signal} {outcome}{reason}"
 
 
-def send_signal(directory: Path, signal: str, selectors: Sequence[str], *, by: str) -> SignalReport:
+def send_signal(cluster: RunningCluster, signal: str, selectors: Sequence[str], *, by: str) -> SignalReport:
     """Send a signal once to the main process of each selected member.
 
     If this raises an error, no signal was sent.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         signal: its full name, such as `SIGHUP`.
         selectors: as on a command line.
         by: who asks, for the events.
@@ -68,8 +62,8 @@ def send_signal(directory: Path, signal: str, selectors: Sequence[str], *, by: s
         NotRunningError: the cluster does not answer.
         OperationError: a selector names only members of a host that cannot be reached.
     """
-    hosts, own = fetch_host_views(directory), read_own_host_name(directory)
-    chosen = select_reachable_members(hosts, selectors, directory.name)
+    hosts, own = cluster.fetch_hosts(), cluster.own_host
+    chosen = select_reachable_members(hosts, selectors, cluster.name)
     requests = {
         host: SignalRequest(request_id="", signal=signal, members=members, by=by if host == own else f"{by} on {own}")
         for host, members in chosen.members_by_host.items()
@@ -80,15 +74,13 @@ def send_signal(directory: Path, signal: str, selectors: Sequence[str], *, by: s
         results[host] = _build_results(members, SignalOutcome.NOT_SENT, f"it is on {reason}")
         if not members:
             emit_remark(f"left out: {reason}")
-    results |= _ask_hosts(directory, requests) if requests else {}
+    results |= _ask_hosts(cluster, requests) if requests else {}
     return SignalReport(signal=signal, results_by_host={host: results[host] for host in hosts if host in results})
 
 
-def _ask_hosts(directory: Path, requests: Mapping[str, SignalRequest]) -> dict[str, tuple[SignalResult, ...]]:
+def _ask_hosts(cluster: RunningCluster, requests: Mapping[str, SignalRequest]) -> dict[str, tuple[SignalResult, ...]]:
     try:
-        _, replies = send_requests_to_hosts(
-            directory, requests, timeout_s=HOST_SIGNAL_TIMEOUT_S, others_timeout_s=HOST_SIGNAL_TIMEOUT_S
-        )
+        _, replies = cluster.ask_hosts(requests, timeout_s=HOST_SIGNAL_TIMEOUT_S)
     except NotRunningError as error:
         # As an error, this would invite the operator or a client to send the signal again.
         replies, silence = {}, str(error).removesuffix("; try again")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
 
 from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.view import HostView
@@ -14,12 +13,7 @@ from quaestor_actors.core.hosts.near_names import find_nearest_name, format_name
 from quaestor_actors.core.hosts.selector import ALL_SELECTORS, match_name_ignoring_case, split_selector
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.operations.queries.hosts import (
-    LOCAL_HOST_PLACEHOLDER,
-    explain_unreachable_host,
-    fetch_host_views,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.views.silences import collect_silence_versions
 
@@ -28,12 +22,12 @@ MAX_COMMENT_LENGTH = 200
 
 
 def add_silences(
-    directory: Path, selectors: Sequence[str], *, duration_s: float, comment: str = "", by: str
+    cluster: RunningCluster, selectors: Sequence[str], *, duration_s: float, comment: str = "", by: str
 ) -> tuple[SilenceView, ...]:
     """Silence agents or hosts, and return the new silences. Each replaces an earlier one of the same target.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         selectors: each is `Agent`, `Agent@host`, `@host` or `all`.
         duration_s: how long they hold.
         comment: why, for other people.
@@ -48,22 +42,22 @@ def add_silences(
         raise ConflictError("a silence must last longer than 0 seconds, and at most 366 days")
     if len(comment) > MAX_COMMENT_LENGTH or not comment.isprintable():
         raise ConflictError(f"the comment must be one line of at most {MAX_COMMENT_LENGTH} printable characters")
-    hosts, at = fetch_host_views(directory), time.time()
+    hosts, at = cluster.fetch_hosts(), time.time()
     wanted = [
         SilenceView(agent=agent, host=host, until=at + duration_s, by=by, comment=comment)
         for agent, host in dict.fromkeys(_resolve_target(text, hosts) for text in selectors)
     ]
-    silences = _send_to_hosts(directory, hosts, wanted, at=at)
+    silences = _send_to_hosts(cluster, hosts, wanted, at=at)
     if not any(actor.name == "notifier" for host in hosts.values() if host.tree for actor in host.tree.actors):
         emit_remark("the cluster has no `notify`, so it sends no alerts anyway; the silence holds if you add receivers")
     return silences
 
 
-def end_silences(directory: Path, selectors: Sequence[str], *, by: str) -> tuple[SilenceView, ...]:
+def end_silences(cluster: RunningCluster, selectors: Sequence[str], *, by: str) -> tuple[SilenceView, ...]:
     """End silences early, and return them as they were.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         selectors: the targets of the silences, as in `add_silences`. `all` ends every silence.
         by: who asks.
 
@@ -72,10 +66,10 @@ def end_silences(directory: Path, selectors: Sequence[str], *, by: str) -> tuple
         NotRunningError: the cluster does not answer.
         OperationError: this host cannot store the change. Nothing was done.
     """
-    hosts, at = fetch_host_views(directory), time.time()
+    hosts, at = cluster.fetch_hosts(), time.time()
     in_force = list_silences_in_force(collect_silence_versions(hosts.values()), at=at)
     ended = tuple(dict.fromkeys(each for text in selectors for each in _select_silences(text, in_force)))
-    _send_to_hosts(directory, hosts, [replace(each, until=0.0, by=by) for each in ended], at=at)
+    _send_to_hosts(cluster, hosts, [replace(each, until=0.0, by=by) for each in ended], at=at)
     return ended
 
 
@@ -131,18 +125,18 @@ def _select_silences(text: str, in_force: Sequence[SilenceView]) -> Sequence[Sil
 
 
 def _send_to_hosts(
-    directory: Path, hosts: Mapping[str, HostView], wanted: Sequence[SilenceView], *, at: float
+    cluster: RunningCluster, hosts: Mapping[str, HostView], wanted: Sequence[SilenceView], *, at: float
 ) -> tuple[SilenceView, ...]:
     """Have this host store the next versions of silences, pass them to the others, and return them."""
     known = collect_silence_versions(hosts.values())
     request = SilenceRequest(request_id="", silences=tuple(build_next_version(each, known, at=at) for each in wanted))
-    _, replies = send_requests_to_hosts(directory, {LOCAL_HOST_PLACEHOLDER: replace(request, is_new=True)})
+    _, replies = cluster.ask_hosts({LOCAL_HOST_PLACEHOLDER: replace(request, is_new=True)})
     if refusal := replies[LOCAL_HOST_PLACEHOLDER].refusal:
         raise OperationError(f"{refusal}; nothing was done")
     if len(hosts) == 1:
         return request.silences
     try:
-        views, replies = send_requests_to_hosts(directory, request)
+        views, replies = cluster.ask_hosts(request)
     except NotRunningError as error:
         emit_remark(f"the other hosts learn of it from this one: {error}")
         return request.silences

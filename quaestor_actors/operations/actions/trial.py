@@ -5,26 +5,23 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from pathlib import Path
 
 from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.actors.messages.operator import ReloadReply, ReloadRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, MemberView, TreeView
-from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.core.states import (
     ConfigurationOutcome,
     MemberState,
 )
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, ask_root, fetch_local_status
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.views.changes import CONFIG_OUTCOMES_DURING_TRIAL
 from quaestor_actors.operations.views.status import sort_members
 from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.operations.waiting.goals import MemberGoal, WantedState, build_goals
 from quaestor_actors.operations.waiting.outcome import AwaitedConfiguration, RequestedChange
 from quaestor_actors.operations.waiting.polling import watch_hosts
-from quaestor_actors.transport.running_clusters import format_launch_command
 from quaestor_actors.util.data_classes import dataclass
 
 LAUNCHER_RELOAD_TIMEOUT_S = 35.0
@@ -54,17 +51,17 @@ class PromoteOrAbortDecision:
     """
 
 
-def prepare_promotion(directory: Path) -> PromoteOrAbortDecision:
+def prepare_promotion(cluster: RunningCluster) -> PromoteOrAbortDecision:
     """Return the decision to give all members the configuration that the canaries have.
 
     Raises:
         ConflictError: there is no canary.
     """
-    before = fetch_local_status(directory).tree
+    before = cluster.fetch_tree()
     change = before.change
     if change is None or not _can_promote(change):
         start = format_advised_command("apply", "--canary", "1")
-        raise ConflictError(f"no canary runs in the cluster {directory.name!r}; `{start}` starts one")
+        raise ConflictError(f"no canary runs in the cluster {cluster.name!r}; `{start}` starts one")
     others = [
         each for each in _list_affected_members(before) if not each.is_changed and each.member not in before.to_remove
     ]
@@ -84,13 +81,13 @@ def _can_promote(change: ConfigurationView) -> bool:
     return bool(change.canary) and change.result in CONFIG_OUTCOMES_DURING_TRIAL
 
 
-def prepare_abort(directory: Path) -> PromoteOrAbortDecision:
+def prepare_abort(cluster: RunningCluster) -> PromoteOrAbortDecision:
     """Return the decision to restore the last good configuration.
 
     Raises:
         ConflictError: no configuration is on trial, or paused after a failure.
     """
-    before = fetch_local_status(directory).tree
+    before = cluster.fetch_tree()
     change = before.change
     if (
         change is None
@@ -98,7 +95,7 @@ def prepare_abort(directory: Path) -> PromoteOrAbortDecision:
         or change.result not in {*CONFIG_OUTCOMES_DURING_TRIAL, ConfigurationOutcome.PAUSED}
     ):
         back = f"`{format_advised_command('rollback')}` restores a previous one"
-        raise ConflictError(f"no configuration is on trial in the cluster {directory.name!r}; {back}")
+        raise ConflictError(f"no configuration is on trial in the cluster {cluster.name!r}; {back}")
     return _build_decision(
         ConfigurationAction.ABORT, before, change, [each for each in _list_affected_members(before) if each.is_changed]
     )
@@ -123,12 +120,12 @@ def _build_decision(
 
 
 def submit_decision(
-    directory: Path, decision: PromoteOrAbortDecision, *, by: str, confirm: Callable[[], None] | None = None
+    cluster: RunningCluster, decision: PromoteOrAbortDecision, *, by: str, confirm: Callable[[], None] | None = None
 ) -> RequestedChange:
     """Send a promote or abort decision to the launcher, and return the change to wait for once it is accepted.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         decision: the decision.
         by: the name of the user.
         confirm: asks whether to continue, and raises an exception if not. With None, nothing is asked.
@@ -137,23 +134,15 @@ def submit_decision(
         ConflictError: the configuration that it is about is no longer undecided.
         OperationError: there is no launcher, or it has not accepted the decision.
     """
-    if runtime_directory.find_launcher_pid(directory) is None:
-        raise OperationError(
-            f"the launcher of {directory.name!r} was killed, so no change can be applied; start it again with: "
-            f"{format_launch_command(directory)}"
-        )
+    cluster.require_launcher()
     if confirm is not None:
         confirm()
     step, number = decision.action, decision.change.number
     # The trial may have ended while the user was asked.
-    if not _is_trial_still_undecided(decision, now := fetch_local_status(directory).tree.change):
+    if not _is_trial_still_undecided(decision, now := cluster.fetch_tree().change):
         raise _build_conflict_error(decision, now)
-    ask_root(
-        directory, lambda request_id: ReloadRequest(request_id=request_id, step=step, by=by, entry=number), ReloadReply
-    )
-    now = wait_until_launcher_has_reloaded(
-        directory, lambda tree: not _is_trial_still_undecided(decision, tree.change)
-    ).change
+    cluster.ask(ReloadRequest(request_id="", step=step, by=by, entry=number), ReloadReply)
+    now = _wait_until_decided(cluster, decision)
     is_promotion = step is ConfigurationAction.PROMOTE
     if now is None or now.number != number or not (is_promotion or now.result in _ABORTED_OR_ROLLED_BACK_OUTCOMES):
         raise _build_conflict_error(decision, now)
@@ -181,15 +170,19 @@ def _build_conflict_error(decision: PromoteOrAbortDecision, now: ConfigurationVi
     return ConflictError(f"configuration {decision.change.number} no longer waits for {decision.action.value}{current}")
 
 
-def wait_until_launcher_has_reloaded(directory: Path, is_done: Callable[[TreeView], bool]) -> TreeView:
-    """Poll the supervision tree until `is_done` shows that the launcher has acted, and return that tree.
+def _wait_until_decided(cluster: RunningCluster, decision: PromoteOrAbortDecision) -> ConfigurationView | None:
+    """Wait until the launcher has acted on a decision, and return the change that the tree then shows.
 
     Raises:
         OperationError: the launcher has not done it in time.
     """
-    for look in watch_hosts(lambda: directory, time.monotonic() + LAUNCHER_RELOAD_TIMEOUT_S, only_here=True):
-        if look.hosts and (tree := look.hosts[LOCAL_HOST_PLACEHOLDER].tree) is not None and is_done(tree):
-            return tree
+    for look in watch_hosts(lambda: cluster, time.monotonic() + LAUNCHER_RELOAD_TIMEOUT_S, only_here=True):
+        if (
+            look.hosts
+            and (tree := look.hosts[LOCAL_HOST_PLACEHOLDER].tree)
+            and not _is_trial_still_undecided(decision, tree.change)
+        ):
+            return tree.change
     raise OperationError(
-        f"the launcher of {directory.name!r} has not taken the new configuration: its own output says why"
+        f"the launcher of {cluster.name!r} has not taken the new configuration: its own output says why"
     )

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from dataclasses import replace
-from pathlib import Path
 
 from quaestor_actors.actors.messages.view import HostView, JobView, MemberView
 from quaestor_actors.core.backup.contents import Backup, JobHistoryKey, select_group
@@ -13,7 +12,7 @@ from quaestor_actors.core.job.record import JobHistory, parse_job_record
 from quaestor_actors.core.peers import keys
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.queries.backup_etcd import EtcdToBackUpOrRestore, find_cluster_etcd, list_daemon_etcds
-from quaestor_actors.operations.queries.hosts import explain_unreachable_host, fetch_host_views, find_running_cluster
+from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host, find_running_cluster
 from quaestor_actors.operations.remarks import emit_remark
 
 
@@ -33,12 +32,12 @@ def collect_backup(cluster: str | None, group: str | None) -> Backup:
         found = _read_backup_from_etcd(_find_group_etcd(group, etcds), keys.build_backup_source_key("", group))
         return replace(select_group(found, group), source_id=found.source_id)
     try:
-        directory = find_running_cluster(cluster)
+        running = find_running_cluster(cluster)
     except NotRunningError as error:
         if cluster is not None:
             raise
         return _read_backup_from_etcd(_find_only_etcd(etcds, error), keys.build_backup_source_key("", ""))
-    etcd = find_cluster_etcd(directory, etcds) or min(
+    etcd = find_cluster_etcd(running.directory, etcds) or min(
         etcds.values(), key=lambda each: not each.is_single_machine_etcd, default=None
     )
     for name in sorted(name for each in etcds.values() if etcd and each.name != etcd.name for name in each.group_names):
@@ -46,10 +45,10 @@ def collect_backup(cluster: str | None, group: str | None) -> Backup:
     backup = (
         Backup(taken_at=time.time())
         if etcd is None
-        else _read_backup_from_etcd(etcd, keys.build_backup_source_key(directory.name, ""))
+        else _read_backup_from_etcd(etcd, keys.build_backup_source_key(running.name, ""))
     )
     return replace(
-        backup, cluster=directory.name, job_histories={**_collect_job_records(directory), **backup.job_histories}
+        backup, cluster=running.name, job_histories={**_collect_job_records(running), **backup.job_histories}
     )
 
 
@@ -117,12 +116,12 @@ def _read_backup_from_etcd(etcd: EtcdToBackUpOrRestore, source_key: str) -> Back
     )
 
 
-def _collect_job_records(directory: Path) -> dict[JobHistoryKey, JobHistory]:
+def _collect_job_records(cluster: RunningCluster) -> dict[JobHistoryKey, JobHistory]:
     """Return the history of each job that does not float, built from the status that its host reports.
 
     Hosts keep these histories in files, but their status includes all that a restore needs.
     """
-    hosts = fetch_host_views(directory)
+    hosts = cluster.fetch_hosts()
     for host in hosts.values():
         if not host.is_current:
             emit_remark(

@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from quaestor_actors.actors.messages.cookies import CookieReply, CookieRequest
 from quaestor_actors.adapters.records.cookie_file import ACCEPTED_COOKIES_FILE_NAME
 from quaestor_actors.core.access.keyring import CookiePhase
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import RunningCluster
 
 
-def describe_unfinished_cookie_change(directory: Path) -> str:
+def describe_unfinished_cookie_change(cluster: RunningCluster) -> str:
     """Return a sentence about an unfinished change of the cookie, or "" if no host that answers has one.
 
     Raises:
         NotRunningError: this host does not answer.
     """
     # `doctor` also looks at a cluster that waits for its upgrade. One without this file would not answer.
-    if not (directory / ACCEPTED_COOKIES_FILE_NAME).exists():
+    if not (cluster.directory / ACCEPTED_COOKIES_FILE_NAME).exists():
         return ""
-    _, answers = send_requests_to_hosts(directory, CookieRequest(request_id=""))
+    _, answers = cluster.ask_hosts(CookieRequest(request_id=""))
     phases = [
         f"{host or 'this host'}: {each.status.phase.name.lower()}"
         for host, each in sorted(answers.items())
@@ -30,7 +28,7 @@ def describe_unfinished_cookie_change(directory: Path) -> str:
     return f"a change of the cookie is unfinished ({', '.join(phases)})" if phases else ""
 
 
-def require_no_cookie_change(directory: Path) -> None:
+def require_no_cookie_change(cluster: RunningCluster) -> None:
     """Raise a `ConflictError` if a change of the cookie is unfinished."""
-    if found := describe_unfinished_cookie_change(directory):
+    if found := describe_unfinished_cookie_change(cluster):
         raise ConflictError(f"{found}; finish it first: {format_advised_command('hosts', 'rotate-cookie')}")

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 from quaestor_actors.actors.messages.history import HistoryRequest
 from quaestor_actors.adapters.records.history import parse_entry
 from quaestor_actors.core.changes.history import ConfigurationHistory
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.hosts import ROOT_REPLY_TIMEOUT_S, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import ROOT_REPLY_TIMEOUT_S, RunningCluster
 
 
-def fetch_history_of_host(directory: Path, host: str, number: int | None = None) -> ConfigurationHistory:
+def fetch_history_of_host(cluster: RunningCluster, host: str, number: int | None = None) -> ConfigurationHistory:
     """Return a host's history. Only the entry `number`, and the last good one before it, have their files' content.
 
     Raises:
@@ -20,7 +19,7 @@ def fetch_history_of_host(directory: Path, host: str, number: int | None = None)
         NotRunningError: this host's root has ended, or does not answer.
     """
     request = HistoryRequest(request_id="", number=number)
-    hosts, answers = send_requests_to_hosts(directory, {host: request}, others_timeout_s=ROOT_REPLY_TIMEOUT_S)
+    hosts, answers = cluster.ask_hosts({host: request}, timeout_s=ROOT_REPLY_TIMEOUT_S)
     reply = answers.get(host)
     if reply is None or reply.refusal:
         raise ConflictError(f"host {host} sends no history: {hosts[host].reason if reply is None else reply.refusal}")

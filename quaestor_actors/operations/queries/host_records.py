@@ -1,101 +1,181 @@
-"""Defines how commands fetch events and member output from the other hosts of a cluster.
+"""Fetches events and member output from the other hosts of a cluster.
 
-The base class here serves clusters on one host. `RemoteEventAndOutputReader` implements the fetching for several hosts.
+A single machine has no other hosts, so it loads neither the transport nor the messages.
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from quaestor_actors.core.hosts.selector import split_selector
+from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.periods import UNLIMITED_PERIOD, Period
+from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.transport.running_clusters import require_system_record
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import EventsReply, OutputReply
+    from quaestor_actors.actors.messages.view import HostView
     from quaestor_actors.adapters.output.member_output import OutputPosition
     from quaestor_actors.adapters.output.newest_output import OutputSelection
     from quaestor_actors.core.member.log_pattern import LogPattern
 
+FIRST_OUTPUT_TIMEOUT_S = 3.0
+"""The seconds in which a host must send its members' last lines. A thousand logs take it half a second."""
+_MAX_BYTES_OF_ALL_REPLIES = 3 << 20
+"""The size of the lines that all other hosts may send together. Their replies reach a command in one frame."""
+
+ReplyT = TypeVar("ReplyT")
+
 
 class RemoteLogFetcher:
-    """The interface for fetching events and member output from a cluster's other hosts.
+    """The access to the records of the other hosts.
 
-    This base class is used if there are no other hosts, so its methods fetch nothing. The subclass
-    `RemoteEventAndOutputReader`
-
-    is for clusters with several hosts.
+    Each request takes selectors by host, and returns the replies of those other hosts that answer. It raises
+    `NotRunningError` if this host's root has ended, or does not answer.
     """
 
-    own_host = ""
-    """The name of this host, or an empty string if it is the only host."""
-    host_names: tuple[str, ...] = (own_host,)
-    """The names of all hosts, in the order of the configuration."""
-    has_other_hosts = False
+    def __init__(self, directory: Path | None = None) -> None:
+        """Ask the cluster with this runtime directory for its hosts. With None, there is only this host."""
+        self.own_host = "" if directory is None else require_system_record(directory).host
+        self.has_other_hosts = bool(self.own_host)
+        self._hosts: dict[str, HostView] = {}
+        if directory is not None and self.has_other_hosts:
+            from quaestor_actors.operations.queries.hosts import RunningCluster
+
+            self._cluster = RunningCluster(directory)
+            self._hosts, _ = self._cluster.ask_hosts({})
+        self.host_names = tuple(self._hosts) or (self.own_host,)
+        """The names of all hosts, in the order of the configuration."""
 
     def split_selectors_by_host(self, selectors: Iterable[str]) -> dict[str, tuple[str, ...]]:
-        """Group selectors by the host that they apply to, with the `@host` suffix removed.
-
-        Without selectors, every host is meant.
+        """Return the selectors that apply to each host, without `@HOST`. Without selectors, every host is meant.
 
         Raises:
             ConflictError: a selector names a host that does not exist.
         """
-        return {self.own_host: tuple(selectors)}
+        if not self.has_other_hosts:
+            return {self.own_host: tuple(selectors)}
+        named = [split_selector(text, self.host_names) for text in selectors]
+        if not named:
+            return dict.fromkeys(self.host_names, ())
+        for name, host in named:
+            if host is not None and host not in self.host_names:
+                there = f"there are {', '.join(self.host_names)}"
+                raise ConflictError(f"there is no host {host!r}, which {f'{name}@{host}'!r} names: {there}")
+        meant = {host: tuple(name for name, where in named if where in {None, host}) for host in self.host_names}
+        return {host: names for host, names in meant.items() if names}
 
     def fetch_events(
         self,
-        selectors: Mapping[str, tuple[str, ...]],  # noqa: ARG002 - there is no other host
-        since: Mapping[str, float],  # noqa: ARG002 - likewise
-        count: int | None = None,  # noqa: ARG002 - likewise
+        selectors: Mapping[str, tuple[str, ...]],
+        since: Mapping[str, float],
+        count: int | None = None,
         *,
-        until: float | None = None,  # noqa: ARG002 - likewise
+        until: float | None = None,
     ) -> dict[str, EventsReply]:
-        """Return the newest events of the other hosts, by host; hosts that do not answer are missing.
+        """Return the newest events.
 
         Args:
             selectors: by host; others are not asked.
             since: the time of the oldest event for each host, in seconds since the epoch.
             count: the greatest number of events of each host, or None for as many as it sends.
             until: the time of the newest event, or None for now.
-
-        Raises:
-            NotRunningError: this host's root has ended, or does not answer.
         """
-        return {}
+        if not self.has_other_hosts:
+            return {}
+        from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
+
+        request = partial(EventsRequest, request_id="", until=until, count=count, asked_at=time.time())
+        requests = {host: request(selectors=names, since=since[host]) for host, names in selectors.items()}
+        return self._ask(requests, EventsReply, None)
 
     def fetch_output(
         self,
-        selectors: Mapping[str, tuple[str, ...]],  # noqa: ARG002 - there is no other host
+        selectors: Mapping[str, tuple[str, ...]],
         *,
-        count: int | None = None,  # noqa: ARG002 - likewise
-        period: Period = UNLIMITED_PERIOD,  # noqa: ARG002 - likewise
-        positions: Mapping[str, Mapping[str, OutputPosition]] | None = None,  # noqa: ARG002 - likewise
+        count: int | None = None,
+        period: Period = UNLIMITED_PERIOD,
+        positions: Mapping[str, Mapping[str, OutputPosition]] | None = None,
     ) -> dict[str, OutputReply]:
-        """Return the last lines that members on other hosts have written, by host.
+        """Return the last lines that members have written.
 
         Args:
             selectors: by host; others are not asked.
             count: the greatest number of lines of each member, or None for as many as its host sends.
             period: the time range of the lines.
             positions: by host and member; of these members only the lines after the position.
-
-        Raises:
-            NotRunningError: this host's root has ended, or does not answer.
         """
-        return {}
+        if not self.has_other_hosts:
+            return {}
+        from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
+
+        known = positions or {}
+        requests = {
+            host: OutputRequest(
+                request_id="",
+                selectors=names,
+                count=count,
+                positions=tuple(known.get(host, {}).items()),
+                is_paged=True,
+                since=period.since,
+                until=period.until,
+                asked_at=time.time(),
+            )
+            for host, names in selectors.items()
+        }
+        return self._ask(requests, OutputReply, None if any(known.values()) else FIRST_OUTPUT_TIMEOUT_S)
 
     def fetch_selected_output(
-        self,
-        selectors: Mapping[str, tuple[str, ...]],  # noqa: ARG002 - there is no other host
-        wanted: OutputSelection,  # noqa: ARG002 - likewise
-        pattern: LogPattern | None,  # noqa: ARG002 - likewise
+        self, selectors: Mapping[str, tuple[str, ...]], wanted: OutputSelection, pattern: LogPattern | None
     ) -> dict[str, OutputReply]:
-        """Have the other hosts select lines, and return them by host.
+        """Have the hosts select lines of their members, and return these."""
+        if not self.has_other_hosts:
+            return {}
+        from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
+        from quaestor_actors.adapters.output.log_search import KILL_DELAY_S
 
-        Raises:
-            NotRunningError: this host's root has ended, or does not answer.
-        """
-        return {}
+        requests = {
+            host: OutputRequest(
+                request_id="",
+                selectors=names,
+                count=wanted.lines_per_member if pattern is None else None,
+                since=wanted.since,
+                until=wanted.until,
+                asked_at=time.time(),
+                is_selection=True,
+                pattern=None if pattern is None else pattern.text,
+                ignores_case=pattern is not None and pattern.ignores_case,
+                is_fixed_string=pattern is not None and pattern.is_fixed_string,
+                match_count=wanted.count,
+                limit=wanted.limit,
+                max_bytes=_MAX_BYTES_OF_ALL_REPLIES // len(selectors),
+                is_following=wanted.is_following,
+                secrets=() if pattern is None else tuple(wanted.secrets),
+            )
+            for host, names in selectors.items()
+        }
+        timeout_s = KILL_DELAY_S if pattern is None else wanted.time_limit_s + 2 * KILL_DELAY_S
+        return self._ask(requests, OutputReply, timeout_s)
+
+    def _ask(self, requests: Mapping[str, Any], reply_type: type[ReplyT], timeout_s: float | None) -> dict[str, ReplyT]:
+        others = {host: request for host, request in requests.items() if host != self.own_host}
+        if not others:
+            return {}
+        hosts, answers = self._cluster.ask_hosts(others, timeout_s=timeout_s)
+        for name in sorted(hosts.keys() - self._hosts.keys()):
+            emit_remark(f"left out: {name}, which is new; start this command again to follow it, too")
+        self._hosts |= hosts
+        return {host: answers[host] for host in self.host_names if isinstance(answers.get(host), reply_type)}
 
     def warn_about_unresponsive_hosts(self, asked_hosts: Iterable[str], answers: Iterable[str]) -> None:
-        """Emit a remark for the other hosts that did not answer."""
+        """Emit a remark for each other host that was asked, and has not answered."""
+        for host in asked_hosts:
+            if host != self.own_host and host not in answers:
+                from quaestor_actors.operations.queries.hosts import explain_unreachable_host
+
+                emit_remark(f"left out: {explain_unreachable_host(self._hosts[host])}")

@@ -3,7 +3,7 @@
 A cluster on one machine counts as one host with an empty name, so callers need not know how many hosts there are.
 
 With several hosts, this host's root actor forwards the requests and collects the replies. With one host, each request
-goes straight to the root actor, which works with every version of quaestor.
+goes straight to the root actor.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
+import weakref
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache
@@ -24,8 +25,9 @@ from quaestor_actors.adapters.records import refused_configuration, runtime_dire
 from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.core.wire_message import WireMessage
-from quaestor_actors.errors import NotRunningError
+from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.transport import settings
 from quaestor_actors.transport.actor_system import ActorSystemConnection, attach_to_actor_system
@@ -46,7 +48,7 @@ On a single machine it is the only host.
 ROOT_REPLY_TIMEOUT_S = 3.0
 ACTOR_RESTART_TIMEOUT_S = 3.0
 """The seconds that a command waits for the restart of the actor that tracks the other hosts."""
-POLL_INTERVAL_S = 0.1
+RETRY_PAUSE_S = 0.1
 LIVENESS_CHECK_INTERVAL_S = 0.25
 """The seconds between two checks whether the actors have exited, while a command waits for a reply."""
 
@@ -58,18 +60,18 @@ SendRequestToRootFunction = Callable[[Any, float], Any]
 _custom_send_to_root_function: list[SendRequestToRootFunction] = []
 """A list with at most one item: the function from `set_send_to_root_function` that sends requests to the root actor.
 
-It is set in a process that is itself an actor of the cluster. In other processes the list is empty, and each request
-opens its own connection.
+It is set in a process that is itself an actor of the cluster. In other processes the list is empty, and each
+`RunningCluster` opens its own connection.
 """
 
 
 def set_send_to_root_function(sender: SendRequestToRootFunction) -> None:
-    """Make `ask_root` send requests with this function, in a process that is itself an actor of the cluster."""
+    """Send all requests with this function, in a process that is itself an actor of the cluster."""
     _custom_send_to_root_function[:] = [sender]
 
 
-def find_running_cluster(name: str | None) -> Path:
-    """Return the runtime directory of a running cluster of this user.
+def find_running_cluster(name: str | None) -> RunningCluster:
+    """Return a running cluster of this user.
 
     Args:
         name: the cluster's name, or None for the only one that runs.
@@ -78,16 +80,7 @@ def find_running_cluster(name: str | None) -> Path:
         NotRunningError: no cluster runs, or not the named one.
         OperationError: several clusters run, and the command names none.
     """
-    return find_cluster_of_user(os.environ, name)
-
-
-def read_own_host_name(directory: Path) -> str:
-    """Return this host's name in a running cluster, or an empty string if it is the only host.
-
-    Raises:
-        NotRunningError: the cluster has stopped.
-    """
-    return require_system_record(directory).host
+    return RunningCluster(find_cluster_of_user(os.environ, name))
 
 
 @contextlib.contextmanager
@@ -110,90 +103,180 @@ def connect_to_cluster(directory: Path) -> Iterator[tuple[ActorSystemConnection,
         connection.close()
 
 
-def ask_root(
-    directory: Path, request: Callable[[str], Any], reply_type: type[ReplyT], *, timeout_s: float = ROOT_REPLY_TIMEOUT_S
-) -> ReplyT:
-    """Send a request to the root actor of this host, and return its reply.
+class RunningCluster:
+    """A cluster on this machine, as one thread of a command or of the API reaches it.
 
-    Args:
-        directory: the cluster's runtime directory.
-        request: makes the request for a given id.
-        reply_type: the class of the reply, which has the same id.
-        timeout_s: how long the command waits for the reply.
-
-    Raises:
-        NotRunningError: the cluster has stopped, or does not answer.
+    The first request connects. The connection lasts as long as this object, or until the actors are replaced or a
+    request fails. Each request raises `NotRunningError` if the cluster has stopped, or its root does not answer.
     """
-    # As good as a UUID, and saves an import.
-    request_id = os.urandom(16).hex()
-    if _custom_send_to_root_function:
-        reply = _custom_send_to_root_function[0](request(request_id), timeout_s)
-        if isinstance(reply, reply_type):
+
+    def __init__(self, directory: Path) -> None:
+        """Take the cluster's runtime directory, and read nothing yet."""
+        self.directory, self.name = directory, directory.name
+        self._link: tuple[ActorSystemConnection, ActorSystemRecord] | None = None
+        self._closing = contextlib.ExitStack()
+        weakref.finalize(self, self._closing.close)
+
+    @property
+    def record(self) -> ActorSystemRecord:
+        """How the actors are reached now. The launcher writes a new record whenever it replaces them."""
+        return require_system_record(self.directory)
+
+    @property
+    def own_host(self) -> str:
+        """This host's name, or an empty string if it is the only host."""
+        return self.record.host
+
+    def find_again(self) -> RunningCluster:
+        """Return this cluster if it still runs, or runs again. Otherwise raise as `find_running_cluster` does."""
+        self.directory = find_cluster_of_user(os.environ, self.name)
+        return self
+
+    def require_launcher(self) -> None:
+        """Raise an `OperationError` if the launcher was killed. Only a launcher changes the configuration."""
+        if runtime_directory.find_launcher_pid(self.directory) is None:
+            raise OperationError(
+                f"the launcher of {self.name!r} was killed, so no change can be applied; start it again with: "
+                f"{format_launch_command(self.directory)}"
+            )
+
+    def ask(self, request: Any, reply_type: type[ReplyT], *, timeout_s: float = ROOT_REPLY_TIMEOUT_S) -> ReplyT:
+        """Give a request an id, send it to the root actor of this host, and return its reply."""
+        # As good as a UUID, and saves an import.
+        request = replace(request, request_id=os.urandom(16).hex())
+        send = _custom_send_to_root_function[0] if _custom_send_to_root_function else self._send
+        if isinstance(reply := send(request, timeout_s), reply_type):
             return reply
-        raise _build_no_answer_error(directory, timeout_s)
-    deadline = time.monotonic() + timeout_s
-    with connect_to_cluster(directory) as (connection, record):
-        connection.send(connection.parse_address(record.root_address), request(request_id))
+        raise NotRunningError(
+            f"the cluster {self.name!r} does not answer within {timeout_s:g} s; its log is in "
+            f"{runtime_directory.find_log_directory(os.environ, self.directory)}"
+        )
+
+    def _send(self, request: Any, timeout_s: float) -> Any:
+        deadline = time.monotonic() + timeout_s
+        # Only an answer shows that the connection is fit for the next request.
+        link, self._link = self._link, None
+        if link is None or link[1] != self.record or not runtime_directory.find_running_actor_system(self.directory):
+            self._closing.close()
+            link = self._closing.enter_context(connect_to_cluster(self.directory))
+        connection, record = link
+        connection.send(connection.parse_address(record.root_address), request)
         while (left_s := deadline - time.monotonic()) > 0:
             reply = connection.receive(min(left_s, LIVENESS_CHECK_INTERVAL_S))
-            if isinstance(reply, reply_type) and getattr(reply, "request_id", "") == request_id:
+            if getattr(reply, "request_id", "") == request.request_id:
+                self._link = link
                 return reply
-            if reply is None and (require_system_record(directory) != record or not is_cluster_alive(directory)):
-                raise NotRunningError(
-                    f"the actors of {directory.name!r} have ended meanwhile, or were replaced; try again"
-                )
-    raise _build_no_answer_error(directory, timeout_s)
+            if reply is None and (self.record != record or not is_cluster_alive(self.directory)):
+                raise NotRunningError(f"the actors of {self.name!r} have ended meanwhile, or were replaced; try again")
+        return None
 
+    def ask_hosts(
+        self, requests: WireMessage | Mapping[str, Any], *, timeout_s: float | None = None
+    ) -> tuple[dict[str, HostView], dict[str, Any]]:
+        """Send requests to the hosts, and return the hosts' views and their replies.
 
-def _build_no_answer_error(directory: Path, timeout_s: float) -> NotRunningError:
-    return NotRunningError(
-        f"the cluster {directory.name!r} does not answer within {timeout_s:g} s; its log is in "
-        f"{runtime_directory.find_log_directory(os.environ, directory)}"
-    )
+        Args:
+            requests: one request for all hosts; or requests by host, where `LOCAL_HOST_PLACEHOLDER` must be alone.
+            timeout_s: the time for the answers. None is one second for several hosts, and `ROOT_REPLY_TIMEOUT_S` for
+                this one alone.
 
+        Returns:
+            All hosts by name, in the order of the configuration, and the answers by host. The answer to a
+            `StatusRequest` is in `HostView.tree`, where a host that does not answer has its last one.
 
-def send_requests_to_hosts(
-    directory: Path,
-    requests: WireMessage | Mapping[str, Any],
-    *,
-    timeout_s: float = ROOT_REPLY_TIMEOUT_S,
-    others_timeout_s: float | None = None,
-) -> tuple[dict[str, HostView], dict[str, Any]]:
-    """Send requests to the hosts of a cluster, and return the hosts' views and their replies.
+        Raises:
+            NotRunningError: also if this host does not know the others at the moment.
+        """
+        if (isinstance(requests, WireMessage) or LOCAL_HOST_PLACEHOLDER not in requests) and self.own_host:
+            return self._ask_through_hosts_actor(requests, timeout_s)
+        tree, answers, timeout_s = None, {}, timeout_s or ROOT_REPLY_TIMEOUT_S
+        for request in [requests] if isinstance(requests, WireMessage) else requests.values():
+            if isinstance(request, StatusRequest):
+                tree = self.fetch_tree()
+            else:
+                answers[LOCAL_HOST_PLACEHOLDER] = self.ask(request, WireMessage, timeout_s=timeout_s)
+        state, now = HostConnectionState.HERE.value, time.time()
+        here = HostView(name="", address="", state=state, since=now, reason="", tree=tree, tree_at=now, is_current=True)
+        return {LOCAL_HOST_PLACEHOLDER: here}, answers
 
-    Args:
-        directory: the cluster's runtime directory.
-        requests: one request for all hosts; or requests by host, where `LOCAL_HOST_PLACEHOLDER` must be alone. This
-            function sets the id of each request.
-        timeout_s: how long the command waits for this host, if it sends the request itself.
-        others_timeout_s: how long it waits for several hosts, or None for one second.
+    def _ask_through_hosts_actor(
+        self, requests: WireMessage | Mapping[str, Any], timeout_s: float | None
+    ) -> tuple[dict[str, HostView], dict[str, Any]]:
+        # A cluster on one machine does not need this.
+        from quaestor_actors.actors.messages.hosts import (
+            ALL_HOSTS_WILDCARD,
+            HOST_REPLY_TIMEOUT_S,
+            HostsReply,
+            HostsRequest,
+        )
 
-    Returns:
-        All hosts by name, in the order of the configuration, and the answers by host. The answer to a `StatusRequest`
-        is in `HostView.tree`, where a host that does not answer has its last one.
+        timeout_s = HOST_REPLY_TIMEOUT_S if timeout_s is None else timeout_s
+        asks = tuple(({ALL_HOSTS_WILDCARD: requests} if isinstance(requests, WireMessage) else requests).items())
+        last = _get_last_trees(self.directory)
+        known = last.from_hosts_actor
+        request = HostsRequest(request_id="", asks=asks, patience_s=timeout_s, known_versions=list_versions(known))
+        for _ in poll_until(time.monotonic() + ACTOR_RESTART_TIMEOUT_S, pause_s=RETRY_PAUSE_S):
+            reply = self.ask(request, HostsReply, timeout_s=timeout_s + ROOT_REPLY_TIMEOUT_S - HOST_REPLY_TIMEOUT_S)
+            if reply.hosts:
+                copies, hosts = apply_hosts_reply(known, reply)
+                last.from_hosts_actor = copies or last.from_hosts_actor
+                return {host.name: host for host in hosts}, dict(reply.answers)
+        raise NotRunningError(
+            f"the cluster {self.name!r} cannot ask its other hosts while the actor that tracks them is "
+            "being replaced; try again"
+        )
 
-    Raises:
-        NotRunningError: this host's root has ended or does not answer, or does not know the others at the moment.
-    """
-    may_concern_others = isinstance(requests, WireMessage) or LOCAL_HOST_PLACEHOLDER not in requests
-    if may_concern_others and read_own_host_name(directory):
-        return _send_requests_via_local_root(directory, requests, others_timeout_s)
-    return _send_requests_to_local_host_only(
-        directory, [requests] if isinstance(requests, WireMessage) else list(requests.values()), timeout_s
-    )
+    def fetch_tree(self) -> TreeView:
+        """Return the current tree of this host."""
+        last = _get_last_trees(self.directory)
+        known = last.from_root
+        reply = self.ask(StatusRequest(request_id="", known_version=known.version), WireMessage)
+        assert isinstance(reply, StatusReply | StatusDifferenceReply)  # noqa: S101 - it has the request's id
+        last.from_root = copy = known.apply_reply(reply)
+        assert copy.tree is not None  # noqa: S101 - the reply builds on the version in the request
+        return copy.tree
 
+    def fetch_hosts(self, *, only_here: bool = False) -> dict[str, HostView]:
+        """Return all hosts by name, each with its current or last known tree.
 
-def _send_requests_to_local_host_only(
-    directory: Path, requests: list[Any], timeout_s: float
-) -> tuple[dict[str, HostView], dict[str, Any]]:
-    """Send requests directly to this host's root, and return its view and replies like `send_requests_to_hosts`."""
-    host, answers = _build_local_host_view(None), {}
-    for request in requests:
-        if isinstance(request, StatusRequest):
-            host = _build_local_host_view(fetch_local_tree(directory, timeout_s=timeout_s))
-        else:
-            answers[LOCAL_HOST_PLACEHOLDER] = _send_request_to_local_root(directory, request, timeout_s)
-    return {LOCAL_HOST_PLACEHOLDER: host}, answers
+        With `only_here`, return this one alone, as `LOCAL_HOST_PLACEHOLDER`.
+        """
+        request = StatusRequest(request_id="")
+        hosts, _ = self.ask_hosts({LOCAL_HOST_PLACEHOLDER: request} if only_here else request)
+        if LOCAL_HOST_PLACEHOLDER not in hosts and hosts[self.own_host].tree is None:
+            raise NotRunningError(f"the cluster {self.name!r} does not answer on this host")
+        return hosts
+
+    def fetch_status(self) -> ClusterStatus:
+        """Return the status of all hosts. If the others cannot be asked now, say so, and return that of this one."""
+        for _ in poll_until(time.monotonic() + ACTOR_RESTART_TIMEOUT_S, pause_s=RETRY_PAUSE_S):
+            try:
+                return self.build_status(self.fetch_hosts())
+            except NotRunningError as error:
+                outage = error
+            # A launcher replaces actors that have ended within about a second.
+            if runtime_directory.find_launcher_pid(self.directory) is None:
+                break
+        if not self.own_host:
+            raise outage
+        status = self.build_status(self.fetch_hosts(only_here=True))
+        emit_remark(f"only this host is shown ({outage})")
+        return status
+
+    def build_status(self, hosts: Mapping[str, HostView]) -> ClusterStatus:
+        """Add what the runtime directory tells to an answer of `fetch_hosts`."""
+        own = LOCAL_HOST_PLACEHOLDER if LOCAL_HOST_PLACEHOLDER in hosts else self.own_host
+        tree = hosts[own].tree
+        assert tree is not None  # noqa: S101 - it has answered
+        return ClusterStatus(
+            tree=tree,
+            launcher_pid=runtime_directory.find_launcher_pid(self.directory),
+            launch_command=format_launch_command(self.directory),
+            now=time.time(),
+            own_host=own,
+            hosts=tuple(hosts.values()) if own else (),
+            config_errors=refused_configuration.read_configuration_refusal(self.directory),
+        )
 
 
 class _LastTrees:
@@ -210,176 +293,6 @@ class _LastTrees:
 @lru_cache(maxsize=1)
 def _get_last_trees(_directory: Path) -> _LastTrees:
     return _LastTrees()
-
-
-def fetch_local_tree(directory: Path, *, timeout_s: float = ROOT_REPLY_TIMEOUT_S) -> TreeView:
-    """Return the current tree of this host.
-
-    Raises:
-        NotRunningError: the cluster has stopped, or does not answer.
-    """
-    last = _get_last_trees(directory)
-    known = last.from_root
-    reply = _send_request_to_local_root(directory, StatusRequest(request_id="", known_version=known.version), timeout_s)
-    assert isinstance(reply, StatusReply | StatusDifferenceReply)  # noqa: S101 - it has the request's id
-    last.from_root = copy = known.apply_reply(reply)
-    assert copy.tree is not None  # noqa: S101 - the reply builds on the version in the request
-    return copy.tree
-
-
-def _send_request_to_local_root(directory: Path, request: Any, timeout_s: float) -> WireMessage:
-    return ask_root(
-        directory, lambda request_id: replace(request, request_id=request_id), WireMessage, timeout_s=timeout_s
-    )
-
-
-def _build_local_host_view(tree: TreeView | None) -> HostView:
-    now = time.time()
-    return HostView(
-        name=LOCAL_HOST_PLACEHOLDER,
-        address="",
-        state=HostConnectionState.HERE.value,
-        since=now,
-        reason="",
-        tree=tree,
-        tree_at=now,
-        is_current=True,
-    )
-
-
-def _send_requests_via_local_root(
-    directory: Path, requests: WireMessage | Mapping[str, Any], hosts_timeout_s: float | None
-) -> tuple[dict[str, HostView], dict[str, Any]]:
-    """Have this host's root forward the requests to the hosts, and return their views and replies."""
-    # A cluster on one machine does not need this.
-    from quaestor_actors.actors.messages.hosts import ALL_HOSTS_WILDCARD, HOST_REPLY_TIMEOUT_S, HostsReply, HostsRequest
-
-    hosts_timeout_s = HOST_REPLY_TIMEOUT_S if hosts_timeout_s is None else hosts_timeout_s
-    timeout_s = hosts_timeout_s + ROOT_REPLY_TIMEOUT_S - HOST_REPLY_TIMEOUT_S
-    wanted = tuple(({ALL_HOSTS_WILDCARD: requests} if isinstance(requests, WireMessage) else requests).items())
-    give_up_at = time.monotonic() + ACTOR_RESTART_TIMEOUT_S
-    last = _get_last_trees(directory)
-    known = last.from_hosts_actor
-    while True:
-        reply = ask_root(
-            directory,
-            lambda request_id: HostsRequest(
-                request_id=request_id, asks=wanted, patience_s=hosts_timeout_s, known_versions=list_versions(known)
-            ),
-            HostsReply,
-            timeout_s=timeout_s,
-        )
-        if reply.hosts:
-            copies, hosts = apply_hosts_reply(known, reply)
-            last.from_hosts_actor = copies or last.from_hosts_actor
-            return {host.name: host for host in hosts}, dict(reply.answers)
-        if time.monotonic() >= give_up_at:
-            raise NotRunningError(
-                f"the cluster {directory.name!r} cannot ask its other hosts while the actor that tracks them is "
-                "being replaced; try again"
-            )
-        time.sleep(POLL_INTERVAL_S)
-
-
-def fetch_host_views(directory: Path) -> dict[str, HostView]:
-    """Return the views of all hosts by name, each with its current or last known supervision tree.
-
-    Raises:
-        NotRunningError: this host's root has ended, or does not answer.
-    """
-    hosts, _ = send_requests_to_hosts(directory, StatusRequest(request_id=""))
-    if hosts[read_own_host_name(directory)].tree is None:
-        raise NotRunningError(f"the cluster {directory.name!r} does not answer on this host")
-    return hosts
-
-
-def fetch_status_by_cluster_name(name: str | None) -> ClusterStatus:
-    """Return the status of a running cluster, on all its hosts.
-
-    Raises:
-        NotRunningError: no such cluster runs, or it does not answer.
-    """
-    return fetch_cluster_status(find_running_cluster(name))
-
-
-def fetch_cluster_status(directory: Path) -> ClusterStatus:
-    """Return the status of the running cluster with this runtime directory, on all its hosts.
-
-    If the other hosts cannot be queried at the moment, warn the user, and return the status of this host alone.
-
-    Raises:
-        NotRunningError: the cluster has stopped, or does not answer.
-    """
-    give_up_at = time.monotonic() + ACTOR_RESTART_TIMEOUT_S
-    while True:
-        try:
-            return fetch_status_of_all_hosts(directory)
-        except NotRunningError as error:
-            # A launcher replaces actors that have ended within about a second.
-            if time.monotonic() >= give_up_at or runtime_directory.find_launcher_pid(directory) is None:
-                status = fetch_local_status_as_fallback(directory, error)
-                emit_remark(f"only this host is shown ({error})")
-                return status
-        time.sleep(POLL_INTERVAL_S)
-
-
-def fetch_local_status_as_fallback(directory: Path, error: NotRunningError) -> ClusterStatus:
-    """Return only this host's status after querying all hosts has failed.
-
-    If there are no other hosts, raise the error instead.
-    """
-    if not read_own_host_name(directory):
-        raise error
-    return fetch_local_status(directory)
-
-
-def fetch_status_of_all_hosts(directory: Path) -> ClusterStatus:
-    """Return the status of a cluster, on all its hosts.
-
-    Raises:
-        NotRunningError: this host's root has ended or does not answer, or does not know the others at the moment.
-    """
-    return _build_cluster_status(directory, fetch_host_views(directory), read_own_host_name(directory))
-
-
-def fetch_local_status_by_cluster_name(name: str | None) -> ClusterStatus:
-    """Return the named running cluster's status on this host only.
-
-    Raises:
-        NotRunningError: no such cluster runs, or it does not answer.
-    """
-    return fetch_local_status(find_running_cluster(name))
-
-
-def fetch_local_status(directory: Path) -> ClusterStatus:
-    """Return a running cluster's status on this host only, given its runtime directory.
-
-    See `fetch_local_status_by_cluster_name`.
-    """
-    hosts, _ = send_requests_to_hosts(directory, {LOCAL_HOST_PLACEHOLDER: StatusRequest(request_id="")})
-    return _build_cluster_status(directory, hosts, LOCAL_HOST_PLACEHOLDER)
-
-
-def _build_cluster_status(directory: Path, hosts: Mapping[str, HostView], own: str) -> ClusterStatus:
-    tree = hosts[own].tree
-    assert tree is not None  # noqa: S101 - it has answered
-    return ClusterStatus(
-        tree=tree,
-        launcher_pid=runtime_directory.find_launcher_pid(directory),
-        launch_command=format_launch_command(directory),
-        now=time.time(),
-        own_host=own,
-        hosts=tuple(hosts.values()) if own else (),
-        config_errors=refused_configuration.read_configuration_refusal(directory),
-    )
-
-
-def index_hosts_by_name(status: ClusterStatus) -> dict[str, HostView]:
-    """Return the hosts in a cluster status by name.
-
-    On a single machine there is one host, with an empty name.
-    """
-    return {host.name: host for host in status.hosts} or {LOCAL_HOST_PLACEHOLDER: _build_local_host_view(status.tree)}
 
 
 def explain_unreachable_host(host: HostView) -> str:

@@ -3,42 +3,37 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.hosts import fetch_cluster_status, index_hosts_by_name, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.views.status import ClusterStatus, with_member_loads
 
 BALANCER_LOADS_REPLY_TIMEOUT_S = 1.0
 """The seconds that a command waits for a balancer's answer."""
 
 
-def fetch_status_with_loads(directory: Path) -> ClusterStatus:
+def fetch_status_with_loads(cluster: RunningCluster) -> ClusterStatus:
     """Return a running cluster's status on all its hosts, including the members' loads from the balancers.
 
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.
     """
-    return add_member_loads(directory, fetch_cluster_status(directory))
+    return add_member_loads(cluster, cluster.fetch_status())
 
 
-def add_member_loads(directory: Path, status: ClusterStatus) -> ClusterStatus:
+def add_member_loads(cluster: RunningCluster, status: ClusterStatus) -> ClusterStatus:
     """Ask the balancers for the members' loads, and return the cluster status with these loads added.
 
     If a balancer does not answer, the result is flagged as incomplete.
     """
     # A silent host has delayed the command once already.
-    trees = {
-        name: host.tree
-        for name, host in index_hosts_by_name(status).items()
-        if host.is_current and host.tree is not None
-    }
+    trees = status.current_trees
     asks = {name: LoadsRequest(request_id="") for name, tree in trees.items() if tree.members or tree.balancer_address}
     if not asks or not any(tree.balancer_address for tree in trees.values()):
         return status
     try:
-        _, answers = send_requests_to_hosts(directory, asks, timeout_s=BALANCER_LOADS_REPLY_TIMEOUT_S)
+        _, answers = cluster.ask_hosts(asks, timeout_s=BALANCER_LOADS_REPLY_TIMEOUT_S)
     except NotRunningError:
         answers = {}
     replies = {name: reply for name, reply in answers.items() if isinstance(reply, LoadsReply)}

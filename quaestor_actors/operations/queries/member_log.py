@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from quaestor_actors.actors.hosts.record_replies import answer_events_or_output_request
 from quaestor_actors.actors.messages.records import OutputReply, OutputRequest
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.hosts import find_running_cluster, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.queries.records import find_log_directory
 
 if TYPE_CHECKING:
@@ -58,5 +58,5 @@ class MemberLogReader:
         return list(zip(output.times, output.lines, strict=True))
 
     def _fetch_output_from_remote_host(self, request: OutputRequest) -> object:
-        _, answers = send_requests_to_hosts(find_running_cluster(self.cluster), {self.host: request})
+        _, answers = find_running_cluster(self.cluster).ask_hosts({self.host: request})
         return answers.get(self.host)

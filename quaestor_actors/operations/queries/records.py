@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records import runtime_directory
@@ -16,13 +18,17 @@ from quaestor_actors.adapters.records.launchers import BALANCER_ONLY_CLUSTER_NAM
 from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
-from quaestor_actors.transport.running_clusters import find_cluster_if_running, get_owner_name, require_system_record
+from quaestor_actors.operations.remarks import emit_remark
+from quaestor_actors.transport.running_clusters import find_cluster_if_running, get_owner_name
 from quaestor_actors.util.bounded import UnresponsiveError
 
 POLL_INTERVAL_S = 0.25
 """The seconds between two polls for new events or output with `--follow`."""
 MULTI_HOST_FOLLOW_POLL_INTERVAL_S = 0.5
 """The seconds between two polls for new events or output in a cluster with several hosts."""
+
+
+T = TypeVar("T")
 
 
 def find_log_directory(name: str | None) -> Path:
@@ -122,31 +128,19 @@ def is_cluster_running(cluster: str) -> bool:
     return find_cluster_if_running(os.environ, cluster) is not None
 
 
-def create_remote_log_fetcher_by_name(cluster: str) -> RemoteLogFetcher:
-    """Return an object that fetches events and output from the named cluster's other hosts.
+def read_on_all_hosts(cluster: str, read: Callable[[RemoteLogFetcher], T], *, fallback: str) -> T:
+    """Read the records of a cluster that need not run. If its other hosts cannot be asked, read only those here.
 
-    Raises:
-        NotRunningError: the cluster runs on several hosts, and the root of this one does not answer.
+    Args:
+        cluster: its name, or an empty string for no cluster.
+        read: gets the access to the other hosts.
+        fallback: the remark that only this host was read.
     """
-    if (directory := find_cluster_if_running(os.environ, cluster)) is None:
-        return RemoteLogFetcher()
+    directory = find_cluster_if_running(os.environ, cluster) if cluster else None
     try:
-        require_system_record(directory)
-    except NotRunningError:
-        return RemoteLogFetcher()
-    return create_remote_log_fetcher(directory)
-
-
-def create_remote_log_fetcher(directory: Path) -> RemoteLogFetcher:
-    """Return an object that fetches events and output from a cluster's other hosts, given its runtime directory.
-
-    Raises:
-        NotRunningError: the cluster has stopped, or its root does not answer.
-    """
-    own = require_system_record(directory).host
-    if not own:
-        return RemoteLogFetcher()
-    # A cluster on one machine does not need this.
-    from quaestor_actors.operations.queries.several_host_records import RemoteEventAndOutputReader
-
-    return RemoteEventAndOutputReader(directory, own)
+        return read(
+            RemoteLogFetcher(directory if directory and runtime_directory.read_system_record(directory) else None)
+        )
+    except NotRunningError as error:
+        emit_remark(f"{fallback} ({error})")
+        return read(RemoteLogFetcher())

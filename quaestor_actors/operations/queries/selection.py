@@ -10,7 +10,6 @@ from quaestor_actors.core.hosts.near_names import format_name_list, suggest_name
 from quaestor_actors.core.hosts.selector import split_selector
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.hosts import index_hosts_by_name
 from quaestor_actors.operations.views.status import ClusterStatus, filter_status
 
 
@@ -24,7 +23,7 @@ def restrict_status_to_selectors(status: ClusterStatus, selectors: Sequence[str]
         return status
     part, unknown = filter_status(status, selectors)
     if unknown:
-        raise build_unknown_member_error(status.tree.cluster, unknown, index_hosts_by_name(status))
+        raise build_unknown_member_error(status.tree.cluster, unknown, {host.name: host for host in status.all_hosts})
     return part
 
 

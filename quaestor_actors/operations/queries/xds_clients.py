@@ -3,14 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from pathlib import Path
 
 from quaestor_actors.actors.messages.operator import XdsClientsReply, XdsClientsRequest
-from quaestor_actors.operations.queries.hosts import (
-    explain_unreachable_host,
-    index_hosts_by_name,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.views.status import ClusterStatus
 from quaestor_actors.operations.views.xds import XdsClientRow
 from quaestor_actors.util.data_classes import dataclass
@@ -27,15 +22,15 @@ class XdsClientReport:
 
 def list_xds_addresses(status: ClusterStatus) -> tuple[str, ...]:
     """Return the addresses on which the balancers of a cluster serve xDS."""
-    trees = (host.tree for host in index_hosts_by_name(status).values())
+    trees = (host.tree for host in status.all_hosts)
     return tuple(tree.xds_address for tree in trees if tree is not None and tree.xds_address is not None)
 
 
-def fetch_xds_clients(directory: Path, status: ClusterStatus, about: Iterable[str] = ()) -> XdsClientReport:
+def fetch_xds_clients(cluster: RunningCluster, status: ClusterStatus, about: Iterable[str] = ()) -> XdsClientReport:
     """Return the xDS clients of a cluster.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         status: its status. Only hosts that serve xDS are asked.
         about: as in `XdsClientsRequest`.
 
@@ -43,12 +38,10 @@ def fetch_xds_clients(directory: Path, status: ClusterStatus, about: Iterable[st
         NotRunningError: the cluster has stopped, or does not answer.
     """
     request = XdsClientsRequest(request_id="", about=tuple(about))
-    serving = [
-        name for name, host in index_hosts_by_name(status).items() if host.tree is not None and host.tree.xds_address
-    ]
+    serving = [host.name for host in status.all_hosts if host.tree is not None and host.tree.xds_address]
     if not serving:
         return XdsClientReport(rows=(), warnings=())
-    hosts, answers = send_requests_to_hosts(directory, dict.fromkeys(serving, request))
+    hosts, answers = cluster.ask_hosts(dict.fromkeys(serving, request))
     rows, warnings = [], []
     for name in serving:
         reply = answers.get(name)

@@ -20,12 +20,7 @@ from quaestor_actors.core.hosts.selector import match_name_ignoring_case, split_
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import (
-    explain_unreachable_host,
-    fetch_cluster_status,
-    index_hosts_by_name,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries.hosts import RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.queries.loads import add_member_loads, fetch_status_with_loads
 from quaestor_actors.operations.queries.peers import fetch_groups
 from quaestor_actors.operations.queries.records import require_log_directory
@@ -71,7 +66,7 @@ class ExplainLayout:
 
 
 def fetch_explain_listing(
-    directory: Path,
+    cluster: RunningCluster,
     subject: str,
     width: ExplainLayout = ExplainLayout(),
     *,
@@ -81,7 +76,7 @@ def fetch_explain_listing(
     """Fetch the output of `quaestor explain` for a member, agent, actor, service or group.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         subject: a member, an agent, an actor or a service; or a group of services, or one of its members.
         width: the layout of the screen.
         has_groups: whether it may be a group.
@@ -93,9 +88,9 @@ def fetch_explain_listing(
         OperationError: the host has never answered.
     """
     try:
-        explanation = fetch_explanation(directory, subject)
+        explanation = fetch_explanation(cluster, subject)
     except (NotRunningError, ConflictError, OperationError) as error:
-        if isinstance(error, ConflictError) and (service := _fetch_service_explanation(directory, subject)) is not None:
+        if isinstance(error, ConflictError) and (service := _fetch_service_explanation(cluster, subject)) is not None:
             return build_explain_listing(service, width=width.width, is_wide=width.is_wide)
         if not has_groups:
             raise
@@ -126,7 +121,7 @@ def fetch_group_explain_listing(
     return build_explain_listing(explanation, width=width.width, is_wide=width.is_wide)
 
 
-def _fetch_service_explanation(directory: Path, subject: str) -> ServiceExplanation | None:
+def _fetch_service_explanation(cluster: RunningCluster, subject: str) -> ServiceExplanation | None:
     """Fetch the locations, loads, xDS clients and events of a service for `quaestor explain`.
 
     Return None if the service has no location and no xDS client subscribes to it.
@@ -136,19 +131,20 @@ def _fetch_service_explanation(directory: Path, subject: str) -> ServiceExplanat
     from quaestor_actors.operations.queries.xds_clients import fetch_xds_clients
     from quaestor_actors.operations.views.explain_service import ServiceExplanation
 
-    found = fetch_registry_contents(directory).entries
+    found = fetch_registry_contents(cluster).entries
     services = [build_resource_name(each.location.scope, each.location.service_name) for each in found]
     entries = tuple(each for each, service in zip(found, services, strict=True) if service == subject)
-    status = fetch_cluster_status(directory)
-    clients = fetch_xds_clients(directory, status, (subject,)).rows
+    status = cluster.fetch_status()
+    clients = fetch_xds_clients(cluster, status, (subject,)).rows
     if not entries and not clients:
         return None
-    loads = [load for of_host in add_member_loads(directory, status).loads.values() for load in of_host]
+    loads = [load for of_host in add_member_loads(cluster, status).loads.values() for load in of_host]
     # A load has no scope, and a server may have services of several names.
     names = {entry.location.service_name for entry in entries}
-    events = ClusterEventReader(require_log_directory(directory)).read_new_events([subject], count=EVENTS_TO_FETCH)
+    logs = require_log_directory(cluster.directory)
+    events = ClusterEventReader(logs).read_new_events([subject], count=EVENTS_TO_FETCH)
     return ServiceExplanation(
-        cluster=directory.name,
+        cluster=cluster.name,
         service=subject,
         entries=entries,
         loads={load.address: load for load in loads if load.service in names},
@@ -191,11 +187,11 @@ def _build_group_explanation(subject: str, groups: Sequence[GroupView], error: Q
     raise type(error)(f"{error}; no group has it either: there are {there}") from error
 
 
-def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | ActorExplanation:
+def fetch_explanation(cluster: RunningCluster, subject: str) -> MemberExplanation | ActorExplanation:
     """Fetch the data that `quaestor explain` shows about a member, an agent or an actor.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         subject: `Worker/2@a3`; without a host, the member on this host, or else the only one of that name.
 
     Raises:
@@ -203,8 +199,8 @@ def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | Acto
         ConflictError: it has nothing of that name, or several other hosts have one.
         OperationError: the host has never answered.
     """
-    status = fetch_status_with_loads(directory)
-    subject, host = _split_into_name_and_host(index_hosts_by_name(status), subject, status.own_host)
+    status = fetch_status_with_loads(cluster)
+    subject, host = _split_into_name_and_host({each.name: each for each in status.all_hosts}, subject, status.own_host)
     if host.tree is None:
         raise OperationError(f"nothing is known of {explain_unreachable_host(host)}")
     subject = _match_name_ignoring_case(host.tree, subject)
@@ -212,17 +208,17 @@ def fetch_explanation(directory: Path, subject: str) -> MemberExplanation | Acto
     if isinstance(explanation, MemberExplanation):
         subject = subject if explanation.member is None else explanation.member.member
         if host.tree.xds_address is not None:
-            clients = _find_rejecting_xds_clients(directory, explanation, status)
+            clients = _find_rejecting_xds_clients(cluster, explanation, status)
             explanation = replace(explanation, rejecting_xds_clients=clients)
     if host.name:
         explanation = replace(explanation, host=host)
     if host.name == status.own_host:
-        return _add_local_events_and_output(directory, explanation, subject)
-    return _add_remote_events_and_output(directory, host.name, explanation, subject) if host.is_current else explanation
+        return _add_local_events_and_output(cluster.directory, explanation, subject)
+    return _add_remote_events_and_output(cluster, host.name, explanation, subject) if host.is_current else explanation
 
 
 def _find_rejecting_xds_clients(
-    directory: Path, explanation: MemberExplanation, status: ClusterStatus
+    cluster: RunningCluster, explanation: MemberExplanation, status: ClusterStatus
 ) -> tuple[XdsClientRow, ...]:
     """Return the xDS clients that reject a resource of the explained member's or agent's services."""
     # Most clusters serve no xDS.
@@ -230,7 +226,7 @@ def _find_rejecting_xds_clients(
 
     members = explanation.members if explanation.member is None else (explanation.member,)
     about = [join_address(each.host, each.port) for each in members if each.port is not None]
-    found = fetch_xds_clients(directory, status, about).rows if about else ()
+    found = fetch_xds_clients(cluster, status, about).rows if about else ()
     return tuple(row for row in found if row.client.rejections)
 
 
@@ -322,26 +318,26 @@ def _add_local_events_and_output(
 
 
 def _add_remote_events_and_output(
-    directory: Path, host: str, explanation: MemberExplanation | ActorExplanation, subject: str
+    cluster: RunningCluster, host: str, explanation: MemberExplanation | ActorExplanation, subject: str
 ) -> MemberExplanation | ActorExplanation:
     """Return the explanation with events and output fetched from another host."""
     # Explaining a member of this host does not need this.
     from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 
-    _, events = send_requests_to_hosts(
-        directory, {host: EventsRequest(request_id="", selectors=(subject,), count=EVENTS_TO_FETCH)}
-    )
+    _, events = cluster.ask_hosts({host: EventsRequest(request_id="", selectors=(subject,), count=EVENTS_TO_FETCH)})
     if isinstance(reply := events.get(host), EventsReply):
         explanation = replace(explanation, events=tuple(reversed(reply.events)))
     if isinstance(explanation, ActorExplanation) or explanation.member is None:
         return explanation
-    _, outputs = send_requests_to_hosts(
-        directory, {host: OutputRequest(request_id="", selectors=(subject,), count=OUTPUT_LINES_TO_FETCH)}
+    _, outputs = cluster.ask_hosts(
+        {host: OutputRequest(request_id="", selectors=(subject,), count=OUTPUT_LINES_TO_FETCH)}
     )
     if isinstance(reply := outputs.get(host), OutputReply) and reply.outputs:
         (output,) = reply.outputs
         explanation = replace(
-            explanation, output=_decode_and_mask_lines(output.lines, directory), output_path=f"{output.path} on {host}"
+            explanation,
+            output=_decode_and_mask_lines(output.lines, cluster.directory),
+            output_path=f"{output.path} on {host}",
         )
     return explanation
 

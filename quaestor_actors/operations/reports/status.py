@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 import time
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.queries.disks import describe_disk_errors
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.peers import fetch_daemon_status
 from quaestor_actors.operations.queries.restart_due import (
     CODE_REPLACED_MESSAGE,
@@ -36,21 +36,21 @@ if TYPE_CHECKING:
 
 
 def fetch_status_listing(
-    directory: Path, status: ClusterStatus, *, width: int | None = None
+    cluster: RunningCluster, status: ClusterStatus, *, width: int | None = None
 ) -> OutputListing[MemberRow]:
     """Fetch the listing that `quaestor status` prints.
 
     Args:
-        directory: the cluster's runtime directory.
+        cluster: the running cluster.
         status: its status, or a part of that.
         width: of the terminal, for the lines that compare canaries; None: they are as long as they need.
     """
     listing = build_status_listing(status)
-    compared, canary = _compare_canary_with_other_members(directory, status, width)
+    compared, canary = _compare_canary_with_other_members(cluster, status, width)
     lines, groups = ((), []) if status.selectors else _describe_peer_groups()
     orphan_lines, without_cluster = ((), []) if status.selectors else _describe_orphans()
-    is_due = needs_restart_after_upgrade(directory)
-    restart = (f"restart due: {CODE_REPLACED_MESSAGE}; {describe_how_to_restart(directory)}",) if is_due else ()
+    is_due = needs_restart_after_upgrade(cluster.directory)
+    restart = (f"restart due: {CODE_REPLACED_MESSAGE}; {describe_how_to_restart(cluster.directory)}",) if is_due else ()
 
     def build_status_document() -> StatusDocument:
         return {
@@ -67,7 +67,7 @@ def fetch_status_listing(
         header_lines=(
             *listing.header_lines,
             *format_silence_lines(status.silences, status.now),
-            *describe_disk_errors(directory),
+            *describe_disk_errors(cluster.directory),
             *restart,
             *lines,
             *orphan_lines,
@@ -78,7 +78,7 @@ def fetch_status_listing(
 
 
 def _compare_canary_with_other_members(
-    directory: Path, status: ClusterStatus, width: int | None
+    cluster: RunningCluster, status: ClusterStatus, width: int | None
 ) -> tuple[tuple[str, ...], list[CanaryCohort]]:
     """Compare the canary members with the other members, and return text lines and JSON data."""
     if not any(tree.change is not None and tree.change.canary for tree in status.current_trees.values()):
@@ -87,7 +87,7 @@ def _compare_canary_with_other_members(
     from quaestor_actors.operations.queries.canary import compare_canary_members
     from quaestor_actors.operations.views.canary import format_cohort_table
 
-    if not (found := compare_canary_members(directory, status)):
+    if not (found := compare_canary_members(cluster, status)):
         # It has just begun, or no agent has changed.
         return (), []
     return ("", *format_cohort_table(found, None if width is None else width - 1)), found

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
 
 from quaestor_actors.operations.advice import format_advised_command
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.xds_clients import fetch_xds_clients, list_xds_addresses
 from quaestor_actors.operations.views.listing import OutputListing
 from quaestor_actors.operations.views.status import ClusterStatus
@@ -14,18 +14,20 @@ from quaestor_actors.operations.views.xds import XdsClientRow, build_xds_clients
 XDS_CONFIG_EXAMPLE = "xds: {port: 18000}"
 
 
-def fetch_xds_listing(directory: Path, status: ClusterStatus, services: Sequence[str]) -> OutputListing[XdsClientRow]:
+def fetch_xds_listing(
+    cluster: RunningCluster, status: ClusterStatus, services: Sequence[str]
+) -> OutputListing[XdsClientRow]:
     """Fetch the listing that `quaestor xds` prints.
 
     Args:
-        directory: the runtime directory of the cluster, or of a balancer that runs alone.
+        cluster: the running cluster, or a balancer that runs alone.
         status: its status.
         services: of the clients; none: all clients.
 
     Raises:
         NotRunningError: the cluster has stopped, or does not answer.
     """
-    found = fetch_xds_clients(directory, status, services)
+    found = fetch_xds_clients(cluster, status, services)
     addresses = list_xds_addresses(status)
     return build_xds_clients_listing(
         found.rows,

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import field
-from pathlib import Path
 
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.exit_codes import TimedOutError
-from quaestor_actors.operations.waiting.polling import poll_until
+from quaestor_actors.operations.queries.hosts import RunningCluster
+from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.transport.running_clusters import is_cluster_alive
 from quaestor_actors.util.data_classes import dataclass
 
@@ -48,14 +48,14 @@ class CommandRun:
                 self.show_progress(blocker)
         raise TimedOutError(f"not done {when}: {blocker}; repeat it to continue")
 
-    def wait(self, directory: Path, find_blocker: Callable[[], str]) -> None:
+    def wait(self, cluster: RunningCluster, find_blocker: Callable[[], str]) -> None:
         """Poll, and wait out errors for as long as the cluster lives. Its tree and etcd may restart meanwhile."""
 
         def find_blocker_or_error() -> str:
             try:
                 return find_blocker()
             except (NotRunningError, OperationError) as error:
-                if not is_cluster_alive(directory):
+                if not is_cluster_alive(cluster.directory):
                     raise
                 return "the actors of this host do not answer yet" if isinstance(error, NotRunningError) else str(error)
 

@@ -1,4 +1,4 @@
-"""How commands and the API wait: for anything, for the next status of the hosts, and for a change."""
+"""How commands and the API wait for the next status of the hosts, and for a change."""
 
 from __future__ import annotations
 
@@ -9,26 +9,15 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_host_views, send_requests_to_hosts
+from quaestor_actors.operations.queries.hosts import RunningCluster
+from quaestor_actors.operations.retries import poll_until
 from quaestor_actors.operations.waiting.goals import GoalProgress
 from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, RequestedChange, evaluate_requested_change
-from quaestor_actors.util.backoff import grow_delay
 
-POLL_INTERVAL_S = 0.25
 FIRST_STATUS_PAUSE_S = 0.01
 """The seconds before the second look at the status. Many changes are complete after some milliseconds."""
-
-
-def poll_until(deadline: float, *, pause_s: float = POLL_INTERVAL_S) -> Iterator[None]:
-    """Yield at once, and again after each pause, until a monotonic time. A short pause grows to the usual one."""
-    yield
-    while (left_s := deadline - time.monotonic()) > 0:
-        time.sleep(min(pause_s, left_s))
-        pause_s = grow_delay(pause_s, max_s=POLL_INTERVAL_S)
-        yield
 
 
 class Look(NamedTuple):
@@ -38,7 +27,7 @@ class Look(NamedTuple):
     outage: NotRunningError | None = None
 
 
-def watch_hosts(find: Callable[[], Path], deadline: float, *, only_here: bool = False) -> Iterator[Look]:
+def watch_hosts(find: Callable[[], RunningCluster], deadline: float, *, only_here: bool = False) -> Iterator[Look]:
     """Yield the current status, and each next one until a monotonic time. Whoever waits for a status gets it here.
 
     An outage does not end this, because the members keep running while their cluster's actors are replaced.
@@ -51,7 +40,8 @@ def watch_hosts(find: Callable[[], Path], deadline: float, *, only_here: bool = 
     asked_at = time.perf_counter()
     for _ in poll_until(deadline, pause_s=FIRST_STATUS_PAUSE_S):
         try:
-            look = _get_shared_looks(find(), only_here=only_here).fetch(not_before=asked_at)
+            cluster = find()
+            look = _get_shared_looks(cluster.directory, only_here=only_here).fetch(cluster, not_before=asked_at)
         except NotRunningError as error:
             look = Look({}, error)
         yield look
@@ -61,28 +51,30 @@ def watch_hosts(find: Callable[[], Path], deadline: float, *, only_here: bool = 
 class _SharedLooks:
     """Lets all threads that wait at the same time, such as those of the API's clients, share each request."""
 
-    def __init__(self, directory: Path, *, only_here: bool) -> None:
-        self._directory, self._only_here = directory, only_here
+    def __init__(self, *, only_here: bool) -> None:
+        self._only_here = only_here
         self._lock = threading.RLock()
         self._last, self._begun_at = Look({}), 0.0
 
-    def fetch(self, *, not_before: float) -> Look:
+    def fetch(self, cluster: RunningCluster, *, not_before: float) -> Look:
         with self._lock:
             if self._begun_at <= not_before:
                 begun_at = time.perf_counter()
                 try:
-                    self._last = Look(fetch_status_of_affected_hosts(self._directory, has_others=not self._only_here))
+                    self._last = Look(cluster.fetch_hosts(only_here=self._only_here))
                 except NotRunningError as error:
                     self._last = Look({}, error)
                 self._begun_at = begun_at
             return self._last
 
 
-_get_shared_looks = cache(_SharedLooks)
+@cache
+def _get_shared_looks(_directory: Path, *, only_here: bool) -> _SharedLooks:
+    return _SharedLooks(only_here=only_here)
 
 
 def follow_change(
-    find: Callable[[], Path], change: RequestedChange, deadline: float
+    find: Callable[[], RunningCluster], change: RequestedChange, deadline: float
 ) -> Iterator[tuple[ChangeEvaluation, Look]]:
     """Yield how far a change is, until it is complete or has failed. If the last one is open, the time is over."""
     for look in watch_hosts(find, deadline, only_here=not change.targets_named_hosts):
@@ -90,19 +82,3 @@ def follow_change(
         yield outcome, look
         if outcome.progress is not GoalProgress.OPEN:
             return
-
-
-def fetch_status_of_affected_hosts(directory: Path, *, has_others: bool) -> dict[str, HostView]:
-    """Fetch the current status of the hosts that a change affects, by host name.
-
-    Args:
-        directory: the cluster's runtime directory.
-        has_others: it is about hosts that have names, and not about this one alone.
-
-    Raises:
-        NotRunningError: the cluster does not answer at the moment.
-    """
-    if has_others:
-        return fetch_host_views(directory)
-    hosts, _ = send_requests_to_hosts(directory, {LOCAL_HOST_PLACEHOLDER: StatusRequest(request_id="")})
-    return hosts

@@ -16,8 +16,8 @@ from quaestor_actors.core.states import (
     ActorState,
 )
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.operations.queries.hosts import fetch_local_tree
-from quaestor_actors.operations.queries.shutdown_request import request_shutdown
+from quaestor_actors.operations.queries.hosts import RunningCluster
+from quaestor_actors.operations.queries.shutdown_request import ShutdownRequestResult, request_shutdown
 from quaestor_actors.operations.waiting.goals import find_shutdown_blockers, format_blocker_line
 from quaestor_actors.transport.actor_system import ConnectionRejectedError
 from quaestor_actors.transport.running_clusters import DIRECTORY_RESTORE_TIMEOUT_S, is_cluster_alive
@@ -110,13 +110,9 @@ class ClusterShutdown:
                 _send_signal(launcher, signal.SIGCONT)
             try:
                 if is_ending:
-                    tree = fetch_local_tree(self.directory)
+                    tree = RunningCluster(self.directory).fetch_tree()
                 else:
-                    answer = request_shutdown(
-                        self.directory,
-                        with_members=self.should_stop_all_members,
-                        force=self.should_kill_members_at_once,
-                    )
+                    answer = self._request_shutdown()
                     tree = answer.tree
                     if not answer.is_shutdown_accepted and (
                         self.should_kill_members_at_once
@@ -185,18 +181,14 @@ class ClusterShutdown:
         while actors is not None and (root is None or not processes.wait(root, timeout_s=POLL_INTERVAL_S)):
             try:
                 if root is None:
-                    answer = request_shutdown(
-                        self.directory,
-                        with_members=self.should_stop_all_members,
-                        force=self.should_kill_members_at_once,
-                    )
+                    answer = self._request_shutdown()
                     tree = answer.tree
                     if not answer.is_shutdown_accepted:
                         break
                     self.on_shutdown_accepted()
                     root = processes.watch_pid(next(each.pid or 0 for each in tree.actors if each.parent is None))
                 else:
-                    tree = fetch_local_tree(self.directory)
+                    tree = RunningCluster(self.directory).fetch_tree()
                 answered_at = time.monotonic()
                 self._report_blockers(tree)
             except NotRunningError as error:
@@ -218,6 +210,11 @@ class ClusterShutdown:
         for name in LAUNCHER_RUNTIME_FILES:
             (self.directory / name).unlink(missing_ok=True)
         return root is None
+
+    def _request_shutdown(self) -> ShutdownRequestResult:
+        return request_shutdown(
+            self.directory, with_members=self.should_stop_all_members, force=self.should_kill_members_at_once
+        )
 
     def _watch_actor_system(self) -> WatchedProcess | None:
         """Start watching the actor system's admin process, whose exit ends all actors, and return it."""

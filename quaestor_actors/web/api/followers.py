@@ -20,12 +20,9 @@ from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.periods import Period
 from quaestor_actors.operations.queries.events_of_hosts import MAX_EVENT_DELAY_S, AllHostsEventReader
+from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.output_of_hosts import fetch_output_after
-from quaestor_actors.operations.queries.records import (
-    MULTI_HOST_FOLLOW_POLL_INTERVAL_S,
-    create_remote_log_fetcher,
-    require_log_directory,
-)
+from quaestor_actors.operations.queries.records import MULTI_HOST_FOLLOW_POLL_INTERVAL_S, require_log_directory
 from quaestor_actors.operations.views.events import HostEvent
 from quaestor_actors.util import bounded
 from quaestor_actors.util.data_classes import dataclass
@@ -60,7 +57,7 @@ class FeedPosition:
 
 def open_cluster_events(directory: Path, selectors: Sequence[str]) -> AllHostsEventReader:
     """Open a reader for the events of the running cluster with the given runtime directory."""
-    return AllHostsEventReader(require_log_directory(directory), create_remote_log_fetcher(directory), selectors)
+    return AllHostsEventReader(require_log_directory(directory), RemoteLogFetcher(directory), selectors)
 
 
 class EventFeed:
@@ -218,7 +215,7 @@ class RemoteOutputPoller:
     def _request_output(self, positions: LogPositionsByHostAndMember) -> Mapping[str, OutputReply]:
         # The cluster replaces its actors while members keep running.
         with suppress(NotRunningError):
-            return fetch_output_after(create_remote_log_fetcher(self._runtime_directory), positions)
+            return fetch_output_after(RemoteLogFetcher(self._runtime_directory), positions)
         return {}
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias, TypedDict
 
 from quaestor_actors.core.access.api_access import ApiPermission, ApiToken
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -124,6 +125,11 @@ class ApiRequest:
     """
     is_disconnected: Callable[[], Awaitable[bool]]
     """A function that returns whether the client has closed its connection."""
+
+    @property
+    def cluster(self) -> RunningCluster:
+        """The cluster, which the API reaches through its own actor."""
+        return RunningCluster(self.directory)
 
 
 @dataclass(frozen=True, slots=True)

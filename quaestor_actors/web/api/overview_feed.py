@@ -15,7 +15,7 @@ from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.operations.queries.hosts import read_own_host_name
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.web.observations import HostUpdatePoller
 from quaestor_actors.web.overview import (
     HostOverview,
@@ -109,7 +109,7 @@ class OverviewFeed:
         return self._snapshot
 
     def _start_host_threads(self) -> None:
-        self._local_host_name, loop = read_own_host_name(self._runtime_directory), asyncio.get_running_loop()
+        self._local_host_name, loop = RunningCluster(self._runtime_directory).own_host, asyncio.get_running_loop()
         self._stop_event = threading.Event()
         for name in self._host_names:
             follower = HostUpdatePoller(self._runtime_directory, name, is_own=name == self._local_host_name)

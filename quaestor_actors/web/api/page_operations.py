@@ -14,7 +14,7 @@ from starlette.exceptions import HTTPException
 from quaestor_actors.adapters.records.usage_ring import RETENTION_S, SAMPLE_INTERVAL_S
 from quaestor_actors.core.hosts.selector import split_selector
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, read_own_host_name
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION
 from quaestor_actors.operations.views.text import format_timestamp
 from quaestor_actors.web.api.operations import (
@@ -79,7 +79,7 @@ def _build_full_overview_document(api_request: ApiRequest, snapshot: OverviewSna
     return {
         **_build_overview_header_fields(is_whole=True),
         "cluster": api_request.directory.name,
-        "host": read_own_host_name(api_request.directory),
+        "host": api_request.cluster.own_host,
         "token": {"name": token.name, "permission": token.permission.value, "agents": list(token.agents)},
         **snapshot.document,
     }
@@ -93,7 +93,7 @@ def handle_usage(api_request: ApiRequest) -> UsageHistoryDocument:
     if host is not None and host not in api_request.hosts:
         raise ConflictError(f"there is no host {host!r}; there are {', '.join(api_request.hosts)}")
     samples, now = (
-        fetch_member_usage(api_request.directory, member, host or LOCAL_HOST_PLACEHOLDER).samples,
+        fetch_member_usage(api_request.cluster, member, host or LOCAL_HOST_PLACEHOLDER).samples,
         time.time(),
     )
     return {

@@ -9,7 +9,6 @@ from quaestor_actors.core.hosts.selector import match_name_ignoring_case
 from quaestor_actors.errors import ConflictError
 from quaestor_actors.operations.queries.history import read_history
 from quaestor_actors.operations.queries.history_of_hosts import fetch_history_of_host
-from quaestor_actors.operations.queries.hosts import fetch_cluster_status, read_own_host_name
 from quaestor_actors.operations.queries.loads import fetch_status_with_loads
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.queries.registry import fetch_registry_contents
@@ -42,15 +41,15 @@ def handle_status(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/status` by returning the members and their states."""
     return resolve_listing_document(
         fetch_status_listing(
-            api_request.directory,
-            restrict_status_to_selectors(fetch_status_with_loads(api_request.directory), api_request.selectors),
+            api_request.cluster,
+            restrict_status_to_selectors(fetch_status_with_loads(api_request.cluster), api_request.selectors),
         )
     )
 
 
 def handle_top(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/top` by returning the members with their resource usage."""
-    return resolve_listing_document(fetch_top_listing(api_request.directory, api_request.selectors))
+    return resolve_listing_document(fetch_top_listing(api_request.cluster, api_request.selectors))
 
 
 def handle_explain(api_request: ApiRequest) -> Mapping[str, object]:
@@ -60,13 +59,13 @@ def handle_explain(api_request: ApiRequest) -> Mapping[str, object]:
     """
     subjects = limit_member_selectors_to_token(api_request)
     if not subjects:
-        found = list_problems(fetch_status_with_loads(api_request.directory))
+        found = list_problems(fetch_status_with_loads(api_request.cluster))
         if not found:
             raise ConflictError("no member fails; name one with select, such as Worker/2")
         subjects = found[0].members[:1]
     has_groups = not api_request.token.agents
     first, *others = [
-        resolve_listing_document(fetch_explain_listing(api_request.directory, each, has_groups=has_groups))
+        resolve_listing_document(fetch_explain_listing(api_request.cluster, each, has_groups=has_groups))
         for each in subjects
     ]
     return {**first, "others": others} if others else first
@@ -74,7 +73,7 @@ def handle_explain(api_request: ApiRequest) -> Mapping[str, object]:
 
 def handle_hosts(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/hosts` by returning the hosts and their states."""
-    return resolve_listing_document(fetch_hosts_listing(api_request.directory))
+    return resolve_listing_document(fetch_hosts_listing(api_request.cluster))
 
 
 def handle_history(api_request: ApiRequest) -> Mapping[str, object]:
@@ -83,7 +82,9 @@ def handle_history(api_request: ApiRequest) -> Mapping[str, object]:
     host = _find_other_host(api_request)
     if number is not None:
         return run_json_command(directory, "history", str(number), *([f"--api-host={host}"] if host else []))
-    history = fetch_history_of_host(directory, host) if host else read_history(require_log_directory(directory))
+    history = (
+        fetch_history_of_host(api_request.cluster, host) if host else read_history(require_log_directory(directory))
+    )
     return resolve_listing_document(build_history_listing(history, cluster=directory.name))
 
 
@@ -93,13 +94,13 @@ def _find_other_host(api_request: ApiRequest) -> str:
     if host and host not in api_request.hosts:
         there = f"there are {', '.join(api_request.hosts)}" if any(api_request.hosts) else "leave out host"
         raise ConflictError(f"there is no host {host!r}; {there}")
-    return "" if host == read_own_host_name(api_request.directory) else host
+    return "" if host == api_request.cluster.own_host else host
 
 
 def handle_registry(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/registry` by returning the registered services and, if requested, their health."""
     if not api_request.values["health"]:
-        return resolve_listing_document(build_registry_listing(fetch_registry_contents(api_request.directory), {}))
+        return resolve_listing_document(build_registry_listing(fetch_registry_contents(api_request.cluster), {}))
     return run_json_command(api_request.directory, "registry", "list")
 
 
@@ -111,9 +112,7 @@ def handle_peers(api_request: ApiRequest) -> Mapping[str, object]:
 def handle_xds(api_request: ApiRequest) -> Mapping[str, object]:
     """Handle `GET /v1/xds` by returning the xDS clients of the balancers."""
     return resolve_listing_document(
-        fetch_xds_listing(
-            api_request.directory, fetch_cluster_status(api_request.directory), api_request.values["service"]
-        )
+        fetch_xds_listing(api_request.cluster, api_request.cluster.fetch_status(), api_request.values["service"])
     )
 
 

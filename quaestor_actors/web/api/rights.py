@@ -24,7 +24,7 @@ from quaestor_actors.core.hosts.selector import match_name_ignoring_case
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.errors import ConflictError, NotRunningError
 from quaestor_actors.operations.queries.events_of_hosts import list_agents_with_events
-from quaestor_actors.operations.queries.hosts import fetch_host_views
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.util.bounded import UnresponsiveError
 from quaestor_actors.web.api.operations import ApiOperation, ApiRequest, StreamChunk, StreamResult
@@ -66,7 +66,7 @@ def limit_member_selectors_to_token(api_request: ApiRequest) -> tuple[str, ...]:
     """
 
     def list_running_agents(host: str | None) -> list[str]:
-        trees = (each.tree for name, each in fetch_host_views(api_request.directory).items() if host in {None, name})
+        trees = (each.tree for name, each in api_request.cluster.fetch_hosts().items() if host in {None, name})
         return [member.agent for tree in trees if tree is not None for member in tree.members]
 
     found = limit_selectors_to_token(api_request.token, api_request.selectors, api_request.hosts, list_running_agents)
@@ -145,7 +145,7 @@ def _collect_agent_and_actor_names(directory: Path) -> frozenset[str]:
     names = _get_agent_and_actor_name_cache(directory)
     # Events and logs are served while the root is being replaced. No agent can be added meanwhile.
     with suppress(NotRunningError):
-        for tree in filter(None, (host.tree for host in fetch_host_views(directory).values())):
+        for tree in filter(None, (host.tree for host in RunningCluster(directory).fetch_hosts().values())):
             places = () if tree.coordination is None else tree.coordination.places
             names.update(
                 [each.agent for each in tree.agents],

@@ -17,14 +17,14 @@ def handle_silence(api_request: ApiRequest) -> SilenceCommandDocument:
     """Silence agents or hosts, and return the new silences."""
     values, by = api_request.values, api_request.token.name
     added = add_silences(
-        api_request.directory, api_request.selectors, duration_s=values["duration"], comment=values["comment"], by=by
+        api_request.cluster, api_request.selectors, duration_s=values["duration"], comment=values["comment"], by=by
     )
     return _build_document(api_request, added)
 
 
 def handle_unsilence(api_request: ApiRequest) -> SilenceCommandDocument:
     """End silences, and return them as they were."""
-    ended = end_silences(api_request.directory, api_request.selectors, by=api_request.token.name)
+    ended = end_silences(api_request.cluster, api_request.selectors, by=api_request.token.name)
     return _build_document(api_request, ended)
 
 

@@ -28,6 +28,7 @@ from quaestor_actors.core.member.newest_lines import OutputLines
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.operations.periods import Period, build_period, parse_time_argument
 from quaestor_actors.operations.queries.events_of_hosts import DEFAULT_EVENT_DISPLAY_LIMIT, AllHostsEventReader
+from quaestor_actors.operations.queries.host_records import RemoteLogFetcher
 from quaestor_actors.operations.queries.output_of_hosts import (
     DEFAULT_LINE_COUNT,
     LINE_COUNT_WITHOUT_SELECTOR,
@@ -37,7 +38,7 @@ from quaestor_actors.operations.queries.output_of_hosts import (
     encode_json_lines,
     select_matching_lines,
 )
-from quaestor_actors.operations.queries.records import POLL_INTERVAL_S, create_remote_log_fetcher, require_log_directory
+from quaestor_actors.operations.queries.records import POLL_INTERVAL_S, require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
 from quaestor_actors.operations.views.listing import resolve_listing_document
@@ -275,7 +276,7 @@ async def _stream_output(
         return _encode_remarks_as_json_lines(remarks) + lines
 
     def read_newest_output() -> tuple[AllHostsOutputReader, Iterable[OutputLines], list[str]]:
-        records = create_remote_log_fetcher(api_request.directory)
+        records = RemoteLogFetcher(api_request.directory)
         with collect_remarks() as remarks:
             output = AllHostsOutputReader(
                 log_directory,

@@ -12,7 +12,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from starlette.concurrency import run_in_threadpool
@@ -45,7 +44,7 @@ from quaestor_actors.operations.actions.trial import (
     submit_decision,
 )
 from quaestor_actors.operations.queries.history import read_history, require_history_entry, require_previous_good_entry
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, fetch_local_status, read_own_host_name
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.queries.records import require_log_directory
 from quaestor_actors.operations.remarks import collect_remarks, emit_remark
 from quaestor_actors.operations.views.fields import build_document
@@ -123,7 +122,7 @@ async def _wait_for_changes(api_request: ApiRequest, changes: Iterable[Requested
     def follow() -> Iterator[ChangeEvaluation]:
         for change in changes:
             deadline = time.monotonic() + api_request.values["wait"]
-            for outcome, _ in follow_change(lambda: api_request.directory, change, deadline):
+            for outcome, _ in follow_change(lambda: api_request.cluster, change, deadline):
                 yield outcome
             if outcome.progress is not GoalProgress.REACHED:
                 return
@@ -157,7 +156,7 @@ def _build_change_response(
     remarks: Sequence[str],
     actions: Sequence[PlanActionDocument] | None = None,
 ) -> Response:
-    own, wait_s = read_own_host_name(api_request.directory), api_request.values["wait"]
+    own, wait_s = api_request.cluster.own_host, api_request.values["wait"]
     last = next((each for each in outcomes if each.progress is not GoalProgress.REACHED), outcomes[-1])
     status, problem = {
         GoalProgress.REACHED: (HTTP_STATUS_CHANGE_DONE, ""),
@@ -207,23 +206,23 @@ def _name_host(host: str, own: str) -> str:
 async def handle_member_command(command: MemberCommand, api_request: ApiRequest) -> Response:
     """Start, stop, restart, drain or run members."""
     chosen = MemberCommand.RESTART_ROLLING if api_request.values.get("rolling") else command
-    begin = partial(run_member_command, api_request.directory, chosen, api_request.selectors, by=api_request.token.name)
+    begin = partial(run_member_command, api_request.cluster, chosen, api_request.selectors, by=api_request.token.name)
     return await _run_change(api_request, begin)
 
 
 def handle_signal(api_request: ApiRequest) -> Response:
     """Send a signal to members, and respond with the result for each."""
-    directory, signal = api_request.directory, api_request.values["signal"]
-    own = read_own_host_name(directory)
+    cluster, signal = api_request.cluster, api_request.values["signal"]
+    own = cluster.own_host
     with collect_remarks() as remarks:
         try:
-            report = send_signal(directory, signal, api_request.selectors, by=api_request.token.name)
+            report = send_signal(cluster, signal, api_request.selectors, by=api_request.token.name)
             problem = "" if report.is_complete else "not every member is known to have got the signal"
         except OperationError as error:
             report, problem = SignalReport(signal=signal, results_by_host={}), str(error)
     document: SignalResponseDocument = {
         "schemaVersion": SCHEMA_VERSION,
-        "cluster": directory.name,
+        "cluster": cluster.name,
         "signal": signal,
         "members": [
             build_document(SignalResultDocument, each, cluster_host=_name_host(host, own))
@@ -239,10 +238,8 @@ def handle_signal(api_request: ApiRequest) -> Response:
 
 async def handle_scale(api_request: ApiRequest) -> Response:
     """Change the number of members of an agent."""
-    directory, agent, count = api_request.directory, api_request.values["agent"], api_request.values["count"]
-    return await _run_change(
-        api_request, lambda: scale_agent(directory, agent, count, by=api_request.token.name).change
-    )
+    cluster, agent, count = api_request.cluster, api_request.values["agent"], api_request.values["count"]
+    return await _run_change(api_request, lambda: scale_agent(cluster, agent, count, by=api_request.token.name).change)
 
 
 # Configurations
@@ -262,7 +259,7 @@ def handle_plan(api_request: ApiRequest) -> Mapping[str, object]:
     plans = fetch_plans(rollout)
     if rollout.host_order != (LOCAL_HOST_PLACEHOLDER,):
         return resolve_listing_document(build_host_plans_listing(plans, cluster=api_request.directory.name))
-    doing = list_unfinished_actions(fetch_local_status(api_request.directory).tree)
+    doing = list_unfinished_actions(api_request.cluster.fetch_tree())
     return resolve_listing_document(
         build_plan_listing(
             plans[LOCAL_HOST_PLACEHOLDER], cluster=api_request.directory.name, file="", unfinished_actions=doing
@@ -299,8 +296,8 @@ def _build_rollback_request(api_request: ApiRequest) -> ConfigurationRequest:
 def _build_config_rollout(api_request: ApiRequest, request: ConfigurationRequest) -> HostRollout:
     """Return the `HostRollout` that sends a configuration request to the named hosts, or else to this host."""
     if not (named := api_request.values["hosts"]):
-        return HostRollout(directory=api_request.directory, request=request)
-    rollout = begin_host_rollout(api_request.directory, ",".join(named), request)
+        return HostRollout(cluster=api_request.cluster, request=request)
+    rollout = begin_host_rollout(api_request.cluster, ",".join(named), request)
     for reason in rollout.skipped_hosts:
         emit_remark(f"left out: {reason}")
     return rollout
@@ -339,14 +336,16 @@ def _begin_change_on_host(
         )
 
 
-async def handle_decision(prepare: Callable[[Path], PromoteOrAbortDecision], api_request: ApiRequest) -> Response:
+async def handle_decision(
+    prepare: Callable[[RunningCluster], PromoteOrAbortDecision], api_request: ApiRequest
+) -> Response:
     """Promote or abort the configuration on trial."""
 
     def submit() -> RequestedChange:
-        decision, number = prepare(api_request.directory), api_request.values["number"]
+        decision, number = prepare(api_request.cluster), api_request.values["number"]
         if number not in {None, decision.change.number}:
             raise ConflictError(f"configuration {decision.change.number} is on trial, not {number}; nothing was done")
-        return submit_decision(api_request.directory, decision, by=api_request.token.name)
+        return submit_decision(api_request.cluster, decision, by=api_request.token.name)
 
     return await _run_change(api_request, submit)
 

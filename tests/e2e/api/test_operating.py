@@ -18,7 +18,7 @@ from testbed.api_cluster import Answer, ApiClient, running_api
 from testbed.cluster import ROOT, Cluster
 
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.waiting import polling
+from quaestor_actors.operations import retries
 from quaestor_actors.operations.waiting.goals import GoalProgress
 from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, RequestedChange
 from quaestor_actors.web.api import write_operations
@@ -263,9 +263,12 @@ def test__silent_cluster__no_client_repeats_the_command_by_itself(monkeypatch: p
     monkeypatch.setattr(write_operations, "run_member_command", command)
     (restart,) = (each for each in write_operations.OPERATIONS if each.path == "/v1/restart")
     asked: Any = SimpleNamespace(
-        values={"wait": 0.0}, selectors=("all",), token=SimpleNamespace(name="ann"), directory=Path("test")
+        values={"wait": 0.0},
+        selectors=("all",),
+        token=SimpleNamespace(name="ann"),
+        directory=Path("test"),
+        cluster=SimpleNamespace(own_host=""),
     )
-    monkeypatch.setattr(write_operations, "read_own_host_name", lambda _: "")
     answer = asyncio.run(restart.handler(asked))
     assert (answer.status_code, json.loads(answer.body)["error"]) == (424, "the cluster does not answer within 3 s")
 
@@ -277,9 +280,9 @@ def test__clients_that_wait__share_each_look_until_they_go(monkeypatch: pytest.M
         outcomes.append(len(looks))
         return len(looks) >= 30
 
-    monkeypatch.setattr(polling, "fetch_status_of_affected_hosts", lambda *about, **_: looks.append(about) or {})
-    monkeypatch.setattr(polling, "POLL_INTERVAL_S", 0.02)
-    asked: Any = SimpleNamespace(values={"wait": 5.0}, is_disconnected=is_gone, directory=Path("test"))
+    cluster = SimpleNamespace(directory=Path("test"), fetch_hosts=lambda **about: looks.append(about) or {})
+    monkeypatch.setattr(retries, "POLL_INTERVAL_S", 0.02)
+    asked: Any = SimpleNamespace(values={"wait": 5.0}, is_disconnected=is_gone, cluster=cluster)
 
     async def wait() -> list[list[ChangeEvaluation]]:
         return await asyncio.gather(

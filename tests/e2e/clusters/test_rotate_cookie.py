@@ -30,6 +30,7 @@ from quaestor_actors.adapters.records.rotation_lock import hold_rotation_lock
 from quaestor_actors.core.access.api_access import derive_api_token_from_cookie
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.operations.actions.cookie_rotation import rotate_cookie
+from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.peers.links import GRPC_CLIENT_OPTIONS, GRPC_METHOD_NAME, GRPC_SERVICE_NAME
 from quaestor_actors.remote import RemoteCluster
 
@@ -74,7 +75,7 @@ def interrupt_after(host: Cluster, text: str, cookie: bytes | None = None) -> No
             raise InterruptedError
 
     with pytest.raises(InterruptedError):
-        rotate_cookie(runtime(host), cookie, timeout_s=TIMEOUT_S, report=report)
+        rotate_cookie(RunningCluster(runtime(host)), cookie, timeout_s=TIMEOUT_S, report=report)
 
 
 def connect_to_etcd(stack: ExitStack, address: tuple[str, int], cookie: bytes) -> Callable[[], bool]:

@@ -16,18 +16,18 @@ from support.listings import SHOWN, host, member
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
 from quaestor_actors.cli.commands import host_by_host
-from quaestor_actors.cli.terminal import following
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.actions import host_rollout
-from quaestor_actors.operations.waiting import polling
 
 REPLACE = ChangePlan(actions=(PlanAction(subject="Worker/1", verb="replace", detail="its arguments"),), digest="new-1")
 VIEW = ConfigurationView(number=7, result="good", reason="", at=0.0, by="ann", how="apply", former=7)
 
 
 class World:
-    """Three hosts that answer at once."""
+    """Three hosts that answer at once, in place of a `RunningCluster`."""
+
+    name, directory, own_host = "shop", Path("shop"), "a2"
 
     def __init__(self) -> None:
         self.asked: list[str] = []
@@ -40,7 +40,10 @@ class World:
         """They come when the first host changes."""
         self.states = dict.fromkeys(self.views, "serving")
 
-    def status(self, _directory: Path) -> dict[str, HostView]:
+    def find_again(self) -> World:
+        return self
+
+    def fetch_hosts(self, **_: Any) -> dict[str, HostView]:
         return {
             name: host(name, "lost", reason="no longer responds", is_current=False)
             if name in self.lost
@@ -51,7 +54,7 @@ class World:
     def _tree(self, name: str) -> TreeView:
         return replace(SHOWN.tree, members=(member(1, self.states[name]),), actors=(), change=self.views[name])
 
-    def ask(self, directory: Path, asks: Mapping[str, ConfigurationRequest], **_: Any) -> tuple[Any, Any]:
+    def ask_hosts(self, asks: Mapping[str, ConfigurationRequest], **_: Any) -> tuple[Any, Any]:
         answers = {}
         for name, request in asks.items():
             reply = ConfigurationReply(request_id="", refusal=self.refusals.get(name, ""))
@@ -65,26 +68,20 @@ class World:
                 reply = replace(reply, number=8)
                 self.views[name] = self.outcomes.get(name, replace(VIEW, number=8))
             answers[name] = reply
-        return self.status(directory), answers
+        return self.fetch_hosts(), answers
 
     def apply(self, hosts: str = "all", **options: Any) -> None:
         request = ConfigurationRequest(request_id="", by="ann")
         host_by_host.run_rollout(
-            host_rollout.begin_host_rollout(Path("shop"), hosts, request),
+            host_rollout.begin_host_rollout(self, hosts, request),
             host_by_host.ChangeOptions(**{"command_name": "apply", "skips_confirmation": True, **options}),
         )
 
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
-    made = World()
-    monkeypatch.setattr(host_rollout, "read_own_host_name", lambda _: "a2")
-    monkeypatch.setattr(host_rollout, "send_requests_to_hosts", made.ask)
-    for module in (host_rollout, polling):
-        monkeypatch.setattr(module, "fetch_host_views", made.status)
-    monkeypatch.setattr(following, "find_running_cluster", Path)
     monkeypatch.setattr("sys.stdin", io.StringIO())
-    return made
+    return World()
 
 
 def test__every_host_serves_with_it__each_has_had_its_turn(world: World, capsys: pytest.CaptureFixture[str]) -> None:

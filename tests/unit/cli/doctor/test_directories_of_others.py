@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import multiprocessing
 import os
 import shutil
@@ -33,7 +34,7 @@ def as_nobody(look: Callable[[Path], str], base: Path) -> str:
     if os.geteuid() != 0:
         pytest.skip("only root can be another user")
     # The other user may not be able to import the codec.
-    "".encode("ascii")
+    codecs.lookup("ascii")
     context = multiprocessing.get_context("fork")
     with ProcessPoolExecutor(1, mp_context=context, initializer=os.setuid, initargs=(NOBODY,)) as pool:
         return pool.submit(look, base).result(timeout=60)

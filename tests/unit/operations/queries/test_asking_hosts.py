@@ -13,15 +13,8 @@ from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.operations.queries.hosts import (
-    LOCAL_HOST_PLACEHOLDER,
-    ROOT_REPLY_TIMEOUT_S,
-    ask_root,
-    fetch_status_by_cluster_name,
-    find_running_cluster,
-    index_hosts_by_name,
-    send_requests_to_hosts,
-)
+from quaestor_actors.operations.queries import hosts
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, ROOT_REPLY_TIMEOUT_S, find_running_cluster
 
 ANSWERED_BY_VERSION_1 = {"CommandRequest", "LoadsRequest", "ScaleRequest", "StatusRequest"}
 """The requests that the root of version 0.1.0 answers on one machine; a `HostsRequest` gets an empty answer."""
@@ -33,23 +26,23 @@ def cluster(simulate) -> Simulation:
 
 
 def test__one_machine__is_one_host_without_a_name(cluster: Simulation) -> None:
-    hosts, answers = send_requests_to_hosts(find_running_cluster(None), StatusRequest(request_id=""))
+    hosts, answers = find_running_cluster(None).ask_hosts(StatusRequest(request_id=""))
     (host,) = hosts.values()
     assert (host.name, host.is_current, answers) == (LOCAL_HOST_PLACEHOLDER, True, {})
     assert host.tree is not None
     assert {member.member: member.state for member in host.tree.members} == cluster.states
-    shown = fetch_status_by_cluster_name(None)
+    shown = find_running_cluster(None).fetch_status()
     assert (shown.own_host, shown.hosts) == ("", ())
-    assert index_hosts_by_name(shown).keys() == {LOCAL_HOST_PLACEHOLDER}
+    assert {each.name for each in shown.all_hosts} == {LOCAL_HOST_PLACEHOLDER}
 
 
 def test__answers__are_those_of_the_one_host(cluster: Simulation) -> None:
-    directory = find_running_cluster(None)
-    _, answers = send_requests_to_hosts(directory, LoadsRequest(request_id=""))
+    running = find_running_cluster(None)
+    _, answers = running.ask_hosts(LoadsRequest(request_id=""))
     assert answers.keys() == {LOCAL_HOST_PLACEHOLDER}
     assert isinstance(answers[LOCAL_HOST_PLACEHOLDER], LoadsReply)
     cluster._machine.requests.clear()
-    hosts, answers = send_requests_to_hosts(directory, {})
+    hosts, answers = running.ask_hosts({})
     assert (hosts.keys(), answers, cluster._machine.requests) == ({LOCAL_HOST_PLACEHOLDER}, {}, [])
 
 
@@ -62,17 +55,32 @@ def test__verbs__ask_only_what_an_earlier_version_answers(cluster: Simulation) -
 
 
 def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(cluster: Simulation) -> None:
-    directory = find_running_cluster(None)
+    running = find_running_cluster(None)
 
     def end() -> None:
-        (directory / runtime_directory.ACTOR_SYSTEM_FILE_NAME).unlink()
+        (running.directory / runtime_directory.ACTOR_SYSTEM_FILE_NAME).unlink()
         cluster.hang("root")
 
     cluster.meanwhile.append(end)
     began = cluster.clock.now()
     with pytest.raises(NotRunningError, match="has just stopped"):
-        ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply, timeout_s=30.0)
+        running.ask(StatusRequest(request_id=""), StatusReply, timeout_s=30.0)
     assert cluster.clock.now() - began <= 2 * ROOT_REPLY_TIMEOUT_S
+
+
+def test__requests__share_a_connection__until_one_fails(cluster: Simulation, monkeypatch: pytest.MonkeyPatch) -> None:
+    connections, connect = [], hosts.connect_to_cluster
+    monkeypatch.setattr(hosts, "connect_to_cluster", lambda directory: connections.append(1) or connect(directory))
+    running = find_running_cluster(None)
+    running.fetch_tree()
+    running.fetch_hosts()
+    assert len(connections) == 1
+    cluster.hang("root")
+    with pytest.raises(NotRunningError, match="does not answer"):
+        running.fetch_tree()
+    cluster.resume("root")
+    running.fetch_tree()
+    assert len(connections) == 2
 
 
 def test__logs_and_events__load_neither_the_actor_system_nor_messages() -> None:

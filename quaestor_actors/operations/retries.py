@@ -1,0 +1,19 @@
+"""The pace at which commands and the API try something again, until a deadline."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+
+from quaestor_actors.util.backoff import grow_delay
+
+POLL_INTERVAL_S = 0.25
+
+
+def poll_until(deadline: float, *, pause_s: float = POLL_INTERVAL_S) -> Iterator[None]:
+    """Yield at once, and again after each pause, until a monotonic time. A short pause grows to the usual one."""
+    yield
+    while (left_s := deadline - time.monotonic()) > 0:
+        time.sleep(min(pause_s, left_s))
+        pause_s = grow_delay(pause_s, max_s=POLL_INTERVAL_S)
+        yield
