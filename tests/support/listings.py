@@ -471,7 +471,7 @@ def listings() -> dict[str, OutputListing[Any]]:
         "status": build_status_listing(TROUBLED),
         "tree": build_tree_listing(TROUBLED),
         "registry-list": build_registry_listing(CONTENTS, HEALTHS),
-        "plan": build_plan_listing(PLAN, cluster="demo", file="conf/quaestor.cluster.config.yml"),
+        "plan": build_plan_listing({"": PLAN}, cluster="demo", file="conf/quaestor.cluster.config.yml"),
         "discover": build_discover_listing(found, balancer="127.0.0.1:5150", query=ranked),
         "health": build_health_listing(verdict),
         "load": build_load_listing(ServiceLoadRow(address="localhost:5161", service="Worker", scope="", report=report)),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import click
 
@@ -17,11 +16,10 @@ from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.command_documents import DiscoverCommandDocument
+from quaestor_actors.operations.views.fields import build_document
+from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import DiscoverCommandDocument, DiscoveredLocationDocument
 
 DISCOVERY_GRPC_SERVICE = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
 
@@ -95,10 +93,6 @@ def build_discover_listing(
         unranked: the number of servers that it cannot rank, if it has returned none.
     """
     rows = sorted(found, key=lambda one: (one.host, one.port)) if query.top is None else list(found)
-    locations: list[DiscoveredLocationDocument] = [
-        {"service": one.service, "scope": one.scope, "host": one.host, "port": one.port, "use_tls": one.use_tls}
-        for one in rows
-    ]
     scope = f" in the scope {query.scope!r}" if query.scope else ""
     if unranked:
         nothing = (
@@ -110,20 +104,11 @@ def build_discover_listing(
             f"the balancer at {balancer} knows no server for {query.service!r}{scope}; "
             f"{_suggest_service(query.service, services)}"
         )
-    document: DiscoverCommandDocument = {
-        "schemaVersion": SCHEMA_VERSION,
-        "balancer": balancer,
-        "service": query.service,
-        "scope": query.scope,
-        "is_ranked": query.top is not None,
-        "locations": locations,
-    }
-    return OutputListing(
-        columns=_COLUMNS,
-        rows=rows,
-        document=document,
-        remarks=() if rows else (f"quaestor: {nothing}",),
+    document = build_document(
+        DiscoverCommandDocument, query, balancer=balancer, is_ranked=query.top is not None, locations=rows
     )
+    remarks = () if rows else (f"quaestor: {nothing}",)
+    return OutputListing(columns=_COLUMNS, rows=rows, document=document, remarks=remarks)
 
 
 def _suggest_service(service: str, services: Collection[str]) -> str:

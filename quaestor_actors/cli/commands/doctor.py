@@ -6,7 +6,6 @@ import os
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -21,10 +20,9 @@ from quaestor_actors.operations.queries.configuration import (
     ConfigurationReadResult,
     read_for_command,
 )
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TextSpan
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import DoctorCommandDocument
+from quaestor_actors.operations.views.command_documents import DoctorCommandDocument
+from quaestor_actors.operations.views.fields import build_document
+from quaestor_actors.operations.views.listing import Colour, Column, OutputListing, TextSpan
 
 _COLOURS = {Severity.ERROR: Colour.RED, Severity.WARNING: Colour.YELLOW}
 
@@ -129,19 +127,7 @@ def _try_read_configuration(
 def build_doctor_listing(findings: list[Finding], *, remarks: tuple[str, ...] = ()) -> OutputListing[Finding]:
     """Return the output listing of the doctor's findings, most severe first."""
     rows = sorted(findings, key=lambda one: list(Severity).index(one.severity))
-    document: DoctorCommandDocument = {
-        "schemaVersion": SCHEMA_VERSION,
-        "findings": [
-            {
-                "check": one.check,
-                "severity": one.severity.value,
-                "what": one.what,
-                "where": one.where,
-                "remedy": one.remedy,
-            }
-            for one in rows
-        ],
-    }
+    document = build_document(DoctorCommandDocument, findings=rows)
     return OutputListing(
         columns=_COLUMNS,
         rows=rows,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 import click
 
@@ -12,17 +11,15 @@ from quaestor_actors.cli.terminal.output_options import OutputOptions, add_outpu
 from quaestor_actors.core.states import HealthCheckStatus
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
+from quaestor_actors.operations.views.command_documents import HealthCommandDocument
+from quaestor_actors.operations.views.fields import build_document
 from quaestor_actors.operations.views.listing import (
-    SCHEMA_VERSION,
     Column,
     OutputListing,
     TableDetailLevel,
     choose_state_colour,
 )
 from quaestor_actors.util.data_classes import dataclass
-
-if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import HealthCommandDocument
 
 EXIT_CODES_BY_STATUS = {
     HealthCheckStatus.SERVING: ExitCode.OK,
@@ -65,21 +62,10 @@ _COLUMNS: tuple[Column[HealthAnswer], ...] = (
 
 def build_health_listing(answer: HealthAnswer) -> OutputListing[HealthAnswer]:
     """Return an output listing with one row for a health check's result."""
-    document: HealthCommandDocument = {
-        "schemaVersion": SCHEMA_VERSION,
-        "checks": [
-            {
-                "address": answer.address,
-                "service": answer.service,
-                "status": answer.status.value,
-                "reason": answer.reason,
-            }
-        ],
-    }
     return OutputListing(
         columns=_COLUMNS,
         rows=(answer,),
-        document=document,
+        document=build_document(HealthCommandDocument, checks=[answer]),
         remarks=(f"quaestor: {answer.remedy}",) if answer.remedy else (),
     )
 

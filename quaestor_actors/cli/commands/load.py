@@ -12,11 +12,12 @@ from quaestor_actors.cli.terminal.output_options import OutputOptions, add_outpu
 from quaestor_actors.core.balancing.load import LoadReport, parse_load_report
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.queries.server_access import GrpcConnectionOptions
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.command_documents import LoadCommandDocument
+from quaestor_actors.operations.views.fields import build_document
+from quaestor_actors.operations.views.listing import Column, OutputListing, TableDetailLevel
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import LoadCommandDocument, ServiceLoadDocument
     from quaestor_actors.rpc.load_reporting_pb2 import LoadReportResponse
 
 LOAD_REPORTING_GRPC_SERVICE = "Quaestor.LoadReporting.LoadReportingGrpc"
@@ -98,25 +99,7 @@ _COLUMNS: tuple[Column[ServiceLoadRow], ...] = (
 
 def build_load_listing(load: ServiceLoadRow) -> OutputListing[ServiceLoadRow]:
     """Return an output listing with one row for a service's load."""
-    document: LoadCommandDocument = {"schemaVersion": SCHEMA_VERSION, "loads": [_build_load_document(load)]}
-    return OutputListing(columns=_COLUMNS, rows=(load,), document=document)
-
-
-def _build_load_document(load: ServiceLoadRow) -> ServiceLoadDocument:
-    report = load.report
-    return {
-        "address": load.address,
-        "service": load.service,
-        "scope": load.scope,
-        "load": load.load,
-        "known_load_rate": report.known_load_rate,
-        "current_requests": report.current_requests,
-        "request_capacity": report.request_capacity,
-        "server_utilization": report.server_utilization,
-        "server_memory_usage_percent": report.server_memory_usage_percent,
-        "started_requests": report.started_requests,
-        "changed_at": load.changed_at,
-    }
+    return OutputListing(columns=_COLUMNS, rows=(load,), document=build_document(LoadCommandDocument, loads=[load]))
 
 
 @click.command

@@ -25,14 +25,15 @@ from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.operations.queries.configuration import (
     read_for_command,
 )
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableDetailLevel
-from quaestor_actors.operations.views.silences import build_silence_document, format_silence_lines
+from quaestor_actors.operations.views.command_documents import NotifyCommandDocument
+from quaestor_actors.operations.views.fields import build_document
+from quaestor_actors.operations.views.listing import Colour, Column, OutputListing, TableDetailLevel
+from quaestor_actors.operations.views.silences import format_silence_lines
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.core.alerts.message import AlertMessage
-    from quaestor_actors.operations.views.documents.listings import NotifyCommandDocument
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -190,27 +191,10 @@ def build_notify_listing(
     rows: list[NotifyRow], silences: Sequence[SilenceView], now: float
 ) -> OutputListing[NotifyRow]:
     """Return the listing of the receivers, in the order of the configuration."""
-    document: NotifyCommandDocument = {
-        "schemaVersion": SCHEMA_VERSION,
-        "receivers": [
-            {
-                "name": one.name,
-                "by": one.channel,
-                "unsent": one.unsent_count,
-                "problem": one.delivery_error,
-                "incidents": list(one.incidents),
-                "trial": None
-                if one.test_outcome is None
-                else {"arrived": not one.test_outcome.problem, "problem": one.problem_text},
-            }
-            for one in rows
-        ],
-        "silences": list(map(build_silence_document, silences)),
-    }
     return OutputListing(
         columns=_COLUMNS,
         rows=rows,
-        document=document,
+        document=build_document(NotifyCommandDocument, receivers=rows, silences=silences),
         header_lines=tuple(format_silence_lines(silences, now)),
         remarks=()
         if rows

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from dataclasses import replace
 from pathlib import Path
 
 import click
@@ -27,7 +26,7 @@ from quaestor_actors.operations.queries.configuration import (
 from quaestor_actors.operations.queries.hosts import find_running_cluster
 from quaestor_actors.operations.views.changes import format_config_change_lines
 from quaestor_actors.operations.views.listing import OutputListing
-from quaestor_actors.operations.views.plan import build_host_plans_listing, build_plan_listing, list_unfinished_actions
+from quaestor_actors.operations.views.plan import build_plan_listing, list_unfinished_actions
 
 
 @click.command()
@@ -67,10 +66,10 @@ def plan(
                 )
             cluster = find_running_cluster(name)
             rollout = build_rollout(cluster, hosts, carry=carry)
-            found = build_host_plans_listing(
-                fetch_plans(rollout), cluster=cluster.name, width=output.measure_screen().width
+            remarks = tuple(f"left out: {each}" for each in rollout.skipped_hosts)
+            return build_plan_listing(
+                fetch_plans(rollout), cluster=cluster.name, remarks=remarks, width=output.measure_screen().width
             )
-            return replace(found, remarks=(*(f"left out: {each}" for each in rollout.skipped_hosts), *found.remarks))
         reading = read_for_command(config_directory, host=host, cluster=name, allow_missing=True)
         cluster = find_running_cluster(reading.spec.name if name is None else name)
         reply = cluster.ask(PlanRequest(request_id="", spec=reading.spec), PlanReply)
@@ -78,7 +77,7 @@ def plan(
             raise reading.prerequisite_error or ConflictError(reply.plan.refusal)
         tree = cluster.fetch_tree()
         return build_plan_listing(
-            reply.plan,
+            {"": reply.plan},
             cluster=cluster.name,
             file=str(reading.watched_files[0]),
             remarks=(*reading.warnings, *format_config_change_lines(tree.change, tree.agents, time.time())),

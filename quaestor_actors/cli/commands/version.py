@@ -14,7 +14,7 @@ from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, Out
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
-    from quaestor_actors.operations.views.documents.listings import Versions, VersionsDocument
+    from quaestor_actors.operations.views.command_documents import Versions, VersionsDocument
 
 _PACKAGES = (
     ("quaestor", "quaestor-actors"),

@@ -35,7 +35,7 @@ from quaestor_actors.util.data_classes import dataclass
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.records import MemberOutput, OutputReply
     from quaestor_actors.adapters.output.search_process import SearchProcess
-    from quaestor_actors.operations.views.documents.listings import LogLineMetadataFields
+    from quaestor_actors.operations.views.command_documents import LogLineMetadataFields
 
 DEFAULT_LINE_COUNT = 100
 LINE_COUNT_WITHOUT_SELECTOR = 10

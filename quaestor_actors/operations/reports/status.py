@@ -20,13 +20,14 @@ from quaestor_actors.operations.views.fields import (
     build_document,
 )
 from quaestor_actors.operations.views.listing import OutputListing
-from quaestor_actors.operations.views.silences import build_silence_document, format_silence_lines
+from quaestor_actors.operations.views.silences import format_silence_lines
 from quaestor_actors.operations.views.status import (
     ClusterStatus,
     MemberRow,
     build_cluster_document,
     build_status_listing,
 )
+from quaestor_actors.operations.views.status_documents import SilenceDocument
 from quaestor_actors.transport.running_clusters import find_all_orphans
 
 if TYPE_CHECKING:
@@ -59,7 +60,7 @@ def fetch_status_listing(
             "groups": groups,
             "without_cluster": without_cluster,
             "restart_due": is_due,
-            "silences": list(map(build_silence_document, status.silences)),
+            "silences": [build_document(SilenceDocument, each) for each in status.silences],
         }
 
     return replace(

@@ -8,7 +8,7 @@ from textwrap import wrap
 from typing import Annotated, NotRequired, TypedDict
 
 from quaestor_actors.actors.messages.view import MemberView, TreeView
-from quaestor_actors.core.changes.confirmation import compute_plan_digest, join_plan_digests_of_hosts
+from quaestor_actors.core.changes.confirmation import join_plan_digests_of_hosts
 from quaestor_actors.core.changes.plan import ChangePlan, PlanAction, summarize_actions
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.states import (
@@ -119,10 +119,12 @@ def list_unfinished_actions(tree: TreeView) -> tuple[PlanAction, ...]:
     to_replace = {name for agent in tree.agents for name in agent.to_replace}
     waiting = {agent.agent for agent in tree.agents if agent.waits_for}
     return tuple(
-        PlanAction(subject=one.member, verb=PlanActionKind.REPLACE.value, detail=_describe_action_progress(one))
-        if one.member in to_replace
-        else PlanAction(
-            subject=one.member, verb=_RUNNING_ACTION_BY_MEMBER_STATE[one.state], detail=_describe_action_progress(one)
+        PlanAction(
+            subject=one.member,
+            verb=PlanActionKind.REPLACE.value
+            if one.member in to_replace
+            else _RUNNING_ACTION_BY_MEMBER_STATE[one.state],
+            detail=_describe_action_progress(one),
         )
         for one in sort_members(tree)
         if one.member in to_replace or (one.state in _RUNNING_ACTION_BY_MEMBER_STATE and one.agent not in waiting)
@@ -136,64 +138,55 @@ def _describe_action_progress(one: MemberView) -> str:
 
 
 def build_plan_listing(
-    plan: ChangePlan,
+    plans: Mapping[str, ChangePlan],
     *,
     cluster: str,
-    file: str,
+    file: str = "",
     remarks: tuple[str, ...] = (),
     unfinished_actions: tuple[PlanAction, ...] = (),
     width: int | None = None,
-    host: str = "",
 ) -> OutputListing[PlanAction]:
-    """Build the listing of the actions in a valid configuration plan.
+    """Build the listing of the actions in valid configuration plans.
 
     Args:
-        plan: the changes.
+        plans: the changes, by host. The name is empty if the plan is only for this host.
         cluster: its name.
-        file: the new configuration.
+        file: the new configuration of a host without a name.
         remarks: on the new configuration.
-        unfinished_actions: actions for the configuration in force that are not finished.
+        unfinished_actions: actions for this host's configuration in force that are not finished.
         width: of the terminal, in which long lines continue below; None: they stay one line.
-        host: the host that would make the changes, if there are several to show.
     """
-    rows = qualify_actions_with_host((*plan.actions, *unfinished_actions), host)
-    step_lines = format_plan_steps(plan, host) if plan.actions else [describe_empty_plan(file, unfinished_actions)]
-    if plan.actions and not host:
-        step_lines.append(f"digest: {compute_plan_digest(plan)}")
+    rows: list[PlanAction] = []
+    summary: list[PlanAction] = []
+    notes, digest = list(remarks), join_plan_digests_of_hosts(plans.values())
+    for host, plan in plans.items():
+        rows += qualify_actions_with_host(plan.actions, host)
+        summary += qualify_actions_with_host(summarize_actions(plan.actions), host)
+        notes += (
+            format_plan_steps(plan, host) if plan.actions else [describe_empty_plan(host or file, unfinished_actions)]
+        )
+    summary += summarize_actions(unfinished_actions)
+    document: PlanDocument = {
+        "schemaVersion": SCHEMA_VERSION,
+        "cluster": cluster,
+        "actions": build_action_documents(plans),
+        "steps": [
+            build_document(StepDocument, step=number, text=text, host=host)
+            for host, plan in plans.items()
+            for number, text in enumerate(plan.steps, 1)
+        ],
+        "digest": digest,
+        "under_way": [build_document(ActionFields, action) for action in unfinished_actions],
+    }
     return OutputListing(
         columns=_COLUMNS,
-        rows=rows,
-        document=_build_plan_document({host: plan}, cluster, compute_plan_digest(plan), unfinished_actions),
+        rows=(*rows, *unfinished_actions),
+        document=document,
         # Lines without a header: scripts and people rely on this form.
         lines_instead_of_table=tuple(
-            ((line, None),)
-            for action in qualify_actions_with_host(
-                (*summarize_actions(plan.actions), *summarize_actions(unfinished_actions)), host
-            )
-            for line in _wrap_action_text(str(action), width)
+            ((line, None),) for each in summary for line in _wrap_action_text(str(each), width)
         ),
-        remarks=(*remarks, *step_lines),
-    )
-
-
-def build_host_plans_listing(
-    plans: Mapping[str, ChangePlan], *, cluster: str, width: int | None = None
-) -> OutputListing[PlanAction]:
-    """Build the output of `quaestor plan` for several hosts, by joining the listings of their plans.
-
-    `plans` holds each host's plan by host name. `cluster` and `width` are as in `build_plan_listing`.
-    """
-    each = [
-        build_plan_listing(plan, cluster=cluster, file=host, width=width, host=host) for host, plan in plans.items()
-    ]
-    digest = join_plan_digests_of_hosts(plans.values())
-    has_actions = any(plan.actions for plan in plans.values())
-    return replace(
-        each[0],
-        rows=tuple(row for one in each for row in one.rows),
-        document=_build_plan_document(plans, cluster, digest),
-        lines_instead_of_table=tuple(line for one in each for line in one.lines_instead_of_table or ()),
-        remarks=(*(remark for one in each for remark in one.remarks), *((f"digest: {digest}",) if has_actions else ())),
+        remarks=(*notes, f"digest: {digest}") if rows else tuple(notes),
     )
 
 
@@ -221,23 +214,6 @@ def describe_empty_plan(file: str, unfinished_actions: tuple[PlanAction, ...]) -
     if unfinished_actions:
         return f"{file}: the cluster has it, and is still carrying it out"
     return f"{file}: nothing would change"
-
-
-def _build_plan_document(
-    plans: Mapping[str, ChangePlan], cluster: str, digest: str, unfinished_actions: Iterable[PlanAction] = ()
-) -> PlanDocument:
-    return {
-        "schemaVersion": SCHEMA_VERSION,
-        "cluster": cluster,
-        "actions": build_action_documents(plans),
-        "steps": [
-            build_document(StepDocument, step=number, text=text, host=host)
-            for host, plan in plans.items()
-            for number, text in enumerate(plan.steps, 1)
-        ],
-        "digest": digest,
-        "under_way": [build_document(ActionFields, action) for action in unfinished_actions],
-    }
 
 
 def build_action_documents(plans: Mapping[str, ChangePlan]) -> list[PlanActionDocument]:

@@ -28,12 +28,8 @@ def collect_silence_versions(hosts: Iterable[HostView]) -> list[SilenceView]:
 
 def build_silence_documents(hosts: Iterable[HostView], now: float) -> list[SilenceDocument]:
     """Return the silences in force as JSON data, given the views of the hosts."""
-    return list(map(build_silence_document, list_silences_in_force(collect_silence_versions(hosts), at=now)))
-
-
-def build_silence_document(silence: SilenceView) -> SilenceDocument:
-    """Return a silence as JSON data."""
-    return build_document(SilenceDocument, silence)
+    in_force = list_silences_in_force(collect_silence_versions(hosts), at=now)
+    return [build_document(SilenceDocument, each) for each in in_force]
 
 
 def format_silence_lines(silences: Iterable[SilenceView], now: float) -> list[str]:

@@ -15,6 +15,7 @@ from types import ModuleType, UnionType
 from typing import Any, Union, get_args, get_origin, is_typeddict
 
 from quaestor_actors.operations.views import (
+    command_documents,
     events,
     history,
     hosts,
@@ -26,23 +27,22 @@ from quaestor_actors.operations.views import (
     top,
     xds,
 )
-from quaestor_actors.operations.views.documents import listings
 from quaestor_actors.operations.views.fields import Shape, read_shape, read_shapes
 from quaestor_actors.web import documents, overview_documents
 
 DOCUMENTS: Mapping[str, type] = {
     "change": documents.ClusterChangeResponseDocument,
-    "discover": listings.DiscoverCommandDocument,
-    "doctor": listings.DoctorCommandDocument,
+    "discover": command_documents.DiscoverCommandDocument,
+    "doctor": command_documents.DoctorCommandDocument,
     "events": events.EventsDocument,
     "explain": report_documents.ExplainDocument,
-    "health": listings.HealthCommandDocument,
+    "health": command_documents.HealthCommandDocument,
     "history": history.HistoryDocument,
     "hosts": hosts.HostsDocument,
-    "load": listings.LoadCommandDocument,
+    "load": command_documents.LoadCommandDocument,
     "logs": documents.LogStreamRemarkDocument,
     "maintenance": documents.MaintenanceResponseDocument,
-    "notify": listings.NotifyCommandDocument,
+    "notify": command_documents.NotifyCommandDocument,
     "overview": overview_documents.OverviewDocument,
     "peers": peers.PeersDocument,
     "plan": plan.PlanDocument,
@@ -53,7 +53,7 @@ DOCUMENTS: Mapping[str, type] = {
     "status": report_documents.StatusDocument,
     "top": top.TopDocument,
     "usage": documents.UsageHistoryDocument,
-    "version": listings.VersionsDocument,
+    "version": command_documents.VersionsDocument,
     "xds": xds.XdsDocument,
 }
 """The declaration of each whole output, by the name of its schema."""

@@ -51,7 +51,6 @@ from quaestor_actors.operations.views.fields import build_document
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, resolve_listing_document
 from quaestor_actors.operations.views.plan import (
     build_action_documents,
-    build_host_plans_listing,
     build_plan_listing,
     list_unfinished_actions,
 )
@@ -257,13 +256,10 @@ def handle_plan(api_request: ApiRequest) -> Mapping[str, object]:
         api_request, _build_rollback_request(api_request) if goes_back else ConfigurationRequest(request_id="")
     )
     plans = fetch_plans(rollout)
-    if rollout.host_order != (LOCAL_HOST_PLACEHOLDER,):
-        return resolve_listing_document(build_host_plans_listing(plans, cluster=api_request.directory.name))
-    doing = list_unfinished_actions(api_request.cluster.fetch_tree())
+    is_local = rollout.host_order == (LOCAL_HOST_PLACEHOLDER,)
+    doing = list_unfinished_actions(api_request.cluster.fetch_tree()) if is_local else ()
     return resolve_listing_document(
-        build_plan_listing(
-            plans[LOCAL_HOST_PLACEHOLDER], cluster=api_request.directory.name, file="", unfinished_actions=doing
-        )
+        build_plan_listing(plans, cluster=api_request.directory.name, unfinished_actions=doing)
     )
 
 

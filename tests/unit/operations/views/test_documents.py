@@ -13,8 +13,14 @@ from quaestor_actors.actors.messages import view
 from quaestor_actors.core.diagnosis.problems import Finding
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.registry.owner_record import LeaseOwner
-from quaestor_actors.operations.views import events, member_documents, registry, status_documents, xds
-from quaestor_actors.operations.views.documents import listings
+from quaestor_actors.operations.views import (
+    command_documents,
+    events,
+    member_documents,
+    registry,
+    status_documents,
+    xds,
+)
 from quaestor_actors.operations.views.fields import Age, Count, Field, Filled, Time, build_document, rounded
 from quaestor_actors.web.api.schema_generator import build_schema
 
@@ -35,7 +41,7 @@ from quaestor_actors.web.api.schema_generator import build_schema
         (view.PlaceView, status_documents.PlaceDocument, set()),
         (view.RejectionView, xds.RejectionDocument, set()),
         (Event, events.EventDocument, set()),
-        (Finding, listings.DoctorFindingDocument, {"is_advice"}),
+        (Finding, command_documents.DoctorFindingDocument, {"is_advice"}),
         (LeaseOwner, registry.OwnerDocument, set()),
     ],
 )

@@ -28,7 +28,7 @@ def test__configuration_in_force__lists_unfinished_and_pending_actions() -> None
         "replace  Worker/2: not begun, as it is not its turn yet",
         "start    Worker/3: under way: starting: added",
     ]
-    listing = build_plan_listing(ChangePlan(), cluster="demo", file="f", unfinished_actions=doing)
+    listing = build_plan_listing({"": ChangePlan()}, cluster="demo", file="f", unfinished_actions=doing)
     assert listing.remarks == ("f: the cluster has it, and is still carrying it out",)
     assert (listing.document["actions"], len(listing.document["under_way"])) == ([], 3)
 
@@ -36,11 +36,11 @@ def test__configuration_in_force__lists_unfinished_and_pending_actions() -> None
 def test__terminal__long_lines_go_on_below() -> None:
     detail = "commandLineArguments: --workers 2 -> --workers 4; startupWaitSeconds: 8 -> 20"
     plan = ChangePlan(actions=(PlanAction(subject="Worker/1", verb="replace", detail=detail),))
-    listing = build_plan_listing(plan, cluster="demo", file="f", width=50)
+    listing = build_plan_listing({"": plan}, cluster="demo", file="f", width=50)
     assert render_listing(listing, OutputFormat.TABLE, width=50).splitlines() == [
         "replace  Worker/1: commandLineArguments: --workers",
         "         2 -> --workers 4; startupWaitSeconds: 8",
         "         -> 20",
     ]
-    whole = build_plan_listing(plan, cluster="demo", file="f")
+    whole = build_plan_listing({"": plan}, cluster="demo", file="f")
     assert render_listing(whole, OutputFormat.TABLE) == f"replace  Worker/1: {detail}"

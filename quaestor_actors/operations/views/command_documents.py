@@ -56,7 +56,7 @@ class DoctorFindingDocument(TypedDict):
     """A finding."""
 
     check: Annotated[str, Field(examples=_DOCTOR_CHECKS)]
-    severity: Annotated[str, Field(enum=Severity)]
+    severity: Annotated[str, Field(convert=str, enum=Severity)]
     what: str
     where: str
     remedy: str
@@ -75,7 +75,7 @@ class HealthCheckDocument(TypedDict):
     address: str
     service: str
     """The checked service; empty: the whole server."""
-    status: Annotated[str, Field(enum=HealthCheckStatus)]
+    status: Annotated[str, Field(convert=str, enum=HealthCheckStatus)]
     reason: str
     """The reason of the status; empty if it is SERVING."""
 
@@ -94,16 +94,16 @@ class ServiceLoadDocument(TypedDict):
     scope: str
     load: Amount | None
     """The load by which the balancer ranks the location; null: it takes no requests."""
-    known_load_rate: Amount | None
+    known_load_rate: Annotated[Amount | None, Field("report.known_load_rate")]
     """The load that the service itself reports; null: it reports none."""
-    current_requests: Count
-    request_capacity: Count
-    server_utilization: Share
+    current_requests: Annotated[Count, Field("report.current_requests")]
+    request_capacity: Annotated[Count, Field("report.request_capacity")]
+    server_utilization: Annotated[Share, Field("report.server_utilization")]
     """The load of the machine's CPUs, from 0 to 1."""
-    server_memory_usage_percent: Percentage | None
-    started_requests: Count | None
+    server_memory_usage_percent: Annotated[Percentage | None, Field("report.server_memory_usage_percent")]
+    started_requests: Annotated[Count | None, Field("report.started_requests")]
     """The number of started requests; null: the service does not count them."""
-    changed_at: Time | None
+    changed_at: Annotated[str | None, Field(format="date-time")]
     """The last change of the load report; null: there was none, or it is unknown."""
 
 
@@ -116,22 +116,22 @@ class LoadCommandDocument(SchemaVersionField):
 class TestNotificationDocument(TypedDict):
     """What became of a test message."""
 
-    arrived: bool
-    problem: str
+    arrived: Annotated[bool, Field(lambda outcome, _now: not outcome.problem)]
+    problem: Annotated[str, Field(lambda outcome, _now: outcome.problem or outcome.remark)]
 
 
 class AlertReceiverDocument(TypedDict):
     """A receiver of alerts."""
 
     name: str
-    by: Annotated[str, Field(enum=["program", "webhook", "mail"])]
-    unsent: Count
+    by: Annotated[str, Field("channel", enum=["program", "webhook", "mail"])]
+    unsent: Annotated[Count, Field("unsent_count")]
     """How many messages have not arrived yet."""
-    problem: str
+    problem: Annotated[str, Field("delivery_error")]
     """Why the last try was in vain; empty: there was none."""
     incidents: Sequence[str]
     """The open incidents of which it knows."""
-    trial: TestNotificationDocument | None
+    trial: Annotated[TestNotificationDocument | None, Field("test_outcome")]
     """The test message that --test sends."""
 
 

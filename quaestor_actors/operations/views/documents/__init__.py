@@ -1,1 +1,0 @@
-"""The declarations of outputs that no single view builds."""
