@@ -19,6 +19,7 @@ from types import NoneType, UnionType
 from typing import (
     Annotated,
     Any,
+    NamedTuple,
     NotRequired,
     Protocol,
     TypeVar,
@@ -103,18 +104,18 @@ def build_document(kind: type[_Document], view: object = None, /, now: float = 0
         now: seconds since the epoch, if a field depends on the time.
         values: take the place of attributes, by the names of the fields.
     """
-    document, fields = {}, _prepare_fields(kind)
-    if values and not values.keys() <= fields.keys():
-        raise TypeError(f"{kind.__name__} has no field {min(values.keys() - fields.keys())}")
-    for key, (source, convert, keeps_none) in fields.items():
-        if key in values:
-            value = values[key]
-        else:
-            value = getattr(view, source) if isinstance(source, str) else source(view, now)
-        if convert is not None and value is not None:
-            value = convert(value, now)
-        if keeps_none or value is not None:
-            document[key] = value
+    recipe = _prepare_recipe(kind, tuple(values))
+    document = recipe.blank | values
+    for key, name in recipe.attributes:
+        document[key] = getattr(view, name)
+    for key, compute in recipe.functions:
+        document[key] = compute(view, now)
+    for key, convert in recipe.converters:
+        if document[key] is not None:
+            document[key] = convert(document[key], now)
+    for key in recipe.omitted_if_none:
+        if document[key] is None:
+            del document[key]
     return cast("_Document", document)
 
 
@@ -123,13 +124,29 @@ def build_optional_document(kind: type[_Document], view: object, now: float = 0.
     return None if view is None else build_document(kind, view, now)
 
 
+class _Recipe(NamedTuple):
+    """The fields of a document, sorted by the work that they need. A status may have thousands of documents."""
+
+    blank: dict[str, object]
+    attributes: list[tuple[str, str]]
+    functions: list[tuple[str, _Function]]
+    converters: list[tuple[str, _Function]]
+    omitted_if_none: list[str]
+
+
 @cache
-def _prepare_fields(kind: Any) -> dict[str, tuple[str | _Function, _Function | None, bool]]:
-    """Return how each field is read and converted, and whether it stays if it is None."""
-    return {
-        key: (_prepare_source(shape.source or key), _prepare_converter(shape), shape.is_required or shape.is_nullable)
-        for key, shape in read_shapes(kind).items()
-    }
+def _prepare_recipe(kind: Any, given: tuple[str, ...]) -> _Recipe:
+    shapes = read_shapes(kind)
+    if unknown := [key for key in given if key not in shapes]:
+        raise TypeError(f"{kind.__name__} has no field {unknown[0]}")
+    sources = {key: _prepare_source(shape.source or key) for key, shape in shapes.items() if key not in given}
+    return _Recipe(
+        blank=dict.fromkeys(shapes),
+        attributes=[(key, source) for key, source in sources.items() if isinstance(source, str)],
+        functions=[(key, source) for key, source in sources.items() if callable(source)],
+        converters=[(key, convert) for key, shape in shapes.items() if (convert := _prepare_converter(shape))],
+        omitted_if_none=[key for key, shape in shapes.items() if not shape.is_required and not shape.is_nullable],
+    )
 
 
 def _prepare_source(source: str | _Function) -> str | _Function:
