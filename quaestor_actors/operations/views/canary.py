@@ -146,8 +146,8 @@ _COLUMNS: tuple[Column[CanaryCohort], ...] = (
         text=lambda one: f"{one['serving']}/{len(one['members'])}",
         min_detail_level=TableDetailLevel.SMALL,
     ),
-    Column(title="FAILURES", text=lambda one: str(one["failures"])),
-    Column(title="RESTARTS", text=lambda one: str(one["restarts"]), min_detail_level=TableDetailLevel.SMALL),
+    Column(title="FAILURES", text=lambda one: one["failures"]),
+    Column(title="RESTARTS", text=lambda one: one["restarts"], min_detail_level=TableDetailLevel.SMALL),
     Column(title="LOAD", text=lambda one: format_decimal(one["load"])),
     replace(_ERRORS_COLUMN, min_detail_level=TableDetailLevel.MINI, row_has_content=None),
     Column(

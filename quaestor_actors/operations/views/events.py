@@ -30,6 +30,7 @@ from quaestor_actors.operations.views.listing import (
     TableDetailLevel,
     TextSpan,
     choose_state_colour,
+    format_cell,
     render_listing,
 )
 from quaestor_actors.operations.views.status_documents import (
@@ -39,7 +40,6 @@ from quaestor_actors.operations.views.status_documents import (
 from quaestor_actors.operations.views.text import (
     MISSING_VALUE_TEXT,
     escape_unprintable,
-    format_optional_number,
     format_state,
     format_timestamp,
     measure_display_width,
@@ -189,7 +189,7 @@ def _select_widest_events(host_events: Sequence[HostEvent]) -> list[HostEvent]:
     """Return for each column an event with its widest cell."""
     rows, widest = [_build_row(one) for one in host_events], []
     for column in build_event_columns(None):
-        widths = [measure_display_width(escape_unprintable(column.text(row))) for row in rows]
+        widths = [measure_display_width(escape_unprintable(format_cell(column.text(row)))) for row in rows]
         widest.append(host_events[widths.index(max(widths))])
     return widest
 
@@ -225,7 +225,7 @@ def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
         Column(
             title="WAS",
             text=lambda one: format_event_state(one, one.before or MISSING_VALUE_TEXT),
-            format_tsv_cell=lambda one: one.before or MISSING_VALUE_TEXT,
+            format_tsv_cell=lambda one: one.before or None,
             min_detail_level=TableDetailLevel.CONDENSED,
         ),
         Column(
@@ -234,12 +234,8 @@ def build_event_columns(zone: tzinfo | None) -> tuple[Column[Event], ...]:
             format_tsv_cell=lambda one: one.after,
             colour=choose_event_colour,
         ),
-        Column(title="PID", text=lambda one: format_optional_number(one.pid), min_detail_level=TableDetailLevel.WIDE),
-        Column(
-            title="INCARNATION",
-            text=lambda one: format_optional_number(one.incarnation),
-            min_detail_level=TableDetailLevel.WIDE,
-        ),
+        Column(title="PID", text=lambda one: one.pid, min_detail_level=TableDetailLevel.WIDE),
+        Column(title="INCARNATION", text=lambda one: one.incarnation, min_detail_level=TableDetailLevel.WIDE),
         Column(title="WHY", text=format_event_reason, format_tsv_cell=lambda one: one.reason, has_flexible_width=True),
     )
 

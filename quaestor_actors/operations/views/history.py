@@ -12,7 +12,7 @@ from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.states import (
     ConfigurationOutcome,
 )
-from quaestor_actors.operations.views.explain import format_labelled_facts
+from quaestor_actors.operations.views.explain import format_labelled_facts, format_plain_lines
 from quaestor_actors.operations.views.fields import (
     Field,
     Time,
@@ -188,8 +188,7 @@ def _format_section(title: str, lines: Iterable[str], width: int | None) -> Iter
 
     Lines are never truncated, because any of them may be the one that matters.
     """
-    yield (("", None),)
-    yield ((title, None),)
+    yield from format_plain_lines("", title)
     for line in lines:
         text, colour = escape_unprintable(line), _DIFF_COLOURS.get(line[:1])
         for row in [text] if width is None else wrap_coloured_line(text, width):
@@ -210,7 +209,7 @@ def _build_rows(history: ConfigurationHistory, entries: Sequence[HistoryEntry]) 
 
 def _build_columns(zone: tzinfo | None) -> tuple[Column[HistoryRow], ...]:
     return (
-        Column(title="NUMBER", text=lambda one: str(one.entry.number)),
+        Column(title="NUMBER", text=lambda one: one.entry.number),
         Column(
             title="WHEN",
             text=lambda one: _format_time(one.entry.at, zone),

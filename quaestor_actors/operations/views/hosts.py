@@ -126,10 +126,7 @@ def _build_hosts_table_columns(now: float) -> tuple[Column[HostRow], ...]:
         Column(title="ADDRESS", text=lambda one: one.view.address, min_detail_level=TableDetailLevel.FULL),
         build_state_column(lambda one: one.view.state),
         build_since_column(lambda one: one.view.since, now, tier=TableDetailLevel.CONDENSED),
-        Column(
-            title="MEMBERS",
-            text=lambda one: MISSING_VALUE_TEXT if one.members is None else f"{one.serving}/{one.members}",
-        ),
+        Column(title="MEMBERS", text=lambda one: None if one.members is None else f"{one.serving}/{one.members}"),
         Column(
             title="COORDINATOR",
             text=lambda one: {True: "yes", False: MISSING_VALUE_TEXT, None: "?"}[one.is_coordinator],

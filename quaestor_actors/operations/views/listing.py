@@ -37,6 +37,8 @@ from quaestor_actors.util.data_classes import dataclass
 
 Row = TypeVar("Row")
 _ShownRow_contra = TypeVar("_ShownRow_contra", contravariant=True)
+Cell = str | int | None
+"""The value of a table's cell. None is shown as `-`."""
 
 SCHEMA_VERSION = 1
 """The schema version of every JSON and YAML document. Within a version, fields are only added."""
@@ -112,7 +114,7 @@ class Column(Generic[_ShownRow_contra]):
     """The definition of one table column: its title, and how a row's value is displayed."""
 
     title: str
-    text: Callable[[_ShownRow_contra], str]
+    text: Callable[[_ShownRow_contra], Cell]
     """The function that returns a row's human-readable text for this column."""
     min_detail_level: TableDetailLevel = TableDetailLevel.MINI
     has_flexible_width: bool = False
@@ -125,7 +127,7 @@ class Column(Generic[_ShownRow_contra]):
 
     Other columns are dropped to make space for that text. Only the flexible-width column uses this function.
     """
-    format_tsv_cell: Callable[[_ShownRow_contra], str] | None = None
+    format_tsv_cell: Callable[[_ShownRow_contra], Cell] | None = None
     """The function that returns a row's value in TSV output, or None to use the human-readable text."""
     format_terminal_cell: Callable[[_ShownRow_contra], str] | None = None
     """A function that returns a row's cell text for a terminal, or None to use `text` there too.
@@ -211,9 +213,7 @@ def build_state_column(state: Callable[[Row], str]) -> Column[Row]:
 
 def build_host_column(host: Callable[[Row], str | None]) -> Column[Row]:
     """Return the HOST column, which a table omits on a single machine."""
-    return Column(
-        title="HOST", text=lambda row: host(row) or MISSING_VALUE_TEXT, row_has_content=lambda row: bool(host(row))
-    )
+    return Column(title="HOST", text=lambda row: host(row) or None, row_has_content=lambda row: bool(host(row)))
 
 
 def build_since_column(since: Callable[[Row], float | None], now: float, *, tier: TableDetailLevel) -> Column[Row]:
@@ -223,8 +223,8 @@ def build_since_column(since: Callable[[Row], float | None], now: float, *, tier
     """
     return Column(
         title="SINCE",
-        text=lambda row: MISSING_VALUE_TEXT if (at := since(row)) is None else format_duration(now - at),
-        format_tsv_cell=lambda row: MISSING_VALUE_TEXT if (at := since(row)) is None else format_timestamp(at),
+        text=lambda row: None if (at := since(row)) is None else format_duration(now - at),
+        format_tsv_cell=lambda row: None if (at := since(row)) is None else format_timestamp(at),
         min_detail_level=tier,
     )
 
@@ -362,9 +362,14 @@ def render_tsv(columns: Sequence[Column[Row]], rows: Sequence[Row]) -> list[str]
     columns = sorted(columns, key=lambda column: column.is_last_in_tsv)
     lines = ["\t".join(column.title for column in columns)]
     for row in rows:
-        values = ((column.format_tsv_cell or column.text)(row) for column in columns)
+        values = (format_cell((column.format_tsv_cell or column.text)(row)) for column in columns)
         lines.append("\t".join(escape_unprintable(value.replace("\\", "\\\\")) for value in values))
     return lines
+
+
+def format_cell(value: Cell) -> str:
+    """Return the text of a cell."""
+    return MISSING_VALUE_TEXT if value is None else str(value)
 
 
 def _apply_colour(text: str, colour: Colour | None) -> str:
@@ -378,7 +383,7 @@ def _build_cells(columns: Sequence[Column[Row]], rows: Sequence[Row], *, in_term
         column.format_terminal_cell if in_terminal and column.format_terminal_cell else column.text
         for column in columns
     ]
-    return [header, *(tuple(escape_unprintable(text(row)) for text in texts) for row in rows)]
+    return [header, *(tuple(escape_unprintable(format_cell(text(row))) for text in texts) for row in rows)]
 
 
 def _compute_content_widths(cells: Sequence[Sequence[str]]) -> list[int]:

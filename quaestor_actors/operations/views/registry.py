@@ -25,7 +25,7 @@ from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Col
 from quaestor_actors.operations.views.status_documents import (
     SchemaVersionField,
 )
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, escape_unprintable, format_state
+from quaestor_actors.operations.views.text import escape_unprintable, format_state
 from quaestor_actors.util.data_classes import dataclass
 
 UNKNOWN_OWNER = "unknown"
@@ -320,7 +320,7 @@ _COLUMNS: tuple[Column[RegistryRow], ...] = (
     ),
     Column(
         title="SCOPE",
-        text=lambda one: one.entry.location.scope or "-",
+        text=lambda one: one.entry.location.scope or None,
         format_tsv_cell=lambda one: one.entry.location.scope,
         min_detail_level=TableDetailLevel.CONDENSED,
         row_has_content=lambda one: bool(one.entry.location.scope),
@@ -335,8 +335,8 @@ _COLUMNS: tuple[Column[RegistryRow], ...] = (
     Column(title="KEY", text=lambda one: one.entry.key, min_detail_level=TableDetailLevel.WIDE),
     Column(
         title="HEALTH",
-        text=lambda one: MISSING_VALUE_TEXT if one.health is None else format_state(one.health.state),
-        format_tsv_cell=lambda one: MISSING_VALUE_TEXT if one.health is None else one.health.state.value,
+        text=lambda one: None if one.health is None else format_state(one.health.state),
+        format_tsv_cell=lambda one: None if one.health is None else one.health.state.value,
         colour=lambda one: None if one.health is None else _HEALTH_COLOURS[one.health.state],
         row_has_content=lambda one: one.health is not None,
     ),

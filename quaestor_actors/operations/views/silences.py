@@ -15,7 +15,7 @@ from quaestor_actors.operations.views.status_documents import (
     SilenceCommandDocument,
     SilenceDocument,
 )
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_clock_time, format_timestamp
+from quaestor_actors.operations.views.text import format_clock_time, format_timestamp
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import HostView
@@ -55,7 +55,7 @@ def build_silence_listing(cluster: str, silences: Sequence[SilenceView], now: fl
             title="LEFT", text=lambda one: format_duration(one.until - now), min_detail_level=TableDetailLevel.SMALL
         ),
         Column(title="BY", text=lambda one: one.by, min_detail_level=TableDetailLevel.SMALL),
-        Column(title="COMMENT", text=lambda one: one.comment or MISSING_VALUE_TEXT, has_flexible_width=True),
+        Column(title="COMMENT", text=lambda one: one.comment or None, has_flexible_width=True),
     )
     return OutputListing(
         columns=columns, rows=silences, document=document, remarks=() if silences else ("nothing is silenced",)

@@ -92,8 +92,6 @@ from quaestor_actors.operations.views.status_documents import (
     TreeDocument,
 )
 from quaestor_actors.operations.views.text import (
-    MISSING_VALUE_TEXT,
-    format_optional_number,
     format_state,
     format_timestamp,
 )
@@ -355,8 +353,8 @@ def build_error_rate_column(error_rate: Callable[[Row], float | None]) -> Column
     """
     return Column(
         title="ERRORS",
-        text=lambda row: MISSING_VALUE_TEXT if (rate := error_rate(row)) is None else describe_error_rate(rate),
-        format_tsv_cell=lambda row: MISSING_VALUE_TEXT if (rate := error_rate(row)) is None else f"{rate:.4f}",
+        text=lambda row: None if (rate := error_rate(row)) is None else describe_error_rate(rate),
+        format_tsv_cell=lambda row: None if (rate := error_rate(row)) is None else f"{rate:.4f}",
         min_detail_level=TableDetailLevel.SMALL,
         row_has_content=lambda row: (error_rate(row) or 0.0) >= MIN_RATE_FOR_ERRORS_COLUMN,
         is_last_in_tsv=True,
@@ -398,19 +396,15 @@ def _build_columns(status: ClusterStatus, rows: Sequence[MemberRow]) -> tuple[Co
         *([host] if status.hosts else []),
         build_member_state_column(status.now),
         build_state_duration_column(status.now, tier=TableDetailLevel.SMALL),
-        Column(
-            title="PID", text=lambda row: format_optional_number(row.member.pid), min_detail_level=TableDetailLevel.FULL
-        ),
+        Column(title="PID", text=lambda row: row.member.pid, min_detail_level=TableDetailLevel.FULL),
         Column(
             title="ADDRESS" if status.hosts else "HOST",
             text=lambda row: row.member.host,
             min_detail_level=TableDetailLevel.WIDE,
         ),
-        Column(title="PORT", text=lambda row: format_optional_number(row.member.port), min_detail_level=port_level),
-        Column(title="RESTARTS", text=lambda row: str(row.member.restarts), min_detail_level=TableDetailLevel.FULL),
-        Column(
-            title="INCARNATION", text=lambda row: str(row.member.incarnation), min_detail_level=TableDetailLevel.WIDE
-        ),
+        Column(title="PORT", text=lambda row: row.member.port, min_detail_level=port_level),
+        Column(title="RESTARTS", text=lambda row: row.member.restarts, min_detail_level=TableDetailLevel.FULL),
+        Column(title="INCARNATION", text=lambda row: row.member.incarnation, min_detail_level=TableDetailLevel.WIDE),
         build_error_rate_column(lambda row: row.member.error_rate),
         why,
     )

@@ -17,7 +17,7 @@ MISSING_VALUE_TEXT = "-"
 
 ELLIPSIS = "…"
 
-_COLOUR_PATTERN = re.compile(r"(\x1b\[[0-9;]*m)")
+COLOUR_PATTERN = re.compile(r"(\x1b\[[0-9;]*m)")
 
 
 def escape_unprintable(text: str) -> str:
@@ -32,8 +32,8 @@ def sanitize_for_terminal(text: str) -> str:
 
     Of a progress bar that redraws itself, only the last state is kept.
     """
-    pieces = _COLOUR_PATTERN.split(text.rstrip("\r").rpartition("\r")[2].expandtabs())
-    line = "".join(piece if _COLOUR_PATTERN.fullmatch(piece) else escape_unprintable(piece) for piece in pieces)
+    pieces = COLOUR_PATTERN.split(text.rstrip("\r").rpartition("\r")[2].expandtabs())
+    line = "".join(piece if COLOUR_PATTERN.fullmatch(piece) else escape_unprintable(piece) for piece in pieces)
     return f"{line}\x1b[0m" if len(pieces) > 1 else line
 
 
@@ -91,11 +91,6 @@ def format_optional_timestamp(seconds: float | None) -> str | None:
 def format_state(state: str) -> str:
     """Format a state's name for display, with spaces instead of underscores."""
     return state.replace("_", " ")
-
-
-def format_optional_number(value: int | None) -> str:
-    """Format a number, or return the placeholder if it is None."""
-    return MISSING_VALUE_TEXT if value is None else str(value)
 
 
 def format_count(count: int, noun: str) -> str:

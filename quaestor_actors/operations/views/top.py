@@ -35,7 +35,7 @@ from quaestor_actors.operations.views.status import (
 from quaestor_actors.operations.views.status_documents import (
     ClusterFields,
 )
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_optional_number
+from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT
 from quaestor_actors.util.data_classes import dataclass
 
 _STATES_WORST_FIRST = (
@@ -197,15 +197,13 @@ def _build_columns(now: float) -> tuple[Column[TopRow], ...]:
         Column(
             title="MEM",
             text=lambda row: _format_size(row.memory_bytes),
-            format_tsv_cell=lambda row: format_optional_number(row.memory_bytes),
+            format_tsv_cell=lambda row: row.memory_bytes,
             min_detail_level=TableDetailLevel.SMALL,
         ),
         Column(title="LOAD", text=lambda row: format_decimal(row.load), min_detail_level=TableDetailLevel.CONDENSED),
         build_error_rate_column(lambda row: row.member.error_rate),
-        Column(
-            title="PID", text=lambda row: format_optional_number(row.member.pid), min_detail_level=TableDetailLevel.FULL
-        ),
-        Column(title="RESTARTS", text=lambda row: str(row.member.restarts), min_detail_level=TableDetailLevel.FULL),
+        Column(title="PID", text=lambda row: row.member.pid, min_detail_level=TableDetailLevel.FULL),
+        Column(title="RESTARTS", text=lambda row: row.member.restarts, min_detail_level=TableDetailLevel.FULL),
         Column(
             title="WHY",
             text=lambda row: row.reason,

@@ -19,7 +19,7 @@ from quaestor_actors.operations.views.listing import (
     choose_state_colour,
 )
 from quaestor_actors.operations.views.status import ClusterStatus, build_cluster_document, sort_members
-from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_optional_number, format_state
+from quaestor_actors.operations.views.text import format_state
 from quaestor_actors.util.data_classes import dataclass
 
 
@@ -30,13 +30,6 @@ class TreeNodeKind(StrEnum):
     LAUNCHER = "launcher"
     ACTOR = "actor"
     MEMBER = "member"
-
-
-class LauncherState(StrEnum):
-    """The state of the launcher process. The supervision tree keeps running if it is killed."""
-
-    RUNNING = "running"
-    KILLED = "killed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,7 +74,9 @@ def _iter_host_trees(status: ClusterStatus) -> Iterator[TreeNode]:
         if host.tree is None:
             continue
         if host.name == status.own_host:
-            yield replace(_build_launcher_node(status), host=host.name)
+            pid = status.launcher_pid
+            state = "killed" if pid is None else "running"
+            yield TreeNode(kind=TreeNodeKind.LAUNCHER, name="launcher", state=state, pid=pid, host=host.name)
         for node in _iter_actor_nodes(host.tree):
             yield replace(node, host=host.name, state=node.state if host.is_current else UNKNOWN_MEMBER_STATE)
 
@@ -96,11 +91,6 @@ def _build_host_node(host: HostView, now: float) -> TreeNode:
         reason="; ".join(filter(None, (host.reason, last))),
         host=host.name,
     )
-
-
-def _build_launcher_node(status: ClusterStatus) -> TreeNode:
-    state = LauncherState.KILLED if status.launcher_pid is None else LauncherState.RUNNING
-    return TreeNode(kind=TreeNodeKind.LAUNCHER, name="launcher", state=state.value, pid=status.launcher_pid)
 
 
 def _iter_actor_nodes(tree: TreeView) -> Iterator[TreeNode]:
@@ -187,13 +177,11 @@ def _build_columns(now: float, *, has_hosts: bool) -> tuple[Column[TreeNode], ..
         Column(title="NAME", text=lambda one: one.branch_prefix + one.name, format_tsv_cell=lambda one: one.name),
         *host,
         Column(title="KIND", text=lambda one: one.kind.value),
-        Column(
-            title="PARENT", text=lambda one: one.parent or MISSING_VALUE_TEXT, min_detail_level=TableDetailLevel.WIDE
-        ),
+        Column(title="PARENT", text=lambda one: one.parent or None, min_detail_level=TableDetailLevel.WIDE),
         build_state_column(lambda one: one.state),
         build_since_column(lambda one: one.since, now, tier=TableDetailLevel.MINI),
-        Column(title="PID", text=lambda one: format_optional_number(one.pid)),
-        Column(title="PORT", text=lambda one: format_optional_number(one.port)),
-        Column(title="RESTARTS", text=lambda one: format_optional_number(one.restarts)),
+        Column(title="PID", text=lambda one: one.pid),
+        Column(title="PORT", text=lambda one: one.port),
+        Column(title="RESTARTS", text=lambda one: one.restarts),
         Column(title="WHY", text=lambda one: one.reason, has_flexible_width=True),
     )

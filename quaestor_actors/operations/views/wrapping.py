@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import re
+from quaestor_actors.operations.views.text import COLOUR_PATTERN, clip_to_width, measure_display_width
 
-from quaestor_actors.operations.views.text import clip_to_width, measure_display_width
-
-_COLOUR_PATTERN = re.compile(r"(\x1b\[[0-9;]*m)")
 _COLOUR_RESET_CODES = frozenset({"\x1b[m", "\x1b[0m"})
 
 
@@ -23,7 +20,7 @@ def wrap_coloured_line(line: str, width: int) -> list[str]:
         return [line]
     rows, row, left, colours = [], "", width, ""
     # Text and colour codes alternate.
-    for number, piece in enumerate(_COLOUR_PATTERN.split(line)):
+    for number, piece in enumerate(COLOUR_PATTERN.split(line)):
         if number % 2:
             colours = "" if piece in _COLOUR_RESET_CODES else colours + piece
             row += piece
@@ -40,4 +37,4 @@ def wrap_coloured_line(line: str, width: int) -> list[str]:
 
 def strip_colours(line: str) -> str:
     """Return a line without its ANSI colour codes."""
-    return _COLOUR_PATTERN.sub("", line)
+    return COLOUR_PATTERN.sub("", line)

@@ -186,15 +186,11 @@ def _build_columns(now: float) -> tuple[Column[XdsClientRow], ...]:
     return (
         Column(title="CLIENT", text=lambda one: one.client.address),
         build_host_column(lambda one: one.host),
-        Column(
-            title="NODE",
-            text=lambda one: one.client.node_id or MISSING_VALUE_TEXT,
-            min_detail_level=TableDetailLevel.CONDENSED,
-        ),
+        Column(title="NODE", text=lambda one: one.client.node_id or None, min_detail_level=TableDetailLevel.CONDENSED),
         Column(title="LIBRARY", text=lambda one: one.user_agent, min_detail_level=TableDetailLevel.FULL),
         Column(
             title="SERVICES",
-            text=lambda one: summarise_service_names(one.client.services) or MISSING_VALUE_TEXT,
+            text=lambda one: summarise_service_names(one.client.services) or None,
             format_tsv_cell=lambda one: ",".join(one.client.services),
             min_detail_level=TableDetailLevel.SMALL,
         ),
