@@ -22,7 +22,7 @@ import grpc
 from quaestor_actors.client.balancers import Balancers
 from quaestor_actors.client.calls import BalancedCall, CallAttemptRunner
 from quaestor_actors.client.choice import DurationEstimate
-from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
+from quaestor_actors.client.connections import ChannelPool, open_channel
 from quaestor_actors.client.errors import CallCancelledError, ClientError
 from quaestor_actors.client.retries import CallTries
 from quaestor_actors.client.routing import AskBalancerStep, CallAttempt, CallRouter
@@ -85,15 +85,10 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     """
     if max_tries < 1:
         raise ValueError(f"max_tries must be at least 1, got {max_tries!r}")
-    # If an option is given twice, gRPC uses the first value.
-    all_options = (*options, *CHANNEL_OPTIONS)
-
-    def connect(location: ServiceLocation) -> grpc.Channel:
-        if credentials is None:
-            return grpc.insecure_channel(location.address, options=all_options, compression=compression)
-        return grpc.secure_channel(location.address, credentials, options=all_options, compression=compression)
-
-    connections = ChannelPool(connect, idle_s=idle_s)
+    options = tuple(options)
+    connections = ChannelPool[ServiceLocation, grpc.Channel](
+        lambda location: open_channel(grpc, location.address, credentials, options, compression), idle_s=idle_s
+    )
     router = CallRouter(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
     return _BalancedChannel(BlockingCallRouter(router, balancers), max_tries=max_tries)
 

@@ -6,10 +6,11 @@ import math
 import random
 import time
 import weakref
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
-from types import TracebackType
-from typing import Self
+from types import ModuleType, TracebackType
+from typing import Any, ClassVar, Self
 
 import grpc
 
@@ -27,12 +28,10 @@ from quaestor_actors.rpc.service_discovery_pb2 import (
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
 
-class Balancers:
-    """A client for several balancers that fails over to the next, and skips a failed or slow one for a while.
+class BaseBalancers:
+    """What `Balancers` shares with its asyncio twin: all that does not block."""
 
-    The backoff is 0.1 s at first and doubles up to 10 s. If all balancers are being skipped, it asks them nevertheless.
-    Thread-safe. Like gRPC's own channels, it must not be used in a process that was forked from one that has used it.
-    """
+    _GRPC_API: ClassVar[ModuleType] = grpc
 
     def __init__(
         self,
@@ -68,7 +67,55 @@ class Balancers:
         )
         """The background watches of services, shared by all channels that use these balancers."""
         weakref.finalize(self, self.watches.close)
-        self._connections = make_balancer_pool(credentials)
+        self._connections = make_balancer_pool(credentials, self._GRPC_API)
+
+    def has_lost(self, target: XdsTarget) -> bool:
+        """Return whether the balancer behind an xDS target has failed since `find_xds` returned the target."""
+        return self._rotation.count_outages(target.balancer) != target.balancer_outage_count
+
+    def _begin_failover(self, timeout_s: float | None) -> BalancerFailover:
+        deadline = math.inf if timeout_s is None else time.monotonic() + timeout_s
+        return BalancerFailover(
+            addresses=self._addresses, rotation=self._rotation, timeout_s=self._timeout_s, deadline=deadline
+        )
+
+    @contextmanager
+    def _asking(self, failover: BalancerFailover, number: int) -> Iterator[tuple[Any, float]]:
+        """Give a balancer's stub and timeout. If it fails, the block ends without an error, for the next one."""
+        limit_s = failover.start_attempt_and_get_timeout(time.monotonic())
+        connection = self._connections.acquire(self._addresses[number])
+        try:
+            yield connection.channel[1], limit_s
+        except grpc.RpcError as error:
+            if failover.record_failure(number, error, time.monotonic()):
+                self._connections.retire(connection)
+        else:
+            self._rotation.record_success(number)
+        finally:
+            self._connections.release(connection, time.monotonic())
+
+    def _list_xds_sources(self) -> list[tuple[int, int]]:
+        """Return the balancers to ask for an xDS target in random order, each with the count of its outages."""
+        numbers = [] if self._has_tls else random.sample(range(len(self._addresses)), len(self._addresses))
+        return [(number, self._rotation.count_outages(number)) for number in numbers]
+
+    @contextmanager
+    def _asking_for_xds(self, number: int) -> Iterator[Any]:
+        connection = self._connections.acquire(self._addresses[number])
+        try:
+            # The balancer may be down or too old. The requests for locations will find that out and report it.
+            with suppress(grpc.RpcError):
+                yield connection.channel[1]
+        finally:
+            self._connections.release(connection, time.monotonic())
+
+
+class Balancers(BaseBalancers):
+    """A client for several balancers that fails over to the next, and skips a failed or slow one for a while.
+
+    The backoff is 0.1 s at first and doubles up to 10 s. If all balancers are being skipped, it asks them nevertheless.
+    Thread-safe. Like gRPC's own channels, it must not be used in a process that was forked from one that has used it.
+    """
 
     def pick(
         self, service: str, *, avoid: Collection[ServiceLocation] = (), timeout_s: float | None = None
@@ -109,26 +156,12 @@ class Balancers:
 
         TLS is excluded because gRPC cannot reuse this object's credentials for its own xDS connections.
         """
-        if self._has_tls:
-            return None
         request = FindXdsRequest(scope=self._scope, service_name=service)
-        for number in random.sample(range(len(self._addresses)), len(self._addresses)):
-            losses = self._rotation.count_outages(number)
-            connection = self._connections.acquire(self._addresses[number])
-            try:
-                answer = connection.channel[1].FindXds(request, timeout=self._timeout_s)
-            except grpc.RpcError:
-                # The balancer is down or too old. The requests for locations will find that out and report it.
-                continue
-            finally:
-                self._connections.release(connection, time.monotonic())
-            if answer.port:
-                return build_xds_target(self._addresses[number], answer, balancer=number, losses=losses)
+        for number, losses in self._list_xds_sources():
+            with self._asking_for_xds(number) as stub:
+                if (answer := stub.FindXds(request, timeout=self._timeout_s)).port:
+                    return build_xds_target(self._addresses[number], answer, balancer=number, losses=losses)
         return None
-
-    def has_lost(self, target: XdsTarget) -> bool:
-        """Return whether the balancer behind an xDS target has failed since `find_xds` returned the target."""
-        return self._rotation.count_outages(target.balancer) != target.balancer_outage_count
 
     def close(self) -> None:
         """Close the connections to the balancers. Pending requests fail."""
@@ -152,26 +185,11 @@ class Balancers:
         now = time.monotonic()
         for channel, _ in self._connections.remove_unused_channels(now):
             channel.close()
-        question = BalancerFailover(
-            addresses=self._addresses,
-            rotation=self._rotation,
-            timeout_s=self._timeout_s,
-            deadline=math.inf if timeout_s is None else now + timeout_s,
-        )
+        failover = self._begin_failover(timeout_s)
         for number in self._rotation.choose_balancer_order(now):
-            limit_s = question.start_attempt_and_get_timeout(time.monotonic())
-            connection = self._connections.acquire(self._addresses[number])
-            try:
-                response = ask(connection.channel[1], limit_s)
-            except grpc.RpcError as error:
-                if question.record_failure(number, error, time.monotonic()):
-                    self._connections.retire(connection)
-            else:
-                self._rotation.record_success(number)
-                return response
-            finally:
-                self._connections.release(connection, time.monotonic())
-        raise question.build_final_error(time.monotonic())
+            with self._asking(failover, number) as (stub, limit_s):
+                return ask(stub, limit_s)
+        raise failover.build_final_error(time.monotonic())
 
 
 def _request_best_locations(

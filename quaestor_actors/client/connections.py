@@ -8,8 +8,9 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
+from types import ModuleType
 from typing import Any, Generic, TypeVar
 
 import grpc
@@ -151,16 +152,28 @@ def read_state(channel: Any) -> grpc.ChannelConnectivity:
     return _STATES[state]
 
 
-def make_balancer_pool(
+def open_channel(
+    api: ModuleType,
+    address: str,
     credentials: grpc.ChannelCredentials | None,
-) -> ChannelPool[str, tuple[grpc.Channel, ServiceDiscoveryGrpcStub]]:
-    """Return a pool of synchronous channels to balancers, each with its stub, by address."""
+    options: Iterable[tuple[str, Any]] = (),
+    compression: grpc.Compression | None = None,
+) -> Any:
+    """Open a channel of `grpc` or of `grpc.aio`."""
+    # If an option is given twice, gRPC uses the first value.
+    all_options = (*options, *CHANNEL_OPTIONS)
+    if credentials is None:
+        return api.insecure_channel(address, options=all_options, compression=compression)
+    return api.secure_channel(address, credentials, options=all_options, compression=compression)
 
-    def connect(address: str) -> tuple[grpc.Channel, ServiceDiscoveryGrpcStub]:
-        if credentials is None:
-            channel = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
-        else:
-            channel = grpc.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
+
+def make_balancer_pool(
+    credentials: grpc.ChannelCredentials | None, api: ModuleType = grpc
+) -> ChannelPool[str, tuple[Any, Any]]:
+    """Return a pool of channels to balancers, each with its stub, by address."""
+
+    def connect(address: str) -> tuple[Any, Any]:
+        channel = open_channel(api, address, credentials)
         return channel, ServiceDiscoveryGrpcStub(channel)
 
     return ChannelPool(connect, idle_s=math.inf)

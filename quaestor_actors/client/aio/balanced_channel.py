@@ -24,7 +24,7 @@ from quaestor_actors.client.aio.balancers import Balancers
 from quaestor_actors.client.aio.calls import FailedCall, OwnedStream, ReadAheadCall
 from quaestor_actors.client.balanced_channel import GrpcChannelOptions
 from quaestor_actors.client.choice import DurationEstimate
-from quaestor_actors.client.connections import CHANNEL_OPTIONS, ChannelPool
+from quaestor_actors.client.connections import ChannelPool, open_channel
 from quaestor_actors.client.errors import ClientError
 from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
 from quaestor_actors.client.routing import (
@@ -62,15 +62,10 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     """
     if max_tries < 1:
         raise ValueError(f"max_tries must be at least 1, got {max_tries!r}")
-    # If an option is given twice, gRPC uses the first value.
-    all_options = (*options, *CHANNEL_OPTIONS)
-
-    def connect(location: ServiceLocation) -> grpc.aio.Channel:
-        if credentials is None:
-            return grpc.aio.insecure_channel(location.address, options=all_options, compression=compression)
-        return grpc.aio.secure_channel(location.address, credentials, options=all_options, compression=compression)
-
-    connections = ChannelPool(connect, idle_s=idle_s)
+    options = tuple(options)
+    connections = ChannelPool[ServiceLocation, grpc.aio.Channel](
+        lambda location: open_channel(grpc.aio, location.address, credentials, options, compression), idle_s=idle_s
+    )
     router = CallRouter(service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds)
     return _BalancedChannel(AsyncCallRouter(router, balancers, max_tries=max_tries), interceptors or ())
 
@@ -88,28 +83,20 @@ class _BalancedChannel(grpc.aio.Channel):
         self._call_tracker = _ChannelCallTracker(caller.router)
 
     def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _BalancedMethod(
-            self._call_tracker, self._interceptor_only_channel.unary_unary(method), "unary_unary", serializers, named
-        )
+        return self._bind("unary_unary", method, serializers, named)
 
     def unary_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _BalancedMethod(
-            self._call_tracker, self._interceptor_only_channel.unary_stream(method), "unary_stream", serializers, named
-        )
+        return self._bind("unary_stream", method, serializers, named)
 
     def stream_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _BalancedMethod(
-            self._call_tracker, self._interceptor_only_channel.stream_unary(method), "stream_unary", serializers, named
-        )
+        return self._bind("stream_unary", method, serializers, named)
 
     def stream_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _BalancedMethod(
-            self._call_tracker,
-            self._interceptor_only_channel.stream_stream(method),
-            "stream_stream",
-            serializers,
-            named,
-        )
+        return self._bind("stream_stream", method, serializers, named)
+
+    def _bind(self, kind: str, method: str, serializers: tuple[Any, ...], named: dict[str, Any]) -> _BalancedMethod:
+        entry = getattr(self._interceptor_only_channel, kind)(method)
+        return _BalancedMethod(self._call_tracker, entry, kind, serializers, named)
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:  # noqa: FBT001, FBT002 - gRPC's signature
         if self._call_tracker.is_closed:
