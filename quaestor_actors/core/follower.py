@@ -14,11 +14,12 @@ returns.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 from enum import Enum, auto
 from typing import Protocol, assert_never
 
+from quaestor_actors.core.sharded_map import copy_with
 from quaestor_actors.core.store import Deleted, KeyValue, Listing, WatchBatch
 from quaestor_actors.core.store_requests import (
     ClockAdvanced,
@@ -35,7 +36,6 @@ from quaestor_actors.core.store_requests import (
     ListOrWatchFailed,
     WatchKeys,
 )
-from quaestor_actors.core.table import PersistentMap
 from quaestor_actors.util.data_classes import dataclass
 
 MIN_ETCD_RETRY_DELAY_S = 0.05
@@ -156,7 +156,7 @@ class ConsistencyCheck:
 
     Until etcd has answered, this is the copy's own revision at the start of the check.
     """
-    keys_changed_during_check: PersistentMap[str, bool] = field(default_factory=PersistentMap)
+    keys_changed_during_check: Mapping[str, None] = field(default_factory=dict)
     """The keys whose changes the watch has delivered while the check was waiting for etcd's answer."""
     keys_differing_from_etcd: frozenset[str] = frozenset()
     """The keys that the check found to differ from etcd, and whose changes the watch has yet to deliver."""
@@ -198,7 +198,7 @@ class KeyWatcherState:
     next_list_or_watch_at: float | None = None
     """The earliest time at which etcd may be asked to list or watch again, or None for no delay."""
 
-    hashes_by_key: PersistentMap[str, int] | None = None
+    hashes_by_key: Mapping[str, int] | None = None
     """The hash of each etcd key's revision and value, which consistency checks compare with etcd's.
 
     It is None until the keys have been listed once; no consistency check runs before that.
@@ -351,7 +351,7 @@ def _apply_listing(state: KeyWatcherState, listing: Listing, now: float) -> KeyW
         relist_reason="",
         phase=KeyWatcherPhase.NONE,
         next_list_or_watch_at=None,
-        hashes_by_key=PersistentMap[str, int]().with_changes(_hash_entries(listing.entries)),
+        hashes_by_key=_apply_hashes({}, _hash_entries(listing.entries)),
         was_watch_interrupted=False,
         revision_of_last_passed_check=listing.revision,
         next_consistency_check_at=now + MIN_CONSISTENCY_CHECK_INTERVAL_S,
@@ -369,7 +369,7 @@ def _apply_watch_batch(state: KeyWatcherState, batch: WatchBatch, now: float) ->
         phase=KeyWatcherPhase.WATCHING,
         # Not the batch's own revision: a watch that is catching up may not have delivered everything up to it.
         revision=max(state.revision, batch.events[-1].mod_revision),
-        hashes_by_key=None if state.hashes_by_key is None else state.hashes_by_key.with_changes(changes),
+        hashes_by_key=None if state.hashes_by_key is None else _apply_hashes(state.hashes_by_key, changes),
     )
     if check is None:
         return state, batch
@@ -380,9 +380,13 @@ def _apply_watch_batch(state: KeyWatcherState, batch: WatchBatch, now: float) ->
     return replace(
         state,
         pending_consistency_check=replace(
-            check, keys_changed_during_check=check.keys_changed_during_check.with_changes(dict.fromkeys(changes, True))
+            check, keys_changed_during_check=copy_with(check.keys_changed_during_check, dict.fromkeys(changes))
         ),
     ), batch
+
+
+def _apply_hashes(hashes: Mapping[str, int], changes: Mapping[str, int | None]) -> Mapping[str, int]:
+    return copy_with(hashes, {key: each for key, each in changes.items() if each is not None}, changes)
 
 
 def _apply_consistency_check_result(
@@ -392,7 +396,7 @@ def _apply_consistency_check_result(
         return _advance_consistency_check(state, check, now)
     if listing.revision < check.revision:
         return schedule_relisting(state, ETCD_LOST_DATA_REASON, now)
-    known, found = state.hashes_by_key or PersistentMap(), _hash_entries(listing.entries)
+    known, found = state.hashes_by_key or {}, _hash_entries(listing.entries)
     differing = {key for key in {*known, *found} if known.get(key) != found.get(key)}
     # The watch may be ahead of the answer. Such keys are left to the next check.
     missing = frozenset(differing.difference(check.keys_changed_during_check))

@@ -19,7 +19,7 @@ _SHARD_COUNT: Final = 64
 _MISSING: Final = object()
 
 
-class _ShardedMap(Mapping[KeyT, ValueT]):
+class _ShardedMap(Mapping[KeyT, ValueT]):  # noqa: PLW1641 - a mapping has no hash
     """An immutable mapping in which the hash of a key selects its shard."""
 
     __slots__ = ("length", "shards")
@@ -39,6 +39,9 @@ class _ShardedMap(Mapping[KeyT, ValueT]):
 
     def __len__(self) -> int:
         return self.length
+
+    def __eq__(self, other: object) -> bool:
+        return self.shards == other.shards if isinstance(other, _ShardedMap) else super().__eq__(other)
 
     def __repr__(self) -> str:
         return repr(dict(self))

@@ -244,7 +244,7 @@ class SharedStateWatch:
         return (
             own.hashes_by_key is not None
             and own.revision <= theirs.revision
-            and own.hashes_by_key.has_same_entries(theirs.hashes_by_key)
+            and own.hashes_by_key == theirs.hashes_by_key
         )
 
     # Sending

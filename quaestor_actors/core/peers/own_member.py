@@ -27,6 +27,7 @@ from quaestor_actors.core.peers.session_state import (
     SessionSettings,
     StopLeading,
 )
+from quaestor_actors.core.sharded_map import copy_with
 from quaestor_actors.core.store import Delete, HasRevision
 from quaestor_actors.core.store_requests import ChangeStore
 
@@ -150,8 +151,8 @@ def _resume_membership(state: PeersSession, number: int, previous: int) -> Peers
         return state
     return replace(
         state,
-        connections_by_pending_transaction=state.connections_by_pending_transaction.with_entry(
-            after.pending_transaction_number, number
+        connections_by_pending_transaction=copy_with(
+            state.connections_by_pending_transaction, {after.pending_transaction_number: number}
         ),
     )
 
@@ -290,6 +291,6 @@ def _begin_key_transaction(
     state = replace(
         state,
         last_transaction_number=last,
-        connections_by_pending_transaction=state.connections_by_pending_transaction.with_entry(last, number),
+        connections_by_pending_transaction=copy_with(state.connections_by_pending_transaction, {last: number}),
     )
     return state, replace(local, pending_transaction_number=last), [request]

@@ -64,6 +64,7 @@ from quaestor_actors.core.peers.session_state import (
     WatchProcessEffect,
 )
 from quaestor_actors.core.revision_offset import parse_revision_offset
+from quaestor_actors.core.sharded_map import copy_with
 from quaestor_actors.core.store import Delete, Deleted, HasRevision, KeyValue, Listing, Put, WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeStore,
@@ -168,7 +169,7 @@ def _handle_event(
             if local is None:
                 return state, [], ()
             local = _apply_member_event(state, event, local, now)
-            state = replace(state, local_members=state.local_members.with_entry(event.number, local))
+            state = replace(state, local_members=copy_with(state.local_members, {event.number: local}))
             # Another connection of the same process may wait for the end of this one.
             return state, [], state.connections_by_name_or_location[local.name]
         case _:
@@ -278,7 +279,7 @@ def _handle_transaction_outcome(
         return _handle_hand_over_write(state, event)
     state = replace(
         state,
-        connections_by_pending_transaction=state.connections_by_pending_transaction.with_key_removed(event.number),
+        connections_by_pending_transaction=copy_with(state.connections_by_pending_transaction, {}, (event.number,)),
     )
     local = replace(state.local_members[number], pending_transaction_number=None)
     if isinstance(event, TransactionFinished) and event.has_succeeded:
@@ -509,7 +510,7 @@ def _apply_store_events(
             state.groups.get(name) or GroupState(), found, is_initial_snapshot=is_initial_snapshot
         )
         if after.members or after.candidates:
-            state = replace(state, groups=state.groups.with_entry(name, after))
+            state = replace(state, groups=copy_with(state.groups, {name: after}))
         else:
             state, deletions = _forget_group(state, name, found)
             effects += deletions
@@ -528,7 +529,7 @@ def _forget_group(state: PeersSession, name: str, events: Iterable[KeyValue | De
     Every watch delivers the reason before its deletion. It would otherwise stay as long as the daemon's lease.
     """
     if name in state.groups:
-        state = replace(state, groups=state.groups.with_key_removed(name))
+        state = replace(state, groups=copy_with(state.groups, {}, (name,)))
     key = keys.build_end_reason_key(name)
     reason = {each.key: each for each in events}.get(key)
     if not isinstance(reason, KeyValue) or state.lease is None or reason.lease != state.lease.number:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 from math import inf
 from typing import TYPE_CHECKING
@@ -13,13 +13,13 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers.group import GroupMembershipChange, GroupState
 from quaestor_actors.core.peers.peer import PeerRecord
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.sharded_map import copy_with
 from quaestor_actors.core.store_requests import (
     ChangeStore,
     TransactionFailed,
     TransactionFinished,
     compute_lease_renewal_interval_s,
 )
-from quaestor_actors.core.table import PersistentMap
 from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
@@ -146,7 +146,7 @@ class PeersSession:
     follower: KeyWatcherState = field(default_factory=KeyWatcherState)
     last_transaction_failed_at: float = -inf
     """The time at which a change of the store last failed."""
-    groups: PersistentMap[str, GroupState] = field(default_factory=PersistentMap)
+    groups: Mapping[str, GroupState] = field(default_factory=dict)
     fencing_token_offset: int = 0
     """The offset that is added to etcd revisions to give the fencing tokens that members see.
 
@@ -170,19 +170,17 @@ class PeersSession:
 
     `keys.build_daemon_key` builds the key.
     """
-    local_members: PersistentMap[int, LocalMember] = field(default_factory=PersistentMap)
+    local_members: Mapping[int, LocalMember] = field(default_factory=dict)
     """The members under this daemon's lease, by connection number.
 
     Members without a connection have negative numbers.
     """
-    connections_by_name_or_location: PersistentMap[MemberNameOrLocation, tuple[int, ...]] = field(
-        default_factory=PersistentMap
-    )
+    connections_by_name_or_location: Mapping[MemberNameOrLocation, tuple[int, ...]] = field(default_factory=dict)
     """The connection numbers of the local members, indexed by member name and by location.
 
     Usually there is one number for each.
     """
-    connections_by_pending_transaction: PersistentMap[int, int] = field(default_factory=PersistentMap)
+    connections_by_pending_transaction: Mapping[int, int] = field(default_factory=dict)
     """The member's connection number for each etcd transaction in flight, by transaction number."""
     last_transaction_number: int = 0
     last_placeholder_connection_number: int = 0
@@ -232,14 +230,14 @@ class PeersSession:
         """
         state = replace(
             self,
-            local_members=self.local_members.with_entry(number, local),
+            local_members=copy_with(self.local_members, {number: local}),
             next_reconcile_at=min(self.next_reconcile_at, local.next_reconcile_at),
         )
         if number in self.local_members:
             return state
         member_numbers = self.connections_by_name_or_location
         for each in local.name_and_locations:
-            member_numbers = member_numbers.with_entry(each, (*member_numbers.get(each, ()), number))
+            member_numbers = copy_with(member_numbers, {each: (*member_numbers.get(each, ()), number)})
         return replace(state, connections_by_name_or_location=member_numbers)
 
     def drop_local_member(self, number: int) -> PeersSession:
@@ -247,19 +245,13 @@ class PeersSession:
         local, member_numbers = self.local_members[number], self.connections_by_name_or_location
         for each in local.name_and_locations:
             others = tuple(other for other in member_numbers[each] if other != number)
-            member_numbers = (
-                member_numbers.with_entry(each, others) if others else member_numbers.with_key_removed(each)
-            )
-        members_by_pending_change = (
-            self.connections_by_pending_transaction
-            if local.pending_transaction_number is None
-            else self.connections_by_pending_transaction.with_key_removed(local.pending_transaction_number)
-        )
+            member_numbers = copy_with(member_numbers, {each: others} if others else {}, (each,))
+        pending = () if local.pending_transaction_number is None else (local.pending_transaction_number,)
         return replace(
             self,
-            local_members=self.local_members.with_key_removed(number),
+            local_members=copy_with(self.local_members, {}, (number,)),
             connections_by_name_or_location=member_numbers,
-            connections_by_pending_transaction=members_by_pending_change,
+            connections_by_pending_transaction=copy_with(self.connections_by_pending_transaction, {}, pending),
         )
 
 

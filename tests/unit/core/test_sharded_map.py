@@ -27,3 +27,4 @@ def test__any_edits__give_what_a_dict_gives_and_leave_earlier_versions_alone(siz
         for other, other_plain in versions:
             changed = {key for key, _ in plain.items() ^ other_plain.items()}
             assert sorted(list_changed_keys(other, mapping)) == sorted(changed)
+            assert (other == mapping) == (not changed)

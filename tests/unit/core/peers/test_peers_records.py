@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -23,7 +22,6 @@ from quaestor_actors.core.peers.keys import GroupKey, GroupKeyKind
 from quaestor_actors.core.peers.peer import PeerRecord, decode_peer, encode_peer, to_document
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import Deleted, KeyValue
-from quaestor_actors.core.table import PersistentMap
 
 names = st.text(min_size=1, max_size=8) | st.text("ab/%25F", min_size=1, max_size=6)
 metadata = st.dictionaries(
@@ -197,18 +195,3 @@ def test__group__drops_requests_and_reasons_that_it_cannot_read(text: str) -> No
         group, [put(keys.build_hand_over_key("shop"), text, 5), put(keys.build_end_reason_key("shop"), text, 5)]
     )[0]
     assert after.hand_over is None
-
-
-@given(st.lists(st.tuples(st.integers(0, 200), st.none() | st.integers()), max_size=60))
-def test__table__is_like_a_dict_and_its_copies_do_not_change(changes: list[tuple[int, Any]]) -> None:
-    table: PersistentMap[int, int] = PersistentMap()
-    expected: dict[int, int] = {}
-    past = []
-    for key, value in changes:
-        past.append((table, dict(expected)))
-        if value is not None:
-            table, expected[key] = table.with_entry(key, value), value
-        elif key in expected:
-            table = table.with_key_removed(key)
-            del expected[key]
-    assert all(dict(each) == known and len(each) == len(known) for each, known in [*past, (table, expected)])
