@@ -23,10 +23,10 @@ import setproctitle
 
 from quaestor_actors.cli import handover
 from quaestor_actors.cli.loaded_code import LoadedCodeSnapshot
-from quaestor_actors.daemon.launcher.command_socket import is_from_same_user
 from quaestor_actors.operations.exit_codes import ExitCode
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.peer_credentials import is_peer_this_user
 
 IDLE_TIMEOUT_S = 10.0
 """The seconds without a command after which this process exits.
@@ -183,7 +183,7 @@ class _CommandServer:
 
     def _fork_command(self, client: socket.socket) -> None:
         """Fork the process of a command."""
-        if not is_from_same_user(client):
+        if not is_peer_this_user(client):
             client.close()
             return
         pid = os.fork()

@@ -9,10 +9,10 @@ import contextlib
 import json
 import os
 import socket
-import struct
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, cast
 
+from quaestor_actors.util.peer_credentials import read_peer_credentials
 from quaestor_actors.util.peers_directory import CONTROL_SOCKET_NAME, PEERS_DIRECTORY_VARIABLE, find_peers_directory
 
 if TYPE_CHECKING:
@@ -29,7 +29,6 @@ __all__ = [
     "encode_line",
     "find_peers_directory",
     "open_unix_socket_address",
-    "read_peer_credentials",
 ]
 
 MAX_LINE_BYTES = 4_000_000
@@ -46,7 +45,6 @@ SEND_TIMEOUT_S = 2.0
 
 _MAX_SOCKET_PATH_BYTES = 107
 """The maximum length of a Unix socket's path in bytes, according to unix(7)."""
-_PEER_CREDENTIALS_STRUCT = struct.Struct("3i")
 
 
 def encode_line(message: Mapping[str, object]) -> bytes:
@@ -174,16 +172,6 @@ def ask_daemon(directory: str, question: MessageToDaemon, *, timeout_s: float = 
         return None
     finally:
         connection.close()
-
-
-def read_peer_credentials(connected_socket: socket.socket) -> tuple[int, int, int]:
-    """Return the pid, uid and gid of the process at the other end of a Unix socket.
-
-    They are the values from when that process connected or began to listen.
-    """
-    found = connected_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS_STRUCT.size)
-    pid, uid, gid = _PEER_CREDENTIALS_STRUCT.unpack(found)
-    return pid, uid, gid
 
 
 class open_unix_socket_address:  # noqa: N801 - a context manager that reads like a function

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, NoReturn
 
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
-from quaestor_actors.cluster.control_socket import MAX_LINE_BYTES, encode_line, read_peer_credentials
+from quaestor_actors.cluster.control_socket import MAX_LINE_BYTES, encode_line
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.util.peer_credentials import read_peer_credentials
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import MessageFromDaemon, RefusalKind

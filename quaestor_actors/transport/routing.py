@@ -13,7 +13,7 @@ import select
 import socket
 from contextlib import ExitStack
 
-from quaestor_actors.adapters.records.store_access import read_peer_uid
+from quaestor_actors.util.peer_credentials import read_peer_uid
 
 REQUEST_PREFIX = b"@"
 """The first byte of a request line. A frame begins with a digit."""
@@ -56,7 +56,7 @@ def open_routed_connection(
 
     Raises:
         NoListenerError: no process listens under the name.
-        ConnectionResetError: the host does not allow this machine's address, or has version 0.2.
+        ConnectionResetError: the host does not allow this machine's address.
         OSError: the port cannot be reached.
     """
     source = None if source_address is None else (source_address, 0)

@@ -10,16 +10,13 @@ import hashlib
 import os
 import re
 import socket
-import struct
 
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.members.membership import is_kin, is_shared_service
+from quaestor_actors.util.peer_credentials import CREDENTIALS
 
 MAX_MESSAGE_BYTES = 4096
 """The size of the longest message that systemd takes."""
-
-CREDENTIALS = struct.Struct("iII")
-"""The layout of `struct ucred`: a pid, a uid and a gid."""
 
 
 def build_socket_name(tag: str) -> str:

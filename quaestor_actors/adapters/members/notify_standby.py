@@ -14,7 +14,6 @@ protocol must not change.
 from __future__ import annotations
 
 import contextlib
-import os
 import selectors
 import socket
 import sys
@@ -22,8 +21,9 @@ from collections.abc import Callable
 from functools import partial
 
 from quaestor_actors.adapters.machine import watched_process
-from quaestor_actors.adapters.members.notify_socket import CREDENTIALS, read_message
+from quaestor_actors.adapters.members.notify_socket import read_message
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.util.peer_credentials import is_peer_this_user
 
 MAX_REQUEST_BYTES = 256
 READY_PACKET = b"ready"
@@ -31,12 +31,6 @@ MAIN_PACKET_PREFIX = b"main "
 _KEPT_NAMES = frozenset(
     {"READY", "RELOADING", "STOPPING", "STATUS", "WATCHDOG", "WATCHDOG_USEC", "EXTEND_TIMEOUT_USEC", "MAINPID"}
 )
-
-
-def is_peer_this_user(connection: socket.socket) -> bool:
-    """Return whether the other end of a connection runs as this process's user."""
-    _, uid, _ = CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size))
-    return bool(uid == os.geteuid())
 
 
 class _HeldSocket:

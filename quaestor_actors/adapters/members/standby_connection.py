@@ -15,10 +15,10 @@ from quaestor_actors.adapters.members.notify_standby import (
     MAIN_PACKET_PREFIX,
     MAX_REQUEST_BYTES,
     READY_PACKET,
-    is_peer_this_user,
 )
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.util import running_code
+from quaestor_actors.util.peer_credentials import is_peer_this_user
 
 _STANDBY_MODULE = "quaestor_actors.adapters.members.notify_standby"
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, TypedDict
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util import system_calls
 from quaestor_actors.util.atomic_file import write_atomically
+from quaestor_actors.util.peer_credentials import read_peer_uid
 
 LAUNCHER_REQUEST_TIMEOUT_S = 10.0
 _BYTES_AS_JSON_TEXT_ENCODING = "latin-1"
@@ -103,8 +104,3 @@ def _request_files_from_launcher(directory: Path) -> bytes:
         raise OperationError("its launcher has closed the connection")
     with os.fdopen(descriptors[0], "rb") as file:
         return file.read()
-
-
-def read_peer_uid(connection: socket.socket) -> int:
-    """Return the uid of the process at the other end of a Unix socket (SO_PEERCRED in unix(7))."""
-    return memoryview(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)).cast("I")[1]

@@ -11,21 +11,19 @@ import contextlib
 import gc
 import os
 import socket
-import struct
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.path_watch import escape_paths
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.util import system_calls
+from quaestor_actors.util.peer_credentials import is_peer_this_user
 
 LISTEN_BACKLOG = 64
 """The number of CLI commands that may wait in the socket's queue.
 
 A command that finds the queue full runs in its own process instead.
 """
-_PEER_CREDENTIALS_STRUCT = struct.Struct("3i")
-"""The layout of the `SO_PEERCRED` result, which holds a socket peer's pid, uid and gid; see unix(7)."""
 
 CommandServerFunction = Callable[[socket.socket, socket.socket], None]
 """A function that serves CLI commands from a first connection and a listening socket until it is idle."""
@@ -104,7 +102,7 @@ class CommandSocket(EventSource):
             with contextlib.suppress(OSError):
                 connection, _ = self._listener.accept()
                 with connection:
-                    if is_from_same_user(connection):
+                    if is_peer_this_user(connection):
                         self._command_server_pidfd = system_calls.pidfd_open(
                             self._fork_command_server(self._listener, connection)
                         )
@@ -128,14 +126,6 @@ class CommandSocket(EventSource):
             self._path.unlink(missing_ok=True)
         self._listener.close()
         self._listener = None
-
-
-def is_from_same_user(connection: socket.socket) -> bool:
-    """Return whether a connection comes from a process of this user."""
-    _, user, _ = _PEER_CREDENTIALS_STRUCT.unpack(
-        connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS_STRUCT.size)
-    )
-    return bool(user == os.geteuid())
 
 
 def _read_file_id(path: Path) -> tuple[int, int] | None:

@@ -18,7 +18,6 @@ from quaestor_actors.adapters.records import store_file
 from quaestor_actors.adapters.records.drain_file import DRAIN_FILE_NAME
 from quaestor_actors.adapters.records.store_access import (
     derive_launcher_socket_address,
-    read_peer_uid,
     send_etcd_access_files,
 )
 from quaestor_actors.core.agent.launch import build_launch_spec
@@ -26,6 +25,7 @@ from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.errors import OperationError, SpawnError
+from quaestor_actors.util.peer_credentials import read_peer_uid
 from quaestor_actors.util.secret_file import ALLOW_ALL_FLAWS_RULES, describe_read_error, load_secret
 
 
