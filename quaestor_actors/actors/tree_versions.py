@@ -133,7 +133,7 @@ class TreeCopy:
         return StatusRequest(request_id=FOLLOWER_REQUEST_ID, known_version=self.version, wait_s=math.inf)
 
     def apply_reply(self, reply: StatusReply | StatusDifferenceReply) -> TreeCopy:
-        """Return the copy after a root's reply. A root of version 0.2 or older always sends its whole tree."""
+        """Return the copy after a root's reply. One of 0.2 or older, which `down` may meet, sends whole trees."""
         return TreeCopy(tree=reply.tree) if isinstance(reply, StatusReply) else self.apply(reply.difference)
 
     def apply(self, difference: TreeDifference) -> TreeCopy:

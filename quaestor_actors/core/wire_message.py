@@ -18,7 +18,7 @@ from quaestor_actors.util.data_classes import dataclass
 PROTOCOL_VERSIONS_CAPABILITY = "Quaestor Protocol"
 """The name of the Thespian capability in which a host announces its range of protocol versions."""
 
-OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION = 1, 3
+OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION = 3, 3
 """The oldest and the newest version of the protocol between hosts that this code understands.
 
 Increase the newest version for any change to a message, except for adding a field that has a default.
@@ -64,7 +64,7 @@ def _list_field_names(kind: type[WireMessage]) -> Iterable[str]:
 class MessageTable:
     """Objects of one class that travel as one list for each field, and arrive as a tuple.
 
-    That takes a tenth of the time of separate objects. Hosts of version 0.2 and older cannot read it.
+    That takes a tenth of the time of separate objects.
     """
 
     rows: Sequence[WireMessage]
@@ -122,11 +122,6 @@ def explain_protocol_mismatch(versions: object) -> str:
         f"speaks {_describe_versions(oldest, newest)} of the messages between hosts, "
         f"this one {_format_version_range(OLDEST_PROTOCOL_VERSION, NEWEST_PROTOCOL_VERSION)}"
     )
-
-
-def find_newest_protocol_version(versions: object) -> int:
-    """Return the newest protocol version that a host supports, given the range that it announces."""
-    return versions[1] if _is_version_range(versions) else OLDEST_PROTOCOL_VERSION
 
 
 def _is_version_range(value: object) -> TypeGuard[tuple[int, int]]:

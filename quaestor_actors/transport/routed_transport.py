@@ -1,7 +1,7 @@
 """Makes Thespian's TCP transport reach the endpoints of other hosts through their administrators; see `routing`.
 
 An endpoint that accepts routed connections says so in an attribute of its address, which travels with the address.
-Hosts of version 0.2 neither set nor read it, so connections to and from them are direct.
+Connections to an address without it are direct.
 """
 
 from __future__ import annotations

@@ -50,12 +50,6 @@ Messages within this host keep Thespian's timeout of five minutes.
 
 REJECTION_LOG_INTERVAL_S = 1.0
 
-MAX_REMEMBERED_PROTOCOL_VERSIONS = 1000
-"""The maximum number of other endpoints whose protocol version this endpoint remembers.
-
-An endpoint whose version is forgotten gets its messages in protocol version 1.
-"""
-
 FIRST_RETRY_DELAY = timedelta(milliseconds=10)
 """The delay before the first retry of a failed send.
 
@@ -108,11 +102,6 @@ class SealedTCPTransport(RoutedTCPTransport):
         self._read_cookies = own.read_cookies
         self._own_ip_address = own.interface.address
         self._rejection_logged_at = 0.0
-        self._protocol_versions_by_endpoint: dict[bytes, int] = {}
-        """The newest protocol version that each other endpoint understands, by endpoint name.
-
-        The most recent senders are last.
-        """
         self._queues = SendQueues()
         self._messages_to_send_next: deque[Any] = deque()
         """The messages that have just reached the front of their send queues, and are to be sent next."""
@@ -164,10 +153,7 @@ class SealedTCPTransport(RoutedTCPTransport):
             intent._quitTime = ExpirationTimer(REMOTE_SEND_TIMEOUT)  # noqa: SLF001 - likewise
         # The sender's name comes first: a receiver that cannot unpickle the rest can still answer.
         target = _format_endpoint_name(intent.targetAddr)
-        version = self._protocol_versions_by_endpoint.get(target, wire.UNKNOWN_VERSION)
-        payload = (
-            self._own_endpoint_name + _SENDER_NAME_SEPARATOR + wire.dumps((self.myAddress, intent.message), version)
-        )
+        payload = self._own_endpoint_name + _SENDER_NAME_SEPARATOR + wire.dumps((self.myAddress, intent.message))
         frame = self._frame_cipher.seal(FrameKind.DATA, payload, target)
         intent.cookie = self._frame_cipher.last_cookie
         intent.accepted_cookies = self._read_cookies()
@@ -244,21 +230,14 @@ class SealedTCPTransport(RoutedTCPTransport):
     def _deliver_message(self, connection: Any, opened: DecryptedFrame, *, has_exclusive_flag: bool) -> ActorAddress:
         name, _, pickled = opened.payload.partition(_SENDER_NAME_SEPARATOR)
         try:
-            sender, message, version = _unpickle_message(pickled)
+            sender, message = _unpickle_message(pickled)
         except RejectedFrameError:
             self._send_answer(connection, self._frame_cipher.seal_answer(FrameKind.NAK, opened, name))
             raise
-        self._remember_peer_version(name, version)
         self._send_answer(connection, self._frame_cipher.seal_answer(FrameKind.ACK, opened, name))
         if not opened.is_duplicate:
             self._processReceivedEnvelope(ReceiveEnvelope(sender, message), has_exclusive_flag=has_exclusive_flag)
         return sender
-
-    def _remember_peer_version(self, name: bytes, version: int) -> None:
-        self._protocol_versions_by_endpoint.pop(name, None)
-        self._protocol_versions_by_endpoint[name] = version
-        if len(self._protocol_versions_by_endpoint) > MAX_REMEMBERED_PROTOCOL_VERSIONS:
-            del self._protocol_versions_by_endpoint[next(iter(self._protocol_versions_by_endpoint))]
 
     def _reject_frame_with_bad_timestamp(self, connection: Any, late: FrameTimestampError) -> None:
         """Reject a frame whose timestamp is out of range, and send back our time so that it can be resent."""
@@ -420,8 +399,8 @@ class SealedTCPTransport(RoutedTCPTransport):
         return super()._next_XMIT_6(intent)
 
 
-def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any, int]:
-    """Unpickle an authentic frame into its sender, its message, and the sender's newest protocol version.
+def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any]:
+    """Unpickle an authentic frame into its sender and its message.
 
     This is the only place that unpickles, and it gets only frames that were decrypted and verified.
 
@@ -429,12 +408,12 @@ def _unpickle_message(payload: bytes) -> tuple[ActorAddress, Any, int]:
         RejectedFrameError: this process cannot build the message, for instance because its sender runs another version.
     """
     try:
-        (sender, message), version = wire.loads(payload)
+        sender, message = wire.loads(payload)
     except Exception as error:  # the message's class may raise anything
         raise RejectedFrameError(f"a message that is not known here ({type(error).__name__})") from error
     if not isinstance(sender, ActorAddress):
         raise RejectedFrameError("it has no sender")
-    return sender, message, version
+    return sender, message
 
 
 def shorten_retry_delay(intent: Any) -> None:

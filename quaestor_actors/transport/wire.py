@@ -1,7 +1,7 @@
 """Pickles messages for the network, naming each class by a fixed "wire name" instead of its import path.
 
 So a class may be moved or renamed, and hosts of different versions still understand each other. Version 1 of the
-protocol used import paths. These are still sent to receivers of version 1, and to those of an unknown version.
+protocol used import paths. They are still read, because 0.3.0 sends them to a receiver that it has not heard from yet.
 """
 
 from __future__ import annotations
@@ -11,14 +11,11 @@ import pkgutil
 from enum import Enum
 from functools import cache
 from io import BytesIO
-from operator import itemgetter
-from posixpath import basename
 from types import FunctionType
 from typing import Any
 
 from quaestor_actors.core.wire_message import (
     NEWEST_PROTOCOL_VERSION,
-    OLDEST_PROTOCOL_VERSION,
     MessageTable,
     rebuild_message,
 )
@@ -143,91 +140,45 @@ _WIRE_NAMES_BY_PATH = {PACKAGE_PREFIX + place: name for name, (place, _) in WIRE
 _WIRE_NAMES_BY_V1_PATH = {
     f"{PACKAGE_PREFIX}{module}:{name}": name for name, (_, module) in WIRE_CLASSES.items() if module
 }
-_CLASSES_NOT_IN_V1: frozenset[str | None] = frozenset(name for name, (_, module) in WIRE_CLASSES.items() if not module)
-"""The wire names of the classes that protocol version 1 does not have."""
-
-_NEW_CLASSES_IN_OLD_MESSAGES = frozenset({"SilenceView"})
-"""The wire names of the classes that protocol version 2 lacks, and that are parts of messages that it has."""
+_SENT_BY_V1_PATH = {
+    name: path for path, name in _WIRE_NAMES_BY_V1_PATH.items() if name in {"StatusRequest", "restored"}
+}
+"""What `down` needs to end a launcher of 0.1.0. All later versions read these paths, too."""
 
 _TABLES_BY_CLASS: dict[str | None, tuple[str, ...]] = {"TreeDifference": ("actors", "agents", "members")}
 """The fields that travel as a `MessageTable`, by the wire name of their class."""
 
-_V1_ENUMS_UNPICKLED_AS_STR = frozenset({f"{PACKAGE_PREFIX}core.live_entry:Standing"})
-"""The import paths of enums that protocol version 1 sends, and whose values are now unpickled as strings."""
 
-UNKNOWN_VERSION = 0
-"""The placeholder for the protocol version of a receiver that has sent us nothing yet.
-
-Messages to it name classes as version 1 does, but keep the objects that only later versions know.
-"""
-
-_LAST_BYTE_OF_V1_MESSAGES = pickle.STOP[0]
-"""The last byte of every message of protocol version 1, by which such a message is recognised.
-
-In later versions, the last byte is the newest version that the sender understands.
-"""
-
-
-def dumps(message: Any, version: int) -> bytes:
-    """Pickle a message for a receiver of the given protocol version.
-
-    Args:
-        message: any object that can be pickled.
-        version: the newest version that the receiver is known to understand, or `UNKNOWN_VERSION`.
-    """
+def dumps(message: Any) -> bytes:
+    """Pickle a message, or any other object that can be pickled."""
     file = BytesIO()
-    _Pickler(file, version).dump(message)
-    # Version 1 ignores bytes after the end of the pickle.
+    _Pickler(file).dump(message)
+    # From this byte after the pickle, 0.3.0 learns that it may answer with wire names.
     file.write(bytes([NEWEST_PROTOCOL_VERSION]))
     return file.getvalue()
 
 
-def loads(payload: bytes) -> tuple[Any, int]:
-    """Unpickle a message, and return it with the newest protocol version that its sender understands.
-
-    Call this only for an authenticated frame.
-    """
-    return _Unpickler(BytesIO(payload)).load(), OLDEST_PROTOCOL_VERSION if payload[
-        -1
-    ] == _LAST_BYTE_OF_V1_MESSAGES else payload[-1]
+def loads(payload: bytes) -> Any:
+    """Unpickle a message. Call this only for an authenticated frame."""
+    return _Unpickler(BytesIO(payload)).load()
 
 
 class _Pickler(pickle.Pickler):
-    """A pickler that writes classes by their wire names, in a form that receivers of protocol version 1 can read too.
-
-    A class is pickled as a call of `pkgutil.resolve_name`. A receiver of version 1 really makes that call, while newer
-    ones look the name up in `WIRE_CLASSES`. Likewise, a value of an enum that version 1 lacks is pickled as a call of
-    `posixpath.basename`, which gives version 1 a plain string, and newer receivers the enum value. An object of
-    `_NEW_CLASSES_IN_OLD_MESSAGES` is pickled as a call of `operator.itemgetter`, which takes any arguments. So an older
-    receiver gets something useless in a field that it ignores, and does not refuse the message.
-    """
-
-    def __init__(self, file: BytesIO, version: int) -> None:
-        super().__init__(file)
-        self._receiver_protocol_version = version
+    """Writes a class as a call of `pkgutil.resolve_name`, which the receiver answers from `WIRE_CLASSES`."""
 
     def reducer_override(self, part: Any) -> Any:
         kind: type = type(part)
-        if (name := _find_wire_name(kind)) in _NEW_CLASSES_IN_OLD_MESSAGES:
-            _, (_, fields) = part.__reduce__()
-            return itemgetter, (name, fields)
-        if name in _TABLES_BY_CLASS:
+        if (name := _find_wire_name(kind)) in _TABLES_BY_CLASS:
             _, (_, fields) = part.__reduce__()
             tables = {each: MessageTable(fields[each]) for each in _TABLES_BY_CLASS[name] if fields[each]}
             return rebuild_message, (kind, fields | tables)
-        name = None if self._receiver_protocol_version > 1 else name
-        if name in _CLASSES_NOT_IN_V1 and isinstance(part, Enum):
-            return basename, (f"{name}/{part.value}",)
-        if name in _CLASSES_NOT_IN_V1 and self._receiver_protocol_version != UNKNOWN_VERSION:
-            # The part belongs to a field that version 1 ignores. For an unknown class it would refuse the message.
-            return type(None), ()
         name = _find_wire_name(part) if isinstance(part, type | FunctionType) else None
-        if name is None:
-            return NotImplemented
-        return pkgutil.resolve_name, (name if self._receiver_protocol_version > 1 else _find_v1_path(name),)
+        return NotImplemented if name is None else (pkgutil.resolve_name, (_SENT_BY_V1_PATH.get(name, name),))
 
 
 class _Unpickler(pickle.Unpickler):
+    """Also reads what 0.3.0 disguises as harmless calls for older receivers: newer enumerations, and silences."""
+
     def find_class(self, module: str, name: str) -> Any:
         if (module, name) == ("pkgutil", "resolve_name"):
             return _resolve_class
@@ -236,8 +187,6 @@ class _Unpickler(pickle.Unpickler):
         if (module, name) == ("operator", "itemgetter"):
             return _rebuild_new_part
         place = f"{module}:{name}"
-        if place in _V1_ENUMS_UNPICKLED_AS_STR:
-            return str
         return _resolve_class(place) if place in _WIRE_NAMES_BY_V1_PATH else super().find_class(module, name)
 
 
@@ -265,7 +214,3 @@ def _resolve_enum_member(member_path: str) -> Enum:
     enumeration = _resolve_class(kind)
     member: Enum = enumeration(int(value) if issubclass(enumeration, int) else value)
     return member
-
-
-def _find_v1_path(name: str) -> str:
-    return name if name in _CLASSES_NOT_IN_V1 else f"{PACKAGE_PREFIX}{WIRE_CLASSES[name][1]}:{name}"

@@ -228,8 +228,8 @@ def _list_earlier_hosts(own: str, hosts: Mapping[str, HostView]) -> list[HostVie
 
 
 def _list_earlier_followers(own: str, hosts: Mapping[str, HostView]) -> list[HostView]:
-    """Return the earlier hosts that follow the floating members of others, which one of 0.2.0 does not."""
-    return [host for host in _list_earlier_hosts(own, hosts) if host.tree is not None and host.tree.protocol]
+    """Return the earlier hosts that have sent a status, and so follow the floating members of others."""
+    return [host for host in _list_earlier_hosts(own, hosts) if host.tree is not None]
 
 
 def _assign_reporters(condition: AlertCondition, reporters: Sequence[HostView]) -> AlertCondition:

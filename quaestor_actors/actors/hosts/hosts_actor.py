@@ -19,7 +19,7 @@ from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.hosts import record_replies
 from quaestor_actors.actors.hosts.output_searches import OutputSearches
-from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
+from quaestor_actors.actors.messages.configuration import ConfigurationReply
 from quaestor_actors.actors.messages.hosts import (
     ALL_HOSTS_WILDCARD,
     HOST_REPLY_TIMEOUT_S,
@@ -29,17 +29,15 @@ from quaestor_actors.actors.messages.hosts import (
     HostsReply,
     HostsRequest,
     MaintenanceReply,
-    MaintenanceRequest,
     StartHosts,
 )
 from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest, merge_loads
-from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
+from quaestor_actors.actors.messages.observer import ObservationReply, UsageReply
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, merge_not_offered_reasons
 from quaestor_actors.actors.messages.operator import (
     CommandReply,
     ScaleReply,
     XdsClientsReply,
-    XdsClientsRequest,
 )
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 from quaestor_actors.actors.messages.signals import SignalReply
@@ -69,18 +67,6 @@ A host answers with what has changed. Its tree is kept, so that commands can sti
 EVENT_LOG_FILE_NAME = "hosts.events"
 
 _RequestForSeveralHosts = HostsRequest | FindActorOnOtherHosts | OffersRequest | LoadsRequest
-
-_FIRST_WIRE_VERSIONS = (
-    (ConfigurationRequest, 2, "takes no configuration from other hosts; run `quaestor apply` there"),
-    (XdsClientsRequest, 2, "serves no xDS"),
-    (ObservationRequest, 2, "has no observer"),
-    (UsageRequest, 2, "does not measure members"),
-    (MaintenanceRequest, 3, "is 0.2 or older, and cannot do this; upgrade it first"),
-)
-"""The request types that some hosts do not support: each with its first wire protocol version, and an explanation."""
-
-_FIRST_WIRE_VERSION_WITH_OFFERS = 3
-"""The first wire protocol version in which a host answers an `OffersRequest`."""
 
 LOADS_REQUEST_TIMEOUT_S = 0.4
 """The seconds within which the balancers of all hosts must answer a request for loads.
@@ -132,6 +118,8 @@ class HostsActor(ProcessActor):
         self._pending_requests: dict[str, _PendingRequest] = {}
         """The requests that wait for answers of hosts, by request number."""
         self._last_request_number = 0
+        self._held_requests: list[tuple[HostsRequest, ActorAddress, float]] = []
+        """The requests that wait for a change, each with the address for its reply, and its deadline."""
 
     def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901 - a table
         """Handle a notice that a host has joined or left, a request for other hosts, or a host's answer."""
@@ -271,6 +259,7 @@ class HostsActor(ProcessActor):
             ]
         )
         self.send(self.parent, HostsChanged(hosts=(replace(self._build_host_view(after), reason=reason),)))
+        self._release_held_requests()
 
     # Requests to hosts
 
@@ -279,9 +268,13 @@ class HostsActor(ProcessActor):
         for name in self._host_membership.list_reachable_roots():
             self._request_status(name)
 
-    def _request_status(self, name: str) -> None:
-        if (root := self._host_membership.list_reachable_roots().get(name)) is not None:
-            self._send_to_root(root, name, StatusRequest(request_id=""), number=0)
+    @property
+    def _roots(self) -> dict[str, object]:
+        return {self._own_host: self.parent} | self._host_membership.list_reachable_roots()
+
+    def _request_status(self, name: str, *, wait_s: float = 0.0) -> None:
+        if (root := self._roots.get(name)) is not None:
+            self._send_to_root(root, name, StatusRequest(request_id="", wait_s=wait_s), number=0)
 
     def _send_to_root(self, root: object, name: str, ask: Any, *, number: int) -> None:
         if isinstance(ask, StatusRequest):
@@ -292,7 +285,24 @@ class HostsActor(ProcessActor):
         asks = dict(request.asks)
         if (everywhere := asks.pop(ALL_HOSTS_WILDCARD, None)) is not None:
             asks = dict.fromkeys(self._host_membership.hosts, everywhere) | asks
-        self._send_to_hosts(request, asks, reply_to)
+        if request.wait_s and self._has_latest_trees(request):
+            self._held_requests.append((request, reply_to, self.env.clock() + request.wait_s))
+            self.call_at(self._release_held_requests, min(deadline for _, _, deadline in self._held_requests))
+            for name in asks:
+                self._request_status(name, wait_s=request.wait_s)
+        else:
+            self._send_to_hosts(request, asks, reply_to)
+
+    def _has_latest_trees(self, request: HostsRequest) -> bool:
+        known = dict(request.known_versions or ())
+        trees = self._trees_by_host.items()
+        return all(known.get(name) == each.versions.version for name, each in trees if each.copy.tree is not None)
+
+    def _release_held_requests(self) -> None:
+        """Ask all hosts for each held request, so that no answer is older than the change."""
+        held, self._held_requests = self._held_requests, []
+        for request, reply_to, _ in held:
+            self._forward_request_to_named_hosts(replace(request, wait_s=0.0), reply_to)
 
     def _find_actor_on_hosts(self, request: FindActorOnOtherHosts, reply_to: ActorAddress) -> None:
         question = FindActorOnThisHost(request_id="", name=request.name)
@@ -304,23 +314,20 @@ class HostsActor(ProcessActor):
         return [name for name in others if request.host in {"", name}]
 
     def _list_hosts_to_ask_for_offers(self) -> list[KnownHost]:
-        """Return the other hosts that must be asked what their balancers offer to clients.
-
-        These are the hosts that are up and support the request.
-        """
+        """Return the other hosts that must be asked what their balancers offer to clients: those that are up."""
         now, found = self.env.clock(), []
         for host in self._host_membership.hosts.values():
             # Without a root and with a reason, it has no version of the messages in common with this host.
             is_there = host.state is HostConnectionState.JOINED and (host.root_address is not None or not host.reason)
             may_greet = host.state is HostConnectionState.AWAITED and now < host.since + HOST_GREETING_TIMEOUT_S
-            if may_greet or (is_there and host.newest_wire_version >= _FIRST_WIRE_VERSION_WITH_OFFERS):
+            if may_greet or is_there:
                 found.append(host)
         return found
 
     def _send_to_hosts(self, request: _RequestForSeveralHosts, asks: dict[str, Any], reply_to: ActorAddress) -> None:
         self._last_request_number += 1
-        roots = {self._own_host: self.parent} | self._host_membership.list_reachable_roots()
-        reached = [name for name in asks if name in roots and not self._explain_unsupported_request(name, asks[name])]
+        roots = self._roots
+        reached = [name for name in asks if name in roots]
         begun = inquiry.begin_multi_host_request(reached, now=self.env.clock(), timeout_s=_choose_timeout(request))
         self._pending_requests[str(self._last_request_number)] = _PendingRequest(
             request=request, reply_to=reply_to, host_answers=begun
@@ -328,10 +335,6 @@ class HostsActor(ProcessActor):
         for name in reached:
             self._send_to_root(roots[name], name, asks[name], number=self._last_request_number)
         self._reply_to_finished_requests()
-
-    def _explain_unsupported_request(self, name: str, ask: Any) -> str:
-        version = self._host_membership.hosts[name].newest_wire_version
-        return next((why for kind, first, why in _FIRST_WIRE_VERSIONS if isinstance(ask, kind) and version < first), "")
 
     def _handle_answer(self, answer: Any) -> None:
         number, _, name = answer.request_id.partition(" ")
@@ -350,6 +353,8 @@ class HostsActor(ProcessActor):
             known.versions.update(known.copy.tree)
             known.answered_at = self.env.wall_clock()
             self._pass_on_silences(name, before, known.copy.tree)
+        if known.copy.tree is not before:
+            self._release_held_requests()
 
     def _pass_on_silences(self, name: str, before: TreeView | None, tree: TreeView) -> None:
         """Tell the root of another host's silences, which it may have missed while it was away."""
@@ -408,7 +413,7 @@ class HostsActor(ProcessActor):
                 silence = (
                     host.reason
                     if host.state is HostConnectionState.AWAITED
-                    else self._explain_missing_answer(host, request, HOST_REPLY_TIMEOUT_S)
+                    else _explain_missing_answer(host, HOST_REPLY_TIMEOUT_S)
                 )
                 found.append((f"host {host.name}: ", (silence,) * count))
         counted = tuple(each for name in sorted(answers) for each in answers[name].label_counts_with_source(name))
@@ -444,8 +449,7 @@ class HostsActor(ProcessActor):
                     (host.name, known.versions.build_difference(versions.get(host.name, NO_TREE_VERSION)))
                 )
             if host.name not in answers and not view.reason:
-                ask = asks.get(host.name, asks.get(ALL_HOSTS_WILDCARD))
-                view = replace(view, reason=self._explain_missing_answer(host, ask, request.patience_s))
+                view = replace(view, reason=_explain_missing_answer(host, request.patience_s))
             hosts.append(replace(view, is_current=host.name in answers))
         # A command may still follow a host that was removed after its start.
         hosts += [
@@ -471,12 +475,6 @@ class HostsActor(ProcessActor):
             differences=tuple(differences),
         )
 
-    def _explain_missing_answer(self, host: KnownHost, ask: Any, timeout_s: float) -> str:
-        if why := self._explain_unsupported_request(host.name, ask):
-            return f"its version of quaestor {why}"
-        is_starting = host.state is HostConnectionState.JOINED and host.root_address is None
-        return "its root actor is starting" if is_starting else f"does not answer within {timeout_s:g} s"
-
     def _build_host_view(self, host: KnownHost) -> HostView:
         return HostView(
             name=host.name,
@@ -485,6 +483,11 @@ class HostsActor(ProcessActor):
             since=self.to_wall_clock_time(host.since),
             reason=host.reason,
         )
+
+
+def _explain_missing_answer(host: KnownHost, timeout_s: float) -> str:
+    is_starting = host.state is HostConnectionState.JOINED and host.root_address is None
+    return "its root actor is starting" if is_starting else f"does not answer within {timeout_s:g} s"
 
 
 def _choose_timeout(request: _RequestForSeveralHosts) -> float:

@@ -60,6 +60,8 @@ class HostsRequest(WireMessage):
     """The seconds within which the hosts must answer."""
     known_versions: tuple[tuple[str, tuple[str, int]], ...] | None = None
     """The versions of the trees that the requester has, by host, or None if it takes no differences."""
+    wait_s: float = 0.0
+    """The seconds to hold a request for the status until a host or its tree changes. 0.3.0 answers at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,7 +85,7 @@ class HostsReply(WireMessage):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MaintenanceRequest(WireMessage):
-    """The base class of the requests about a host as a whole, which hosts of version 0.2 do not know."""
+    """The base class of the requests about a host as a whole."""
 
     request_id: str
 

@@ -27,10 +27,7 @@ class StatusRequest(WireMessage):
 
     request_id: str
     known_version: tuple[str, int] | None = None
-    """The `source` and `number` of the last `TreeDifference` that the requester has, or None if it takes none.
-
-    Hosts of version 0.2 and older ignore it, and send a `StatusReply`.
-    """
+    """The `source` and `number` of the last `TreeDifference` that the requester has, or None for a `StatusReply`."""
     wait_s: float = 0.0
     """The seconds for which the root may hold the request while its tree has that version. 0.3.0 answers at once."""
 

@@ -59,8 +59,6 @@ class KnownHost:
     """A readable reason for the state, or a problem with the host."""
     root_address: object = None
     """The address of the host's root actor, or None if it is unknown or the host must not be asked."""
-    newest_wire_version: int = wire_message.NEWEST_PROTOCOL_VERSION
-    """The newest message version that the host understands."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,9 +134,6 @@ def record_host_online(
         reason=version_error or _describe_name_mismatch(before, capabilities),
         # A host with an incompatible version would not understand a request.
         root_address=None if version_error else capabilities.get(ROOT_ADDRESS_CAPABILITY),
-        newest_wire_version=wire_message.find_newest_protocol_version(
-            capabilities.get(wire_message.PROTOCOL_VERSIONS_CAPABILITY)
-        ),
     )
     return _replace_known_host(membership, after), None if was_there else after
 

@@ -23,7 +23,7 @@ def follow(tree: TreeView) -> tuple[VersionedTree, TreeCopy]:
 
 
 def transmit(difference: TreeDifference) -> TreeDifference:
-    return wire.loads(wire.dumps(difference, wire.UNKNOWN_VERSION))[0]
+    return wire.loads(wire.dumps(difference))
 
 
 @st.composite
@@ -63,7 +63,7 @@ def test__difference__is_as_large_with_a_thousand_agents_as_with_ten() -> None:
         source.update(replace(build_large_tree(count), members=(replace(tree.members[0], pid=1), *tree.members[1:])))
         difference = source.build_difference(copy.version)
         assert (difference.actors, difference.agents, difference.values) == ((), (), None)
-        sizes.append(len(wire.dumps(difference, wire.UNKNOWN_VERSION)))
+        sizes.append(len(wire.dumps(difference)))
     assert sizes[0] == sizes[1]
 
 
@@ -82,4 +82,4 @@ def test__request_without_a_version__gets_the_whole_tree() -> None:
 
 def test__whole_tree__fits_into_a_frame_with_twenty_thousand_agents() -> None:
     source, _ = follow(build_large_tree(1000))
-    assert 20 * len(wire.dumps(source.build_difference(NO_TREE_VERSION), 3)) < frames.MAX_FRAME_BYTES
+    assert 20 * len(wire.dumps(source.build_difference(NO_TREE_VERSION))) < frames.MAX_FRAME_BYTES

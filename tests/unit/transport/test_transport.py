@@ -18,7 +18,7 @@ from unit.transport.tiny_actors import AskPids, BornDead, Echo, FifoReady, Pids,
 from unit.transport.tiny_system import COOKIE, TinySystem
 
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.transport import actor_system, settings, transport, wire
+from quaestor_actors.transport import actor_system, settings, transport
 from quaestor_actors.transport.actor_system import ActorSystemConnection
 from quaestor_actors.transport.sealing import FrameCipher, NonDecreasingWallClock
 
@@ -145,13 +145,3 @@ def test__hostile_frames__are_never_unpickled_and_do_no_harm(
             attack(port, count=50, seed=turn, canary=canary)
             assert echoes(tiny_system, connection, f"{port} {turn}")
     assert not canary.exists()
-
-
-def test__names_of_classes__are_short_after_the_first_answer(
-    tiny_system: TinySystem, connection: ActorSystemConnection, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    versions = []
-    dumps = wire.dumps
-    monkeypatch.setattr(wire, "dumps", lambda message, version: versions.append(version) or dumps(message, version))
-    assert all(echoes(tiny_system, connection, str(number)) for number in range(3))
-    assert versions == [wire.UNKNOWN_VERSION, 3, 3]

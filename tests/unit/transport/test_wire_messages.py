@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import base64
 import dataclasses
-import operator
-import pickle
 import pickletools
 import pkgutil
 import re
@@ -32,7 +30,6 @@ from quaestor_actors.actors.messages import user_actor as user_actor_messages
 from quaestor_actors.actors.messages import view
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.hosts import MaintenanceReply, MaintenanceRequest
-from quaestor_actors.actors.messages.launcher import ConfigurationAction
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.core import wire_message
 from quaestor_actors.core.changes.plan import ChangePlan
@@ -41,7 +38,6 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason
 from quaestor_actors.core.job.record import JobRun
 from quaestor_actors.core.member.signals import SignalOutcome
-from quaestor_actors.core.spec import ApplyChanges
 from quaestor_actors.core.wire_message import WireMessage, explain_protocol_mismatch, rebuild_message
 from quaestor_actors.transport import wire
 from quaestor_actors.transport.sealing import RejectedFrameError
@@ -50,6 +46,8 @@ from quaestor_actors.transport.transport import _unpickle_message
 GOLDEN = Path(__file__).parent / "golden"
 RECORDED = GOLDEN / "wire-messages-1.txt"
 """Messages as hosts of version 1 send them, each with the values of `example`. They must never change."""
+FIRST_CONTACTS = GOLDEN / "wire-messages-0.3.0.txt"
+"""The same for what 0.3.0 disguises for a receiver of an unknown version: a silence, and a newer enumeration."""
 
 WIRE_NAMES = {pkgutil.resolve_name(f"quaestor_actors.{place}"): name for name, (place, _) in wire.WIRE_CLASSES.items()}
 
@@ -159,10 +157,6 @@ def example(hint: Any) -> Any:
     return {str: "text", int: 7, float: 1.5, bool: True, bytes: b"octets", ActorAddress: ActorAddress(None)}[kind]
 
 
-def loaded(payload: bytes) -> Any:
-    return wire.loads(payload)[0]
-
-
 def fields_of(message: WireMessage) -> dict[str, Any]:
     _, (_, fields) = message.__reduce__()
     return fields
@@ -185,7 +179,7 @@ def on_the_wire(kind: type[WireMessage], fields: dict[str, Any]) -> bytes:
         def __reduce__(self) -> tuple[Any, Any]:
             return rebuild_message, (kind, fields)
 
-    return wire.dumps(Sent(), wire_message.NEWEST_PROTOCOL_VERSION)
+    return wire.dumps(Sent())
 
 
 def places_in(recorded: bytes) -> set[str]:
@@ -225,72 +219,47 @@ def test__classes_between_hosts__have_changed_only_by_the_rules() -> None:
 @pytest.mark.parametrize("line", RECORDED.read_text().splitlines(), ids=lambda line: line.split()[0])
 def test__message_of_version_1__is_understood(line: str) -> None:
     name, recorded = line.split()
-    found = loaded(base64.b64decode(recorded))
+    found = wire.loads(base64.b64decode(recorded))
     assert WIRE_NAMES[type(found)] == name
     assert agrees(found, example(type(found)))
 
 
-@pytest.mark.parametrize("line", RECORDED.read_text().splitlines(), ids=lambda line: line.split()[0])
-def test__message_to_version_1__names_classes_as_version_1_does(line: str) -> None:
+def test__status_request__names_its_classes_as_version_1_does() -> None:
+    (line,) = (each for each in RECORDED.read_text().splitlines() if each.startswith("StatusRequest "))
     recorded = base64.b64decode(line.split()[1])
     places = places_in(recorded)
-    sent = wire.dumps(loaded(recorded), 1)
-    assert {text for _, text, _ in pickletools.genops(sent) if text in places} == places
+    assert {text for _, text, _ in pickletools.genops(wire.dumps(wire.loads(recorded))) if text in places} == places
 
 
-@pytest.mark.parametrize("version", [wire.UNKNOWN_VERSION, wire_message.NEWEST_PROTOCOL_VERSION])
-@pytest.mark.parametrize("kind", MESSAGES, ids=lambda kind: kind.__name__)
-def test__message__arrives_unchanged(kind: type[WireMessage], version: int) -> None:
-    message = example(kind)
-    assert wire.loads(wire.dumps(message, version)) == (message, wire_message.NEWEST_PROTOCOL_VERSION)
-
-
-@pytest.mark.parametrize("version", [wire.UNKNOWN_VERSION, 2])
-def test__status_with_silences__is_read_by_a_host_that_knows_none(
-    version: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    message = example(status_messages.StatusReply)
-    assert message.tree.silences
-    sent = wire.dumps(message, version)
-    # As version 2 does, it makes the call, and refuses a class that it does not know.
-    monkeypatch.setattr(wire, "_rebuild_new_part", operator.itemgetter)
-    monkeypatch.delitem(wire.WIRE_CLASSES, "SilenceView")
-    wire._resolve_class.cache_clear()
-    assert loaded(sent).tree.members == message.tree.members
-
-
-def test__message_to_version_1__lacks_the_parts_that_it_does_not_know() -> None:
-    message = example(status_messages.StatusReply)
-    found = loaded(wire.dumps(message, 1))
-    members = tuple(dataclasses.replace(member, job=None) for member in message.tree.members)
-    assert found == dataclasses.replace(message, tree=dataclasses.replace(message.tree, change=None, members=members))
-
-
-@pytest.mark.parametrize("version", [wire.UNKNOWN_VERSION, 1, 2])
-def test__newer_enumeration__arrives_as_its_member__and_in_version_1_as_text(version: int) -> None:
-    sent = wire.dumps((ConfigurationAction.ROLL_BACK, ApplyChanges.MANUAL), version)
-    roll_back, manual = loaded(sent)
-    assert (roll_back is ConfigurationAction.ROLL_BACK, manual is ApplyChanges.MANUAL) == (True, True)
-    if version < 2:
-        assert {type(each) for each in pickle.loads(sent)} == {str}  # noqa: S301 - as version 1 does
+@pytest.mark.parametrize("line", FIRST_CONTACTS.read_text().splitlines(), ids=lambda line: line.split()[0])
+def test__message_of_0_3_0_to_an_unknown_receiver__is_understood(line: str) -> None:
+    found = wire.loads(base64.b64decode(line.split()[1]))
+    assert agrees(found, example(type(found)))
 
 
 @pytest.mark.parametrize("kind", MESSAGES, ids=lambda kind: kind.__name__)
-def test__message__contains_no_module_name(kind: type[WireMessage]) -> None:
-    assert b"quaestor" not in wire.dumps(example(kind), 2)
+def test__message__arrives_unchanged_and_says_its_version(kind: type[WireMessage]) -> None:
+    sent = wire.dumps(message := example(kind))
+    assert (wire.loads(sent), sent[-1]) == (message, wire_message.NEWEST_PROTOCOL_VERSION)
+
+
+@pytest.mark.parametrize("kind", MESSAGES, ids=lambda kind: kind.__name__)
+def test__message__names_no_module_of_today(kind: type[WireMessage]) -> None:
+    texts = {text for _, text, _ in pickletools.genops(wire.dumps(example(kind))) if "quaestor" in str(text)}
+    assert texts <= {"quaestor_actors.core.crossing:restored", "quaestor_actors.actors.status_messages:StatusRequest"}
 
 
 @pytest.mark.parametrize("kind", MESSAGES, ids=lambda kind: kind.__name__)
 def test__message_of_the_next_version__loses_only_its_new_field(kind: type[WireMessage]) -> None:
     message = example(kind)
-    assert loaded(on_the_wire(kind, {"first_of_all": ("new",), **fields_of(message)})) == message
+    assert wire.loads(on_the_wire(kind, {"first_of_all": ("new",), **fields_of(message)})) == message
 
 
 @pytest.mark.parametrize(("kind", "name"), DEFAULTS, ids=lambda value: getattr(value, "__name__", value))
 def test__message_of_the_last_version__gets_the_default_of_a_missing_field(kind: type[WireMessage], name: str) -> None:
     fields = fields_of(example(kind))
     del fields[name]
-    found = loaded(on_the_wire(kind, fields))
+    found = wire.loads(on_the_wire(kind, fields))
     default = next(each for each in dataclasses.fields(kind) if each.name == name).default
     assert fields_of(found) == {**fields, name: default}
 
@@ -309,7 +278,7 @@ def test__table_of_another_version__loses_new_columns_and_gets_defaults() -> Non
     ("payload", "why"),
     [
         (
-            wire.dumps((ActorAddress(None), example(status_messages.StatusRequest)), 2).replace(
+            wire.dumps((ActorAddress(None), example(status_messages.StatusRequest))).replace(
                 b"StatusRequest", b"StatusQuestio"
             ),
             "a message that is not known here (UnpicklingError)",
@@ -330,30 +299,13 @@ def test__unreadable_message__is_refused_with_a_line(payload: bytes, why: str) -
 @pytest.mark.parametrize(
     ("spoken", "trouble"),
     [
-        (None, ""),
-        ((1, 1), ""),
-        ((1, 2), ""),
-        ((4, 4), "speaks version 4 of the messages between hosts, this one 1 to 3"),
-        ((4, 5), "speaks versions 4 to 5 of the messages between hosts, this one 1 to 3"),
-        ("nonsense", ""),
+        ((1, 3), ""),
+        ((3, 4), ""),
+        (None, "speaks version 1 of the messages between hosts, this one 3"),
+        ("nonsense", "speaks version 1 of the messages between hosts, this one 3"),
+        ((1, 2), "speaks versions 1 to 2 of the messages between hosts, this one 3"),
+        ((4, 5), "speaks versions 4 to 5 of the messages between hosts, this one 3"),
     ],
 )
 def test__host_of_another_version(spoken: object, trouble: str) -> None:
     assert explain_protocol_mismatch(spoken) == trouble
-
-
-def test__host_with_only_older_versions__is_not_contacted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wire_message, "OLDEST_PROTOCOL_VERSION", 2)
-    monkeypatch.setattr(wire_message, "NEWEST_PROTOCOL_VERSION", 3)
-    expected = "speaks version 1 of the messages between hosts, this one 2 to 3"
-    assert (explain_protocol_mismatch(None), explain_protocol_mismatch((1, 1)), explain_protocol_mismatch((1, 2))) == (
-        expected,
-        expected,
-        "",
-    )
-
-
-def test__standing_of_a_location__arrives_from_version_1_as_text() -> None:
-    # As its balancer sends it: the class, and the value in a call.
-    recorded = b"cquaestor_actors.core.live_entry\nStanding\n(Voffered\ntR."
-    assert wire.loads(recorded) == ("offered", wire_message.OLDEST_PROTOCOL_VERSION)

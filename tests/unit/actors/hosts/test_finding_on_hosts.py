@@ -20,6 +20,7 @@ from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, Fi
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason
 from quaestor_actors.core.hosts.membership import HOST_NAME_CAPABILITY, ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.core.spec import HostSpec
+from quaestor_actors.core.wire_message import PROTOCOL_VERSIONS_CAPABILITY, SUPPORTED_PROTOCOL_VERSIONS
 
 NAMES = ("a1", "a2", "a3")
 HOSTS = tuple(HostSpec(name=name, address=f"10.0.0.{name[1]}") for name in NAMES)
@@ -75,6 +76,7 @@ class World:
     def heard(self, name: str, *, there: bool = True) -> None:
         address = TCPTransport.getAddressFromString(f"10.0.0.{name[1]}:7071")
         said = {HOST_NAME_CAPABILITY: name, ROOT_ADDRESS_CAPABILITY: self.roots[name]}
+        said[PROTOCOL_VERSIONS_CAPABILITY] = SUPPORTED_PROTOCOL_VERSIONS
         self.system.send(self.hosts, ActorSystemConventionUpdate(address, said, there))
         self.settle()
 

@@ -18,7 +18,6 @@ from thespian.system.transport.TCPTransport import TCPTransport
 
 from quaestor_actors.actors.hosts.hosts_actor import HOST_GREETING_TIMEOUT_S, LOADS_REQUEST_TIMEOUT_S, HostsActor
 from quaestor_actors.actors.messages.agent import MemberCommand
-from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (
     ALL_HOSTS_WILDCARD,
     HOST_REPLY_TIMEOUT_S,
@@ -30,7 +29,7 @@ from quaestor_actors.actors.messages.hosts import (
 )
 from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
-from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest, XdsClientsRequest
+from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorIdentity
@@ -57,7 +56,7 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
     silent: set[str]
     asked: list[tuple[str, str]]
     trees: dict[str, TreeView]
-    """The trees of the hosts that send differences. The others answer as 0.2.0 does."""
+    """The trees of the hosts that send differences. The others send a whole empty tree."""
     sent: list[Any]
     name = ""
 
@@ -131,7 +130,12 @@ class World:
     def heard(self, name: str, *, there: bool = True, **capabilities: Any) -> None:
         """Have the actor system notify the actor that a host has come or gone."""
         address = TCPTransport.getAddressFromString(f"10.0.0.{name[1]}:7071")
-        said = {HOST_NAME_CAPABILITY: name, ROOT_ADDRESS_CAPABILITY: self.roots[name], **capabilities}
+        said = {
+            HOST_NAME_CAPABILITY: name,
+            ROOT_ADDRESS_CAPABILITY: self.roots[name],
+            PROTOCOL_VERSIONS_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS,
+            **capabilities,
+        }
         self.system.send(self.hosts, ActorSystemConventionUpdate(address, said, there))
         self.settle()
 
@@ -281,7 +285,7 @@ def test__polls_and_commands__carry_only_what_has_changed(world: World) -> None:
     reply = world.reply(world.ask((ALL_HOSTS_WILDCARD, STATUS), known_versions=list_versions(copies)))
     assert {name: each.members for name, each in reply.differences} == {"a1": (), "a2": (changed,), "a3": ()}
     assert [host.tree for host in reply.hosts] == [None] * 3
-    # A command of 0.2.0 names no versions.
+    # A requester may name no versions.
     whole = world.views(world.ask((ALL_HOSTS_WILDCARD, STATUS)))
     assert [host.tree for host in apply_hosts_reply(copies, reply)[1]] == [host.tree for host in whole.values()]
     assert whole["a2"].tree == Root.trees["a2"]
@@ -328,7 +332,7 @@ def test__host_that_speaks_another_version__is_reported_and_gets_no_requests(wor
     world.heard("a3", **{PROTOCOL_VERSIONS_CAPABILITY: (7, 8)})
     Root.asked.clear()
     views = world.views(world.ask((ALL_HOSTS_WILDCARD, STATUS)))
-    reason = "speaks versions 7 to 8 of the messages between hosts, this one 1 to 3"
+    reason = "speaks versions 7 to 8 of the messages between hosts, this one 3"
     assert (views["a3"].state, views["a3"].is_current, views["a3"].reason) == ("joined", False, reason)
     assert {name for name, _ in Root.asked} == {"a1", "a2"}
     assert views["a2"].is_current
@@ -343,34 +347,32 @@ def test__request_that_takes_long__has_as_much_time_as_it_says(world: World) -> 
     assert world.views(asked)["a3"].reason == "does not answer within 35 s"
 
 
-@pytest.mark.parametrize(
-    ("request_", "reason"),
-    [
-        (ConfigurationRequest(request_id=""), "run `quaestor apply` there"),
-        (XdsClientsRequest(request_id=""), "serves no xDS"),
-    ],
-)
-def test__host_of_the_first_release__gets_no_later_request__and_is_named(
-    world: World, request_: ConfigurationRequest | XdsClientsRequest, reason: str
-) -> None:
-    world.heard("a2", **{PROTOCOL_VERSIONS_CAPABILITY: (1, 2)})
-    Root.silent = {"a2"}
-    Root.asked.clear()
-    asked = world.ask((ALL_HOSTS_WILDCARD, request_))
-    world.pass_time(1.01)
-    views = world.views(asked)
-    assert {name for name, _ in Root.asked} == {"a1", "a2"}
-    assert views["a2"].reason == "does not answer within 1 s"
-    assert reason in views["a3"].reason
+@pytest.mark.parametrize("cause", ["tree", "host", "time"])
+def test__held_request__is_answered_at_a_change_or_at_its_deadline(world: World, cause: str) -> None:
+    Root.trees = dict.fromkeys(("a1", "a2", "a3"), build_large_tree(2))
+    copies, _ = apply_hosts_reply({}, world.reply(world.ask((ALL_HOSTS_WILDCARD, STATUS), known_versions=())))
+    held = world.ask((ALL_HOSTS_WILDCARD, STATUS), known_versions=list_versions(copies), wait_s=3.0)
+    world.pass_time(2.0)
+    assert held not in {each.request_id for each in world.system.heard if isinstance(each, HostsReply)}
+    if cause == "tree":
+        Root.trees["a2"] = build_large_tree(3)
+        world.ask(("a2", STATUS))
+    elif cause == "host":
+        world.heard("a3", there=False)
+    else:
+        world.pass_time(1.01)
+    _, hosts = apply_hosts_reply(copies, world.reply(held))
+    assert [(host.tree, host.is_current) for host in hosts[1:]] == [
+        (Root.trees["a2"], True),
+        (Root.trees["a3"], cause != "host"),
+    ]
 
 
 def test__offers__each_other_host_that_is_there_has_to_agree(world: World) -> None:
-    for name in ("a2", "a3"):
-        world.heard(name, **{PROTOCOL_VERSIONS_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS})
     assert world.find_objections("a1", "a2", "a3") == ("", "on a2, withheld", "on a3, withheld")
     Root.silent = {"a3"}
     assert world.find_objections("Web") == ("host a3: does not answer within 1 s",)
-    world.heard("a3", **{PROTOCOL_VERSIONS_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS, ROOT_ADDRESS_CAPABILITY: None})
+    world.heard("a3", **{ROOT_ADDRESS_CAPABILITY: None})
     assert world.find_objections("Web") == ("host a3: its root actor is starting",)
     world.heard("a3", there=False)
     assert world.find_objections("Web") == ("",)
@@ -384,8 +386,6 @@ def test__offers__a_host_that_cannot_answer_is_not_asked(world: World, versions:
 
 
 def test__offers__the_counted_calls_of_each_host_stay_apart(world: World) -> None:
-    for name in ("a2", "a3"):
-        world.heard(name, **{PROTOCOL_VERSIONS_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS})
     request = OffersRequest(request_id="", questions=(), watched=(("Web", "a1:5001"),))
     external = world.system._base.actorRegistry["System:ExternalRequester"].address
     world.system.send(world.hosts, ForwardedRequest(request=request, reply_to=external))

@@ -12,9 +12,11 @@ from quaestor_actors.core.hosts.membership import (
     KnownHost,
 )
 from quaestor_actors.core.states import HostConnectionState
+from quaestor_actors.core.wire_message import PROTOCOL_VERSIONS_CAPABILITY, SUPPORTED_PROTOCOL_VERSIONS
 
 A2 = "10.0.0.2:7071"
-SAYS = {HOST_NAME_CAPABILITY: "a2", ROOT_ADDRESS_CAPABILITY: "root of a2"}
+VERSIONS = {PROTOCOL_VERSIONS_CAPABILITY: SUPPORTED_PROTOCOL_VERSIONS}
+SAYS = {**VERSIONS, HOST_NAME_CAPABILITY: "a2", ROOT_ADDRESS_CAPABILITY: "root of a2"}
 
 
 def three() -> HostMembership:
@@ -43,7 +45,7 @@ def test__heard__has_joined_and_can_be_asked() -> None:
 
 
 def test__heard_again__is_no_change_and_a_new_root_is_taken() -> None:
-    before, _ = membership.record_host_online(three(), A2, {HOST_NAME_CAPABILITY: "a2"}, 6.0)
+    before, _ = membership.record_host_online(three(), A2, {**VERSIONS, HOST_NAME_CAPABILITY: "a2"}, 6.0)
     assert before.list_reachable_roots() == {}
     after, news = membership.record_host_online(before, A2, SAYS, 9.0)
     assert news is None
@@ -79,7 +81,7 @@ def test__host_that_refuses_this_one__is_reported_once_with_the_causes_until_it_
 
 
 def test__another_name__is_reported_with_the_cause() -> None:
-    _, news = membership.record_host_online(three(), A2, {HOST_NAME_CAPABILITY: "b7"}, 6.0)
+    _, news = membership.record_host_online(three(), A2, {**VERSIONS, HOST_NAME_CAPABILITY: "b7"}, 6.0)
     assert news is not None
     assert news.reason == "it calls itself b7: the configurations of the hosts differ"
 
