@@ -10,16 +10,16 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
+from support.memory_store import MemoryStore
 from support.simple_traffic import SimpleTraffic
 
 from quaestor_actors.actors.environment import ActorEnvironment
 from quaestor_actors.adapters.balancing.balancer import BalancerEvent, BalancerServer, BalancerStatus, LocationStatus
 from quaestor_actors.adapters.balancing.frontend import FrontendLifecycleState
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.etcd.inline_store import InlineStoreRunner
-from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor, StoreThread
 from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
@@ -284,10 +284,13 @@ class DirectLink:
         """There is no thread."""
 
     def perform(self, effect: StoreRequest) -> None:
-        self._world.loop.call_soon(lambda: self._work.start_request(self, effect))  # type: ignore[arg-type]  # all it needs
+        self._world.loop.call_soon(lambda: self._work.start_request(SimpleNamespace(spawn=self._spawn), effect))
         self._world.run_loop()
 
-    def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def spawn(self, _work: object) -> None:
+        """Leave out the watch of the database's size, which needs a real etcd."""
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = self._world.loop.create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._done)
@@ -548,9 +551,7 @@ class World:
             LoopThread: FakeLoop,
             HealthWatch: lambda timing, on_report, **_: WorldProbe(self, timing, on_report),
             IdlenessPoller: lambda loop, on_idle: WorldIdleness(self, on_idle),  # noqa: ARG005 - by name
-            MemoryStore: lambda **limits: MemoryStore(self.clock.now, **limits),
             StoreThread: partial(DirectLink, self),
-            InlineStoreRunner: lambda store, **others: DirectLink(self, [store], owner=None, **others),
             BalancerServer: partial(RecordingBalancer, self),
         }
 

@@ -13,10 +13,10 @@ from types import MappingProxyType
 from typing import Any, ParamSpec
 
 import pytest
+from support.memory_store import MemoryStore
 from testbed.etcd import run_etcd
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.adapters.etcd.store import MAX_PAGE_KEYS, RESPONSE_TIMEOUT_S, EtcdStore
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import Store

@@ -29,9 +29,6 @@ SERVICE_RETENTION_S = 10.0
 Its members then join again.
 """
 
-DAEMON_POLL_WAKE_KEY = "look for the peers daemon"
-FORGET_SERVICES_WAKE_KEY = "forget services of the previous peers daemon"
-
 
 class PeerGroupServiceWatcher:
     """The registry's subscription to the services that peer group members on this machine have registered."""
@@ -42,8 +39,7 @@ class PeerGroupServiceWatcher:
         `poll_daemon` starts polling for it.
 
         Args:
-            owner: the registry. It calls `handle_wakeup` with the keys `DAEMON_POLL_WAKE_KEY` and
-                `FORGET_SERVICES_WAKE_KEY`.
+            owner: the registry.
             tls: how clients connect to services by TLS, by service name.
             on_change: called after each change of `services_by_location`.
         """
@@ -69,14 +65,6 @@ class PeerGroupServiceWatcher:
         """Whether the registry is connected to a peers daemon, which then soon sends its list of services."""
         return self._connection is not None
 
-    def handle_wakeup(self, key: str) -> None:
-        """Handle a timer by polling for the peers daemon, or by dropping the services of one that has ended."""
-        if key == DAEMON_POLL_WAKE_KEY:
-            self.poll_daemon()
-        else:
-            self._previous_services = {}
-            self._on_change()
-
     def poll_daemon(self) -> None:
         """Connect to the peers daemon if it is running, or else wait for its socket."""
         actor = self._registry_actor
@@ -89,7 +77,7 @@ class PeerGroupServiceWatcher:
         elif is_watched and not has_socket:
             actor.watch(watch.fd, partial(self._resume_polling, watch))
         else:
-            actor.wake_at(DAEMON_POLL_WAKE_KEY, actor.env.clock() + POLL_INTERVAL_S)
+            actor.call_in(self.poll_daemon, POLL_INTERVAL_S)
 
     def close(self) -> None:
         """Close the connection to the daemon, if there is one, and stop waiting for it."""
@@ -101,7 +89,7 @@ class PeerGroupServiceWatcher:
 
     def _resume_polling(self, watch: PathWatch) -> None:
         self._registry_actor.unwatch(watch.fd)
-        self._registry_actor.wake_at(DAEMON_POLL_WAKE_KEY, self._registry_actor.env.clock() + FIRST_POLL_DELAY_S)
+        self._registry_actor.call_in(self.poll_daemon, FIRST_POLL_DELAY_S)
 
     def _close_socket_watch(self) -> None:
         if self._socket_watch is not None:
@@ -143,13 +131,16 @@ class PeerGroupServiceWatcher:
 
     def _disconnect(self) -> None:
         self.close()
-        now = self._registry_actor.env.clock()
         if self._current_services:
             self._previous_services, self._current_services = self.services_by_location, {}
-            self._registry_actor.wake_at(FORGET_SERVICES_WAKE_KEY, now + SERVICE_RETENTION_S)
+            self._registry_actor.call_in(self._forget_previous_services, SERVICE_RETENTION_S)
         # A new registry may still await the daemon's first list.
         self._on_change()
-        self._registry_actor.wake_at(DAEMON_POLL_WAKE_KEY, now + POLL_INTERVAL_S)
+        self._registry_actor.call_in(self.poll_daemon, POLL_INTERVAL_S)
+
+    def _forget_previous_services(self) -> None:
+        self._previous_services = {}
+        self._on_change()
 
     def _warn_once(self, problem: str) -> None:
         """Log a warning, unless it equals the previous one."""

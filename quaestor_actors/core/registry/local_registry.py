@@ -14,6 +14,9 @@ from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.sharded_map import copy_with, list_changed_keys
 from quaestor_actors.util.data_classes import dataclass
 
+FIRST_SNAPSHOT_TIMEOUT_S = 3.0
+"""The seconds to wait for all agents, and for etcd's first answer, before subscribers get what is known."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OwnedRegistration:

@@ -12,6 +12,7 @@ from types import MappingProxyType
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import KeyWatcherState, StoreOutage
 from quaestor_actors.core.location import ClientTls, Location, Registration
+from quaestor_actors.core.registry.local_registry import FIRST_SNAPSHOT_TIMEOUT_S
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import KeyWriteFailed, KeyWriteSucceeded, RevokeLease, WriteKeys
 from quaestor_actors.util.data_classes import dataclass
@@ -25,8 +26,7 @@ class RegistrarSettings:
     """The lease's time to live: the store drops this machine's locations this long after its registrar is lost."""
     refresh_interval_s: float = 1.0
     """The seconds between two renewals of the lease, which also show whether the store answers."""
-    first_listing_timeout_s: float = 3.0
-    """The seconds to wait for the store's first answer, and for all agents, before subscribers get what is known."""
+    first_listing_timeout_s: float = FIRST_SNAPSHOT_TIMEOUT_S
     vanished_location_grace_s: float = 3.0
     """The seconds for which other clusters' locations are still listed if they vanish just after an outage.
 

@@ -452,7 +452,13 @@ class ChildActorPlanner:
                 etcd_space_rules=derive_quota_settings(self.spec),
             )
 
-        if self._has_ever_had_agents and not self.spec.stores:
+        if self.spec.stores:
+            from quaestor_actors.actors.registry.etcd_registry_actor import EtcdRegistryActor  # noqa: PLC0415
+
+            return self._build_child_plan(
+                REGISTRY_ACTOR_NAME, EtcdRegistryActor, rank=rank, build_first_message=build_first_message
+            )
+        if self._has_ever_had_agents:
             return self._build_child_plan(
                 REGISTRY_ACTOR_NAME,
                 CarriedRegistryActor,

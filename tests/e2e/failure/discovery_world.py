@@ -23,11 +23,11 @@ from e2e.failure.discovery_roles import RegistrarStart, registrar_role
 from e2e.failure.store_elsewhere import StoreElsewhere
 from grpc_health.v1 import health, health_pb2_grpc
 from support.grpc_servers import NOT_SERVING, SERVING, reserved_port
+from support.memory_store import MemoryStore
 from support.python_path import build_python_path
 from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.registry.registrar_state import (
     AllLocalRegistrationsReceived,

@@ -11,9 +11,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from support import memory_store
 from support.documented_programs import EXAMPLES, REFERENCE, read_programs
+from support.memory_store import MemoryStore
 
-from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core.store import Store
 from quaestor_actors.testing.store_contract import KeysContract
 
@@ -39,7 +40,7 @@ def package(tmp_path: Path) -> Path:
     """Return a folder with `my_package`, whose rankings are those of another page."""
     package = tmp_path / "my_package"
     package.mkdir()
-    (package / "stores.py").write_text("from quaestor_actors.adapters.etcd.memory import MemoryStore as MyStore\n")
+    (package / "stores.py").write_text(f"{Path(memory_store.__file__).read_text()}\nMyStore = MemoryStore\n")
     (tmp_path / "conftest.py").write_text(CONFTEST + QUICK)
     return package
 

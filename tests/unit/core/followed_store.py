@@ -10,7 +10,8 @@ from contextlib import aclosing
 from typing import Any
 from unittest.mock import patch
 
-from quaestor_actors.adapters.etcd.memory import MemoryStore
+from support.memory_store import MemoryStore
+
 from quaestor_actors.adapters.etcd.store_thread import StoreRequestExecutor
 from quaestor_actors.cluster.state_copy import LocalStateCopy
 from quaestor_actors.core.hosts import cluster_keys, coordination

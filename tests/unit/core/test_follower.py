@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 from support import jumping_loop
+from support.memory_store import MemoryStore
 from unit.core.followed_store import VALUES, Coordinator, FaultyStore, Groups, Registry, SharedState, Subject, now
 
-from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core import follower
 from quaestor_actors.core.follower import MAX_ETCD_RETRY_DELAY_S, MAX_WATCH_LAG_S, RETRY_DELAY_AFTER_REFUSAL_S
 from quaestor_actors.core.store import StoreDeniedError

@@ -14,9 +14,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support import jumping_loop
+from support.memory_store import MemoryStore
 from support.profiles import examples
 
-from quaestor_actors.adapters.etcd.memory import MemoryStore
 from quaestor_actors.core.follower import GrantedLease, KeyWatcherState
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.peer import PeerRecord

@@ -17,6 +17,7 @@ from quaestor_actors.actors.messages.registry import (
     SubscribeToRegistry,
 )
 from quaestor_actors.actors.messages.supervision import ActorIdentity
+from quaestor_actors.actors.registry.etcd_registry_actor import EtcdRegistryActor
 from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.records.lease_file import LeaseFile
 from quaestor_actors.core.location import Location, Registration
@@ -77,7 +78,7 @@ def test__lease__is_saved_again_after_the_folder_was_removed_and_a_failure_is_lo
 ) -> None:
     folder = tmp_path / "agents"
     folder.mkdir()
-    registry = system.create_actor(RegistryActor)
+    registry = system.create_actor(EtcdRegistryActor)
     identity = ActorIdentity(cluster="hello", name="registry", incarnation=1)
     store = StoreSpec(endpoints=(("etcd", 2379),))
     system.send(

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from support.memory_store import MAX_HISTORY_EVENTS, MemoryStore
 from support.stores import EVENT_TIMEOUT_S, collect_watch_events, on_loop, open_watch, read_next_batch
 
-from quaestor_actors.adapters.etcd.memory import MAX_HISTORY_EVENTS, MemoryStore
 from quaestor_actors.core.store import (
     CompactedError,
     Delete,

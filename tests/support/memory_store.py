@@ -1,4 +1,4 @@
-"""A store in the memory of one process, for a cluster on one machine and for tests.
+"""A store in the memory of one process, which stands in for etcd.
 
 It behaves like etcd in everything that `core.store` promises; even the first revision of an empty store is 1. Its keys
 are lost with the process.
