@@ -34,8 +34,6 @@ from quaestor_actors.core.tree.child_actors import ChildSpec, SupervisorState
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.util.data_classes import dataclass
 
-CHILD_DEADLINE_WAKE_KEY = "children"
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChildActorPlan:
@@ -53,8 +51,8 @@ class ChildActorPlan:
 class ChildActors:
     """Creates, watches and stops the child actors of one parent actor.
 
-    The parent passes each message that it does not know to `handle_lifecycle_message`, and calls `check_deadlines` when
-    the timer `CHILD_DEADLINE_WAKE_KEY` fires. Callbacks notify the parent of changes.
+    The parent passes each message that it does not know to `handle_lifecycle_message`. Callbacks notify the parent of
+    changes.
     """
 
     def __init__(
@@ -101,7 +99,7 @@ class ChildActors:
         """
         self._apply_event(child_actors.StopChildren(force=force, actors_with_orphans=with_leftovers))
 
-    def check_deadlines(self) -> None:
+    def _check_deadlines(self) -> None:
         """Check which child actors have missed a deadline, and read the activity of their processes."""
         env, now = self._parent_actor.env, self._parent_actor.env.clock()
         overdue = {name: self._find_process(name) for name in child_actors.list_overdue_children(self.state, now)}
@@ -225,7 +223,7 @@ class ChildActors:
                 self._on_removed(name)
         for effect in effects:
             self._perform_effect(effect)
-        self._parent_actor.wake_at(CHILD_DEADLINE_WAKE_KEY, child_actors.compute_next_deadline(self.state))
+        self._parent_actor.call_at(self._check_deadlines, child_actors.compute_next_deadline(self.state))
 
     def _perform_effect(self, effect: child_actors.Effect) -> None:
         match effect:

@@ -10,8 +10,6 @@ from quaestor_actors.util.data_classes import dataclass
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
-    from thespian.actors import ActorAddress
-
     from quaestor_actors.core.changes.plan import ChangePlan
 
 
@@ -65,11 +63,3 @@ class ConfigurationReply(WireMessage):
     """The number of the new configuration in the host's history, or 0 if only a plan was requested."""
     is_outdated: bool = False
     """Whether the request was refused because the plan is no longer the confirmed one."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ForwardConfigurationRequest:
-    """An operator's configuration request that the root forwards to the launcher, with the reply address."""
-
-    request: ConfigurationRequest
-    reply_to: ActorAddress

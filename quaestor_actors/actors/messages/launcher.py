@@ -22,7 +22,7 @@ if TYPE_CHECKING:
         RegistryView,
     )
     from quaestor_actors.core.changes.plan import ChangePlan
-    from quaestor_actors.core.changes.verdict import Canary, ChangeVerdict, ConfigurationChange
+    from quaestor_actors.core.changes.verdict import ChangeVerdict, ConfigurationChange
     from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
 
@@ -134,18 +134,6 @@ class ConfigurationAction(StrEnum):
     """The action that gives all members the configuration that is on trial."""
     ABORT = "abort"
     """The action that puts the last good configuration in force again."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReloadRequested:
-    """An operator's request to change the configuration, as the root forwards it to the launcher."""
-
-    step: ConfigurationAction = ConfigurationAction.APPLY
-    requested_by: str = ""
-    """The operator's name."""
-    history_entry_number: int = 0
-    """The history number of the configuration to roll back to, promote or abort, or 0 for the default."""
-    canary: Canary | None = None
 
 
 @dataclass(frozen=True, slots=True)

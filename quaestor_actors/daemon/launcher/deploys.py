@@ -16,18 +16,17 @@ from typing import TYPE_CHECKING
 from quaestor_actors.actors.messages.configuration import (
     ConfigurationReply,
     ConfigurationRequest,
-    ForwardConfigurationRequest,
 )
-from quaestor_actors.actors.messages.hosts import ForwardedReply
+from quaestor_actors.actors.messages.hosts import ForwardedReply, ForwardedRequest
 from quaestor_actors.actors.messages.launcher import (
     AgentScaled,
     ApplyClusterSpec,
     ConfigurationAction,
     ConfigurationTrialEnded,
-    ReloadRequested,
     TreeChanged,
     UpdateConfigurationView,
 )
+from quaestor_actors.actors.messages.operator import ReloadRequest
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.members import processes
@@ -166,9 +165,9 @@ class DeployManager(EventSource):
         match message:
             case TreeChanged():
                 self._track_members(message)
-            case ReloadRequested():
-                self._handle_reload_request(message)
-            case ForwardConfigurationRequest():
+            case ForwardedRequest(request=ReloadRequest()):
+                self._handle_reload_request(message.request)
+            case ForwardedRequest(request=ConfigurationRequest()):
                 self._handle_operator_request(message.request, partial(self._send_reply, message))
             case ConfigurationTrialEnded():
                 self._apply_trial_decision(lambda: self.changes.apply_verdict(message.verdict, self.spec))
@@ -214,8 +213,8 @@ class DeployManager(EventSource):
         else:
             self._apply_new_spec(read.spec, request)
 
-    def _handle_reload_request(self, message: ReloadRequested) -> None:
-        number, latest, by = message.history_entry_number, self.changes.history.latest_number, message.requested_by
+    def _handle_reload_request(self, message: ReloadRequest) -> None:
+        number, latest, by = message.entry, self.changes.history.latest_number, message.by
         if message.step in {ConfigurationAction.APPLY, ConfigurationAction.ROLL_BACK}:
             # Commands before 0.3.0 ask this way, and expect no reply.
             wanted = ConfigurationRequest(
@@ -303,7 +302,7 @@ class DeployManager(EventSource):
         self.queue.mark_files_as_read()
         return replace(reply, number=self.begin_change(read.spec, request, planned))
 
-    def _send_reply(self, message: ForwardConfigurationRequest, reply: ConfigurationReply) -> None:
+    def _send_reply(self, message: ForwardedRequest, reply: ConfigurationReply) -> None:
         self._launcher.send_to_root(ForwardedReply(reply=reply, reply_to=message.reply_to))
 
     # The change

@@ -12,7 +12,7 @@ import time
 from collections.abc import Mapping
 from enum import StrEnum
 
-from quaestor_actors.actors.messages.hosts import ForwardedReply, ForwardedRequest, MaintenanceReply
+from quaestor_actors.actors.messages.hosts import ForwardedReply, ForwardedRequest, LauncherRequest, MaintenanceReply
 from quaestor_actors.actors.messages.launcher import (
     AgentScaled,
     ApplyClusterSpec,
@@ -242,7 +242,7 @@ class LauncherLoop:
                 self._callbacks.print_line(f"scaled by {message.scaled_by or 'hand'}")
                 self._callbacks.on_reload(self._deploys.spec, message.plan)
                 self._service_manager.notify_reloaded(self._deploys.spec)
-            case ForwardedRequest():
+            case ForwardedRequest(request=LauncherRequest()):
                 self._dispatch_request(message)
             case Pong():
                 self._service_manager.handle_event(RootMessageReceived())

@@ -6,12 +6,15 @@ The modules of optional actors are imported only when such an actor is planned. 
 an import at the top would cost memory in each of them.
 """
 
+# ruff: noqa: PLC0415 - see above
+
 from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import filterfalse
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -102,11 +105,11 @@ def preload_actor_modules(spec: ClusterSpec) -> None:
     The launcher calls this, so that all forked actors share the memory of these modules.
     """
     if has_health_checks(agent for agent in spec.agents if not agent.is_builtin_balancer):
-        import quaestor_actors.actors.agent.prober  # noqa: PLC0415
+        import quaestor_actors.actors.agent.prober
     if spec.balancer is not None:
-        import quaestor_actors.actors.balancer.balancer_actor  # noqa: PLC0415
+        import quaestor_actors.actors.balancer.balancer_actor
     if _uses_tls(spec):
-        import quaestor_actors.util.pem  # noqa: F401, PLC0415
+        import quaestor_actors.util.pem  # noqa: F401
 
 
 def _uses_tls(spec: ClusterSpec) -> bool:
@@ -122,8 +125,7 @@ class ChildActorPlanner:
     """
 
     def __init__(self, start: StartRoot, *, get_dependencies: Callable[[str], Dependencies]) -> None:
-        """Create the planner from the root's first message."""
-        self._start_root_message = start
+        self.start = start
         self._removed_agents = [each for each in start.removed_agents_to_stop if self._get_state_path(each).exists()]
         self.changes = ConfigurationChangeRunner(start.spec, start.change, self._removed_agents)
         self._spec = replace(start.spec, agents=())
@@ -137,12 +139,12 @@ class ChildActorPlanner:
         """The agents whose plans may have changed with the specification."""
         self._agents_in_last_change: Iterable[str] = ()
         self._one_off_steps: frozenset[str] = frozenset()
-        self._xds_control_plane_for_members: ControlPlaneTarget | None = None
+        self._control_plane: ControlPlaneTarget | None = None
         self._has_ever_had_health_checks = has_health_checks(start.removed_agents_to_stop)
         """Whether any agent of this root has ever had a health check, so that the prober is needed."""
         self._stop_ranks: Mapping[str, int] = {}
         self._are_stop_ranks_outdated = True
-        self._set_spec(self.changes.running_spec)
+        self.spec = self.changes.running_spec
         self._affected_agents.clear()
         self._get_dependencies = get_dependencies
         self.restart_holds: Mapping[str, str] = {}
@@ -172,17 +174,11 @@ class ChildActorPlanner:
 
     @spec.setter
     def spec(self, spec: ClusterSpec) -> None:
-        self._set_spec(spec)
-
-    def _set_spec(self, spec: ClusterSpec) -> None:
         before, self._spec = self._spec, spec
-        plane_before, self._xds_control_plane_for_members = (
-            self._xds_control_plane_for_members,
-            _find_member_control_plane(spec),
-        )
+        plane_before, self._control_plane = self._control_plane, _find_member_control_plane(spec)
         affects_all = (
             extract_settings_for_all_agents(before) != extract_settings_for_all_agents(spec)
-            or plane_before != self._xds_control_plane_for_members
+            or plane_before != self._control_plane
         )
         self._update_agents(
             *((before.agents, spec.agents) if affects_all else list_unshared_agents(before.agents, spec.agents))
@@ -224,11 +220,6 @@ class ChildActorPlanner:
         return affected
 
     @property
-    def member_environment(self) -> tuple[tuple[str, str], ...]:
-        """The launcher's environment, which members inherit."""
-        return self._start_root_message.environment
-
-    @property
     def balancers(self) -> list[str]:
         """The names of the balancer actors, one for each balancer process.
 
@@ -250,32 +241,14 @@ class ChildActorPlanner:
         unchanged = frozenset(self._planned_supervisors)
         last = max(ranks.values(), default=-1) + 2
         self._has_ever_had_agents = self._has_ever_had_agents or bool(self.agents)
-        # The members start as soon as the carrier exists, so it comes first. It stops after those that it carries.
-        plans = [self._plan_carrier(rank=last + 1)] if self._has_ever_had_agents else []
-        if self._has_ever_had_health_checks:
-            plans.append(self._plan_prober(rank=last))
-        plans.append(self._plan_registry(rank=last))
-        if self.spec.hosts and self.spec.stores:
-            plans.append(self._plan_coordinator(rank=last))
-        if find_managed_etcd(self.spec) is not None:
-            plans.append(self._plan_keeper())
-        if self.spec.has_other_hosts:
-            plans.append(self._plan_hosts_actor(rank=last))
+        plans = list(self._plan_basic_actors(last))
         for name in filterfalse(unchanged.__contains__, self.agents):
             agent = self.agents[name]
             plans.append(self._plan_agent_supervisor(name, agent, rank=ranks[agent.agent_type] + 1))
             self._planned_supervisors.add(name)
         awaited = (name for agent in self.spec.agents if agent.depends_on for name, _ in agent.depends_on)
-        rank = ranks[LOAD_BALANCER] + 1 if self.balancers and LOAD_BALANCER in awaited else 0
-        plans += [self._plan_balancer(name, number, rank=rank) for number, name in enumerate(self.balancers, start=1)]
-        plans += [self._plan_user_actor(name, spec) for name, spec in self.user_actors.items()]
-        if self.spec.metrics is not None:
-            plans.append(self._plan_metrics())
-        if self.spec.api is not None:
-            plans.append(self._plan_api())
-        if self.spec.notify:
-            plans.append(self._plan_notifier(rank=last))
-        return plans, unchanged
+        balancer_rank = ranks[LOAD_BALANCER] + 1 if self.balancers and LOAD_BALANCER in awaited else 0
+        return [*plans, *self._plan_optional_actors(last, balancer_rank)], unchanged
 
     def _update_stop_ranks(self) -> Mapping[str, int]:
         if self._are_stop_ranks_outdated:
@@ -317,7 +290,7 @@ class ChildActorPlanner:
             member_rules=replace(rules, is_one_off=True) if self._is_one_off(agent) else rules,
             heartbeat_interval_s=self.spec.heartbeat_interval_s,
             grant_number=grant,
-            xds_control_plane=self._xds_control_plane_for_members,
+            xds_control_plane=self._control_plane,
             host=self.spec.host,
             one_off_step_permission=self.one_off_step_permissions.get(agent.agent_type, OneOffRunPermission()),
             reason_to_delay_starts=self.changes.start_delay_reasons_by_agent.get(agent.agent_type)
@@ -350,18 +323,15 @@ class ChildActorPlanner:
             # The coordinator decides which members run here, whatever the configuration is.
             is_unplaced = bool(agent.step_digest) and previous.floating is not None and not previous.step_digest
             previous = replace(previous, numbers=() if is_unplaced else agent.numbers, tokens=agent.tokens)
+        if previous is not None:
+            rules = build_member_rules(previous, change.previous_spec, cpu_count=os.cpu_count() or 1)
+            stopped = progress.members_stopped_for_conflict.intersection(previous.members)
+            plan = replace(plan, previous_spec=previous, previous_member_rules=rules, members_to_stop_early=stopped)
         return replace(
             plan,
-            previous_spec=previous,
-            previous_member_rules=None
-            if previous is None
-            else build_member_rules(previous, change.previous_spec, cpu_count=os.cpu_count() or 1),
             is_new=previous is None,
             is_rollback=change.is_rollback,
             stage=progress.get_agent_stage(agent.agent_type),
-            members_to_stop_early=frozenset()
-            if previous is None
-            else progress.members_stopped_for_conflict.intersection(previous.members),
             config_change_failure_reason=progress.failure_reason,
         )
 
@@ -374,15 +344,15 @@ class ChildActorPlanner:
         return frozenset(name for name, agent in ending if self._get_state_path(agent).exists())
 
     def _get_state_path(self, agent: AgentSpec) -> Path:
-        return self._start_root_message.state_directory / f"{agent.agent_type}.json"
+        return self.start.state_directory / f"{agent.agent_type}.json"
 
-    def _build_child_plan(  # noqa: PLR0913 - the fields of a child's specification
+    def _plan(  # noqa: PLR0913 - the fields of a child's specification
         self,
         name: str,
         actor_class: type[TreeActor],
+        build_first_message: Callable[[ActorIdentity], object],
         *,
-        rank: int,
-        build_first_message: Callable[[int], object],
+        rank: int = 0,
         stop_s: float | None = None,
         member_count: int = 0,
         restart_rule: RestartRule | None = None,
@@ -391,246 +361,205 @@ class ChildActorPlanner:
     ) -> ChildActorPlan:
         """Build the plan from which one child actor is created.
 
+        Its first message is built anew for each incarnation, from the specification of that moment.
+
         `stop_s` is the time in seconds that the child may need to finish its work when it is stopped, such as stopping
         its members.
         """
-        keeps_processes = stop_s is not None
+
+        def first_message(incarnation: int) -> object:
+            cluster, level = self.spec.name, self.spec.log_level
+            return build_first_message(
+                ActorIdentity(cluster=cluster, name=name, incarnation=incarnation, log_level=level)
+            )
+
         spec = ChildSpec(
             name=name,
             stop_rank=rank,
             stop_deadline_s=(stop_s or 0.0) + EXTRA_ACTOR_STOP_TIME_S,
-            max_stop_attempts=MAX_STOP_ATTEMPTS if keeps_processes else 1,
+            max_stop_attempts=1 if stop_s is None else MAX_STOP_ATTEMPTS,
             member_count=member_count,
             restart_rule=restart_rule,
             carrier_name=carrier,
             needs_pings=needs_pings,
         )
-        return ChildActorPlan(spec=spec, actor_class=actor_class, first_message=build_first_message)
+        return ChildActorPlan(spec=spec, actor_class=actor_class, first_message=first_message)
 
-    def _build_identity(self, name: str, incarnation: int) -> ActorIdentity:
-        return ActorIdentity(cluster=self.spec.name, name=name, incarnation=incarnation, log_level=self.spec.log_level)
-
-    def _plan_carrier(self, *, rank: int) -> ChildActorPlan:
-        def build_first_message(incarnation: int) -> StartCarrier:
-            return StartCarrier(identity=self._build_identity(SUPERVISOR_CARRIER_ACTOR_NAME, incarnation))
-
-        return self._build_child_plan(
-            SUPERVISOR_CARRIER_ACTOR_NAME,
-            Carrier,
-            rank=rank,
-            build_first_message=build_first_message,
-            member_count=self._member_count,
-            needs_pings=True,
-        )
-
-    def _plan_prober(self, *, rank: int) -> ChildActorPlan:
-        from quaestor_actors.actors.agent.prober import ProberActor  # noqa: PLC0415
-
-        def build_first_message(incarnation: int) -> StartProber:
-            identity = self._build_identity(PROBER_ACTOR_NAME, incarnation)
-            return StartProber(identity=identity, directory=self._start_root_message.state_directory)
-
-        return self._build_child_plan(
-            PROBER_ACTOR_NAME,
-            ProberActor,
-            rank=rank,
-            build_first_message=build_first_message,
-            member_count=self._member_count,
-            needs_pings=True,
-        )
-
-    def _plan_registry(self, *, rank: int) -> ChildActorPlan:
-        def build_first_message(incarnation: int) -> StartRegistry:
-            return StartRegistry(
-                identity=self._build_identity(REGISTRY_ACTOR_NAME, incarnation),
-                agents_to_wait_for=frozenset(agent.agent_type for agent in self.agents.values()),
-                static_registrations=list_static_registrations(self.spec),
-                stores=self.spec.stores,
-                tls=collect_registry_tls(self.spec),
-                directory=self._start_root_message.state_directory,
-                other_hosts=tuple(host for host in self.spec.hosts if host.name != self.spec.host),
-                etcd_space_rules=derive_quota_settings(self.spec),
-            )
-
-        if self.spec.stores:
-            from quaestor_actors.actors.registry.etcd_registry_actor import EtcdRegistryActor  # noqa: PLC0415
-
-            return self._build_child_plan(
-                REGISTRY_ACTOR_NAME, EtcdRegistryActor, rank=rank, build_first_message=build_first_message
-            )
+    def _plan_basic_actors(self, last: int) -> Iterator[ChildActorPlan]:
+        """Yield the actors that are created before the supervisors. `last` is the stop rank after all agents."""
+        plan_pinged = partial(self._plan, member_count=self._member_count, needs_pings=True)
+        # The members start as soon as the carrier exists, so it comes first. It stops after those that it carries.
         if self._has_ever_had_agents:
-            return self._build_child_plan(
-                REGISTRY_ACTOR_NAME,
-                CarriedRegistryActor,
-                rank=rank,
-                build_first_message=build_first_message,
-                carrier=SUPERVISOR_CARRIER_ACTOR_NAME,
-            )
-        return self._build_child_plan(
-            REGISTRY_ACTOR_NAME, RegistryActor, rank=rank, build_first_message=build_first_message
-        )
+            yield plan_pinged(SUPERVISOR_CARRIER_ACTOR_NAME, Carrier, self._start_carrier, rank=last + 1)
+        if self._has_ever_had_health_checks:
+            from quaestor_actors.actors.agent.prober import ProberActor
 
-    def _plan_coordinator(self, *, rank: int) -> ChildActorPlan:
-        from quaestor_actors.actors.hosts.coordinator_actor import CoordinatorActor  # noqa: PLC0415
+            yield plan_pinged(PROBER_ACTOR_NAME, ProberActor, self._start_prober, rank=last)
+        plan_registry = partial(self._plan, REGISTRY_ACTOR_NAME, build_first_message=self._start_registry, rank=last)
+        if self.spec.stores:
+            from quaestor_actors.actors.registry.etcd_registry_actor import EtcdRegistryActor
 
-        def build_first_message(incarnation: int) -> StartCoordinator:
-            return StartCoordinator(
-                identity=self._build_identity(COORDINATOR, incarnation),
-                host=self.spec.host,
-                hosts=tuple(host.name for host in self.spec.hosts),
-                floating_agents=list_placeable_agents(self.spec),
-                is_drained=self.drain is not None,
-                store=self.spec.stores[0],
-                directory=self._start_root_message.state_directory,
-            )
+            yield plan_registry(EtcdRegistryActor)
+        elif self._has_ever_had_agents:
+            yield plan_registry(CarriedRegistryActor, carrier=SUPERVISOR_CARRIER_ACTOR_NAME)
+        else:
+            yield plan_registry(RegistryActor)
+        if self.spec.hosts and self.spec.stores:
+            from quaestor_actors.actors.hosts.coordinator_actor import CoordinatorActor
 
-        return self._build_child_plan(COORDINATOR, CoordinatorActor, rank=rank, build_first_message=build_first_message)
+            yield self._plan(COORDINATOR, CoordinatorActor, self._start_coordinator, rank=last)
+        if find_managed_etcd(self.spec) is not None:
+            from quaestor_actors.actors.registry.keeper_actor import KeeperActor
 
-    def _plan_keeper(self) -> ChildActorPlan:
-        from quaestor_actors.actors.registry.keeper_actor import KeeperActor  # noqa: PLC0415
+            # Whatever happens to the keeper, etcd and the cluster keep running.
+            yield self._plan(KEEPER_ACTOR_NAME, KeeperActor, self._start_keeper, restart_rule=RestartRule())
+        if self.spec.has_other_hosts:
+            from quaestor_actors.actors.hosts.hosts_actor import HostsActor
 
-        def build_first_message(incarnation: int) -> StartKeeper:
-            if (agent := find_managed_etcd(self.spec)) is None:
-                raise RuntimeError("a keeper is created only where the cluster runs an etcd")
-            return StartKeeper(
-                identity=self._build_identity(KEEPER_ACTOR_NAME, incarnation), agent=agent, store=self.spec.stores[0]
-            )
+            yield self._plan(HOSTS_ACTOR_NAME, HostsActor, self._start_hosts, rank=last)
 
-        # Whatever happens to the keeper, etcd and the cluster keep running.
-        return self._build_child_plan(
-            KEEPER_ACTOR_NAME, KeeperActor, rank=0, build_first_message=build_first_message, restart_rule=RestartRule()
-        )
+    def _plan_optional_actors(self, last: int, balancer_rank: int) -> Iterator[ChildActorPlan]:
+        """Yield the actors that are created after the supervisors."""
+        for number, name in enumerate(self.balancers, start=1):
+            from quaestor_actors.actors.balancer.balancer_actor import BalancerActor
 
-    def _plan_hosts_actor(self, *, rank: int) -> ChildActorPlan:
-        from quaestor_actors.actors.hosts.hosts_actor import HostsActor  # noqa: PLC0415
+            yield self._plan(name, BalancerActor, partial(self._start_balancer, number), rank=balancer_rank)
+        for name, spec in self.user_actors.items():
+            from quaestor_actors.actors.user_actor import UserActor
 
-        def build_first_message(incarnation: int) -> StartHosts:
-            return StartHosts(
-                identity=self._build_identity(HOSTS_ACTOR_NAME, incarnation),
-                hosts=self.spec.hosts,
-                own_host=self.spec.host,
-                directory=self._start_root_message.state_directory.parent,
-                log_directory=self._start_root_message.log_directory,
-            )
+            rule = RestartRule(restart=spec.restart, intensity=spec.intensity)
+            yield self._plan(name, UserActor, partial(self._start_user_actor, spec), restart_rule=rule)
+        if self.spec.metrics is not None:
+            from quaestor_actors.actors.metrics.metrics_actor import MetricsActor
 
-        return self._build_child_plan(HOSTS_ACTOR_NAME, HostsActor, rank=rank, build_first_message=build_first_message)
+            yield self._plan(METRICS_ACTOR_NAME, MetricsActor, self._start_metrics)
+        if self.spec.api is not None:
+            from quaestor_actors.web.api_actor import ApiActor
 
-    def _plan_balancer(self, name: str, number: int, *, rank: int) -> ChildActorPlan:
-        from quaestor_actors.actors.balancer.balancer_actor import BalancerActor  # noqa: PLC0415
+            yield self._plan(API_ACTOR_NAME, ApiActor, self._start_api)
+        if self.spec.notify:
+            from quaestor_actors.actors.alerts.notifier_actor import FINAL_SEND_TIMEOUT_S, NotifierActor
 
-        def build_first_message(incarnation: int) -> StartBalancer:
-            if self.spec.balancer is None:
-                raise RuntimeError("a balancer is created only where one is configured")
-            return StartBalancer(
-                identity=self._build_identity(name, incarnation),
-                spec=self.spec.balancer,
-                frontend_number=number,
-                queue_balancers=list_queue_balancers(self.spec),
-                directory=self._start_root_message.state_directory,
+            yield self._plan(
+                NOTIFIER_ACTOR_NAME,
+                NotifierActor,
+                self._start_notifier,
+                # It stops late, because it may have to report why the cluster stops.
+                rank=last,
+                stop_s=FINAL_SEND_TIMEOUT_S,
+                needs_pings=True,
+                # Whatever happens to the notifier, the cluster keeps running.
+                restart_rule=RestartRule(),
             )
 
-        return self._build_child_plan(name, BalancerActor, rank=rank, build_first_message=build_first_message)
-
-    def _plan_metrics(self) -> ChildActorPlan:
-        from quaestor_actors.actors.metrics.metrics_actor import MetricsActor  # noqa: PLC0415
-
-        def build_first_message(incarnation: int) -> StartMetrics:
-            if self.spec.metrics is None:
-                raise RuntimeError("metrics are served only where that is configured")
-            identity, directory = (
-                self._build_identity(METRICS_ACTOR_NAME, incarnation),
-                self._start_root_message.state_directory,
-            )
-            certificates = list_certificates(self.spec)
-            return StartMetrics(
-                identity=identity, spec=self.spec.metrics, directory=directory, certificates=certificates
-            )
-
-        return self._build_child_plan(METRICS_ACTOR_NAME, MetricsActor, rank=0, build_first_message=build_first_message)
-
-    def _plan_api(self) -> ChildActorPlan:
-        from quaestor_actors.web.api_actor import ApiActor  # noqa: PLC0415
-
-        def build_first_message(incarnation: int) -> StartApi:
-            if self.spec.api is None:
-                raise RuntimeError("the API is served only where that is configured")
-            identity, directory = (
-                self._build_identity(API_ACTOR_NAME, incarnation),
-                self._start_root_message.state_directory.parent,
-            )
-            hosts = tuple(host.name for host in self.spec.hosts) or ("",)
-            logs = self._start_root_message.log_directory
-            return StartApi(identity=identity, spec=self.spec.api, directory=directory, log_directory=logs, hosts=hosts)
-
-        return self._build_child_plan(API_ACTOR_NAME, ApiActor, rank=0, build_first_message=build_first_message)
-
-    def _plan_notifier(self, *, rank: int) -> ChildActorPlan:
-        from quaestor_actors.actors.alerts.notifier_actor import FINAL_SEND_TIMEOUT_S, NotifierActor  # noqa: PLC0415
-
-        def build_first_message(incarnation: int) -> StartNotifier:
-            return StartNotifier(
-                identity=self._build_identity(NOTIFIER_ACTOR_NAME, incarnation),
-                receivers=self.spec.notify,
-                page=list_page_addresses(self.spec, socket.gethostname()),
-                certificates=list_certificates(self.spec),
-                host=self.spec.host if self.spec.has_other_hosts else "",
-                directory=self._start_root_message.state_directory.parent,
-                log_directory=self._start_root_message.log_directory,
-            )
-
-        return self._build_child_plan(
-            NOTIFIER_ACTOR_NAME,
-            NotifierActor,
-            # It stops late, because it may have to report why the cluster stops.
-            rank=rank,
-            build_first_message=build_first_message,
-            stop_s=FINAL_SEND_TIMEOUT_S,
-            needs_pings=True,
-            # Whatever happens to the notifier, the cluster keeps running.
-            restart_rule=RestartRule(),
-        )
-
-    def _plan_user_actor(self, name: str, spec: ActorSpec) -> ChildActorPlan:
-        from quaestor_actors.actors.user_actor import UserActor  # noqa: PLC0415
-
-        def build_first_message(incarnation: int) -> StartUserActor:
-            full_name = append_host_to_member_name(spec.name, self.spec.host)
-            return StartUserActor(identity=self._build_identity(name, incarnation), spec=spec, name=full_name)
-
-        restart_rule = RestartRule(restart=spec.restart, intensity=spec.intensity)
-        return self._build_child_plan(
-            name, UserActor, rank=0, build_first_message=build_first_message, restart_rule=restart_rule
-        )
-
-    def _plan_agent_supervisor(
-        self, name: str, agent: AgentSpec, *, rank: int, margin_s: float = 0.0
-    ) -> ChildActorPlan:
-        def build_first_message(incarnation: int) -> StartAgent:
-            # An agent that is no longer configured is created again if it ended before its members had stopped.
-            self.sent_agent_plans[name] = self._build_agent_plan_from_spec(self.agents.get(name, agent))
-            return StartAgent(
-                plan=self.sent_agent_plans[name],
-                environment=self.member_environment,
-                state_path=self._get_state_path(agent),
-                log_directory=self._start_root_message.log_directory,
-                dependencies=self._get_dependencies(agent.agent_type)
-                if name in self.agents
-                else Dependencies(are_met=False),
-                is_fresh_launch=incarnation == 1 and self._start_root_message.identity.incarnation == 1,
-            )
-
+    def _plan_agent_supervisor(self, name: str, agent: AgentSpec, *, rank: int, margin_s: float = 0) -> ChildActorPlan:
         rules = build_member_rules(agent, self.spec, cpu_count=1)
-        stop_s = rules.drain_s + rules.shutdown_deadline_s + margin_s
-        return self._build_child_plan(
+        return self._plan(
             name,
             AgentSupervisor,
+            partial(self._start_agent, agent),
             rank=rank,
-            build_first_message=build_first_message,
-            stop_s=stop_s,
+            stop_s=rules.drain_s + rules.shutdown_deadline_s + margin_s,
             member_count=agent.process_count,
             # A supervisor that crashes again and again says nothing about the other agents, nor about the root.
             restart_rule=RestartRule(),
             carrier=SUPERVISOR_CARRIER_ACTOR_NAME,
+        )
+
+    # The first messages
+
+    def _start_carrier(self, identity: ActorIdentity) -> StartCarrier:
+        return StartCarrier(identity=identity)
+
+    def _start_prober(self, identity: ActorIdentity) -> StartProber:
+        return StartProber(identity=identity, directory=self.start.state_directory)
+
+    def _start_registry(self, identity: ActorIdentity) -> StartRegistry:
+        return StartRegistry(
+            identity=identity,
+            agents_to_wait_for=frozenset(agent.agent_type for agent in self.agents.values()),
+            static_registrations=list_static_registrations(self.spec),
+            stores=self.spec.stores,
+            tls=collect_registry_tls(self.spec),
+            directory=self.start.state_directory,
+            other_hosts=tuple(host for host in self.spec.hosts if host.name != self.spec.host),
+            etcd_space_rules=derive_quota_settings(self.spec),
+        )
+
+    def _start_coordinator(self, identity: ActorIdentity) -> StartCoordinator:
+        return StartCoordinator(
+            identity=identity,
+            host=self.spec.host,
+            hosts=tuple(host.name for host in self.spec.hosts),
+            floating_agents=self.placeable_agents,
+            is_drained=self.drain is not None,
+            store=self.spec.stores[0],
+            directory=self.start.state_directory,
+        )
+
+    def _start_keeper(self, identity: ActorIdentity) -> StartKeeper:
+        if (agent := find_managed_etcd(self.spec)) is None:
+            raise RuntimeError("a keeper is created only where the cluster runs an etcd")
+        return StartKeeper(identity=identity, agent=agent, store=self.spec.stores[0])
+
+    def _start_hosts(self, identity: ActorIdentity) -> StartHosts:
+        return StartHosts(
+            identity=identity,
+            hosts=self.spec.hosts,
+            own_host=self.spec.host,
+            directory=self.start.state_directory.parent,
+            log_directory=self.start.log_directory,
+        )
+
+    def _start_balancer(self, number: int, identity: ActorIdentity) -> StartBalancer:
+        if self.spec.balancer is None:
+            raise RuntimeError("a balancer is created only where one is configured")
+        return StartBalancer(
+            identity=identity,
+            spec=self.spec.balancer,
+            frontend_number=number,
+            queue_balancers=list_queue_balancers(self.spec),
+            directory=self.start.state_directory,
+        )
+
+    def _start_metrics(self, identity: ActorIdentity) -> StartMetrics:
+        if self.spec.metrics is None:
+            raise RuntimeError("metrics are served only where that is configured")
+        directory, certificates = self.start.state_directory, list_certificates(self.spec)
+        return StartMetrics(identity=identity, spec=self.spec.metrics, directory=directory, certificates=certificates)
+
+    def _start_api(self, identity: ActorIdentity) -> StartApi:
+        if self.spec.api is None:
+            raise RuntimeError("the API is served only where that is configured")
+        directory, logs = self.start.state_directory.parent, self.start.log_directory
+        hosts = tuple(host.name for host in self.spec.hosts) or ("",)
+        return StartApi(identity=identity, spec=self.spec.api, directory=directory, log_directory=logs, hosts=hosts)
+
+    def _start_notifier(self, identity: ActorIdentity) -> StartNotifier:
+        return StartNotifier(
+            identity=identity,
+            receivers=self.spec.notify,
+            page=list_page_addresses(self.spec, socket.gethostname()),
+            certificates=list_certificates(self.spec),
+            host=self.spec.host if self.spec.has_other_hosts else "",
+            directory=self.start.state_directory.parent,
+            log_directory=self.start.log_directory,
+        )
+
+    def _start_user_actor(self, spec: ActorSpec, identity: ActorIdentity) -> StartUserActor:
+        return StartUserActor(identity=identity, spec=spec, name=append_host_to_member_name(spec.name, self.spec.host))
+
+    def _start_agent(self, agent: AgentSpec, identity: ActorIdentity) -> StartAgent:
+        # An agent that is no longer configured is created again if it ended before its members had stopped.
+        name, is_configured = identity.name, identity.name in self.agents
+        self.sent_agent_plans[name] = self._build_agent_plan_from_spec(self.agents.get(name, agent))
+        return StartAgent(
+            plan=self.sent_agent_plans[name],
+            environment=self.start.environment,
+            state_path=self._get_state_path(agent),
+            log_directory=self.start.log_directory,
+            dependencies=self._get_dependencies(agent.agent_type) if is_configured else Dependencies(are_met=False),
+            is_fresh_launch=identity.incarnation == 1 and self.start.identity.incarnation == 1,
         )
 
 
@@ -643,8 +572,8 @@ def _find_member_control_plane(spec: ClusterSpec) -> ControlPlaneTarget | None:
     balancer = spec.balancer
     if balancer is None or balancer.xds is None or balancer.enforce_mutual_tls:
         return None
-    from quaestor_actors.adapters.connections.tls import find_system_roots  # noqa: PLC0415
-    from quaestor_actors.core.xds.bootstrap import build_control_plane_target  # noqa: PLC0415
+    from quaestor_actors.adapters.connections.tls import find_system_roots
+    from quaestor_actors.core.xds.bootstrap import build_control_plane_target
 
     plane = build_control_plane_target(spec, balancer, balancer.xds, system_roots=find_system_roots)
     return replace(plane, node=append_host_to_member_name("", spec.host))

@@ -55,13 +55,7 @@ class RootEventRecorder:
         if phase == self._phase:
             return
         before, self._phase = self._phase, phase
-        self._event_recorder.write(
-            [self._build_event(EventKind.CLUSTER, self._cluster, before=before, after=phase, reason=reason)]
-        )
-
-    def retry_pending_writes(self) -> None:
-        """Retry writing the events that are buffered in memory."""
-        self._event_recorder.write(())
+        self._record(EventKind.CLUSTER, self._cluster, before=before, after=phase, reason=reason)
 
     def record_actor_changes(self, before: Mapping[str, ActorView], after: Mapping[str, ActorView]) -> None:
         """Record the actors that have failed or were replaced.
@@ -77,15 +71,11 @@ class RootEventRecorder:
         was = None if before is None else before.state
         if was != after.state:
             reason = f"{after.store}: {after.reason}" if after.reason else after.store
-            self._event_recorder.write(
-                [self._build_event(EventKind.REGISTRY, "registry", before=was, after=after.state, reason=reason)]
-            )
+            self._record(EventKind.REGISTRY, "registry", before=was, after=after.state, reason=reason)
 
     def record_listen_error(self, actor: str, error: str) -> None:
         """Record why an actor cannot listen on its port."""
-        self._event_recorder.write(
-            [self._build_event(EventKind.ACTOR, actor, before=None, after="waiting", reason=error)]
-        )
+        self._record(EventKind.ACTOR, actor, after="waiting", reason=error)
 
     def record_coordination_change(self, before: CoordinationView | None, after: CoordinationView) -> None:
         """Record a change of the coordinator, and the loss or recovery of the connection to the shared etcd."""
@@ -95,21 +85,17 @@ class RootEventRecorder:
             reason = (
                 "the store does not answer" if after.trouble and not after.coordinator else "according to the store"
             )
-            self._event_recorder.write(
-                [self._build_event(EventKind.HOST, "coordinator", before=was or None, after=who, reason=reason)]
-            )
+            self._record(EventKind.HOST, "coordinator", before=was or None, after=who, reason=reason)
         had, has = before is not None and bool(before.trouble), bool(after.trouble)
         if had != has:
             states = ("out of touch", "in touch") if had else ("in touch", "out of touch")
             reason = f"floating members here end with the lease: {after.trouble}" if has else "the store answers"
-            self._event_recorder.write(
-                [self._build_event(EventKind.HOST, after.host, before=states[0], after=states[1], reason=reason)]
-            )
+            self._record(EventKind.HOST, after.host, before=states[0], after=states[1], reason=reason)
 
     def record_drain(self, host: str, *, is_drained: bool, reason: str) -> None:
         """Record that an operator has drained this host, or has undone that."""
         after = "drained" if is_drained else "undrained"
-        self._event_recorder.write([self._build_event(EventKind.HOST, host, before=None, after=after, reason=reason)])
+        self._record(EventKind.HOST, host, after=after, reason=reason)
 
     def record_silences(self, silences: Iterable[SilenceView]) -> None:
         """Record who has set or ended silences, beside the notifier's events about messages."""
@@ -120,9 +106,7 @@ class RootEventRecorder:
                 after, reason = "silenced", f"{each.target} for {lasts}, by {each.by}{comment}"
             else:
                 after, reason = "silence ended", f"{each.target}, by {each.by}"
-            self._event_recorder.write(
-                [self._build_event(EventKind.ACTOR, "notifier", before=None, after=after, reason=reason)]
-            )
+            self._record(EventKind.ACTOR, "notifier", after=after, reason=reason)
 
     def record_location_changes(self, changed: Iterable[LocationUpdateView]) -> None:
         """Record which locations the balancer has begun or ceased to offer, and which it has ejected or restored."""
@@ -144,7 +128,7 @@ class RootEventRecorder:
         else:
             changes = [("changed", str(action)) for action in summarize_actions(plan.actions)]
         self._event_recorder.write(
-            self._build_event(EventKind.CONFIGURATION, self._cluster, before=None, after=after, reason=reason)
+            self._build_event(EventKind.CONFIGURATION, self._cluster, after=after, reason=reason)
             for after, reason in changes
         )
 
@@ -155,20 +139,21 @@ class RootEventRecorder:
             was = None if known is None else known.result
             reason = after.reason or f"configuration {after.number}: {after.how} by {after.by}"
             subject = f"configuration {after.number}"
-            self._event_recorder.write(
-                [self._build_event(EventKind.CONFIGURATION, subject, before=was, after=after.result, reason=reason)]
-            )
+            self._record(EventKind.CONFIGURATION, subject, before=was, after=after.result, reason=reason)
 
     def record_scaling(self, agent: str, plan: ChangePlan, *, by: str) -> None:
         """Record that an operator has scaled an agent."""
         self._event_recorder.write(
-            self._build_event(
-                EventKind.CONFIGURATION, agent, before=None, after=f"scaled by {by or 'hand'}", reason=str(action)
-            )
+            self._build_event(EventKind.CONFIGURATION, agent, after=f"scaled by {by or 'hand'}", reason=str(action))
             for action in summarize_actions(plan.actions)
         )
 
-    def _build_event(self, kind: EventKind, subject: str, *, before: str | None, after: str, reason: str) -> Event:
+    def _record(self, kind: EventKind, subject: str, *, before: str | None = None, after: str, reason: str) -> None:
+        self._event_recorder.write([self._build_event(kind, subject, before=before, after=after, reason=reason)])
+
+    def _build_event(
+        self, kind: EventKind, subject: str, *, before: str | None = None, after: str, reason: str
+    ) -> Event:
         return Event(at=self._event_recorder.now, kind=kind, subject=subject, before=before, after=after, reason=reason)
 
 

@@ -7,20 +7,17 @@ reader that is slow or has gone costs nothing, and one that has lost a reply jus
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.status import StatusRequest
-from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.actors.tree_versions import VersionedTree
 from quaestor_actors.core.tree import silence
 from quaestor_actors.daemon.root.child_plans import PROBER_ACTOR_NAME, SUPERVISOR_CARRIER_ACTOR_NAME
+from quaestor_actors.daemon.root.context import RootContext
+from quaestor_actors.daemon.root.view import TreeViewBuilder
 from quaestor_actors.util.data_classes import dataclass
 
-FEED_WAKE_KEY = "feed"
 MIN_CHANGE_INTERVAL_S = 0.05
 """The seconds after a change in which waiting requests get no other. Finding one takes a pass over all members."""
 
@@ -32,13 +29,15 @@ class _OpenRequest:
     deadline: float
 
 
+def _wake_root() -> None:
+    """Do nothing, as the callback of a timer. The root calls `answer` after whatever has woken it."""
+
+
 class StatusFeed:
     """Answers each status request as soon as the tree differs from the requester's version, or its time is over."""
 
-    def __init__(self, root: TreeActor, children: ChildActors, build_tree: Callable[[], TreeView]) -> None:
-        self._root = root
-        self._children = children
-        self._build_tree = build_tree
+    def __init__(self, root: RootContext, view: TreeViewBuilder) -> None:
+        self._root, self._view = root, view
         self._versions = VersionedTree()
         self._open: list[_OpenRequest] = []
         self._quiet_until = -math.inf
@@ -51,9 +50,9 @@ class StatusFeed:
         now = self._root.env.clock()
         self._open.append(_OpenRequest(request, sender, now + request.wait_s))
         for name in (SUPERVISOR_CARRIER_ACTOR_NAME, PROBER_ACTOR_NAME):
-            child = self._children.state.children.get(name)
+            child = self._root.children.state.children.get(name)
             if child is not None and silence.is_ping_due(child, now):
-                self._children.check_liveness(name)
+                self._root.children.check_liveness(name)
 
     def answer(self) -> None:
         """Answer the requests that are due, and wake the root when the next one may be."""
@@ -61,9 +60,9 @@ class StatusFeed:
             return
         now, deadline = self._root.env.clock(), min(each.deadline for each in self._open)
         if now < min(deadline, self._quiet_until):
-            self._root.wake_at(FEED_WAKE_KEY, min(deadline, self._quiet_until))
+            self._root.call_at(_wake_root, min(deadline, self._quiet_until))
             return
-        tree, before = self._build_tree(), self._versions.version
+        tree, before = self._view.build_tree_view(), self._versions.version
         self._versions.update(tree)
         if self._versions.version != before:
             self._quiet_until = now + MIN_CHANGE_INTERVAL_S
@@ -74,4 +73,4 @@ class StatusFeed:
             else:
                 self._root.send(each.sender, self._versions.answer(each.request))
         deadlines = (each.deadline for each in self._open if each.deadline < math.inf)
-        self._root.wake_at(FEED_WAKE_KEY, min(deadlines, default=None))
+        self._root.call_at(_wake_root, min(deadlines, default=None))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import assert_never
 
@@ -10,7 +10,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.children import ChildActors
-from quaestor_actors.actors.messages.agent import AgentChanged, ConfigureAgent
+from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.coordinator import ConfigureCoordinator, CoordinationReported
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, CoordinationView, MemberView
 from quaestor_actors.adapters.records.term_file import LeaseTermFile
@@ -56,26 +56,24 @@ class FloatingAgentManager:
 
     def __init__(
         self,
-        owner: TreeActor,
+        root: TreeActor,
         plans: ChildActorPlanner,
         children: ChildActors,
-        terms: LeaseTermFile,
         events: RootEventRecorder,
+        members: MemberViews,
+        send_agent_plans: Callable[[Iterable[str]], None],
     ) -> None:
-        """Create the manager, and restore from a file which floating members this host may run.
+        """Restore from a file which floating members this host may run.
 
         If that saved permission is missing or has expired, no floating member runs until the coordinator assigns one.
         """
-        self._root_actor = owner
-        self._events = events
-        self._child_actor_planner = plans
-        self._child_actors = children
+        self._root, self._plans, self._children = root, plans, children
+        self._events, self._members, self._send_agent_plans = events, members, send_agent_plans
         self._coordinator: ActorAddress | None = None
-        remembered = terms.load() if self._list_floating_agents() else None
-        is_valid = remembered is not None and owner.env.boot_clock() < remembered.floating_members_must_stop_at
+        remembered = LeaseTermFile(plans.start.state_directory).load() if self._list_floating_agents() else None
+        is_valid = remembered is not None and root.env.boot_clock() < remembered.floating_members_must_stop_at
         slots = remembered.fencing_tokens_by_slot if remembered is not None and is_valid else {}
         self._grant = FloatingMemberGrant(number=0, token_by_member=slots)
-        plans.spec = self.apply_grant(plans.spec)
         self._last_applied_grant_by_agent: dict[str, int] = {}
         """The number of the last assignment of floating members that each agent has carried out."""
         self._current_and_past_floating_agents: set[str] = set()
@@ -108,13 +106,13 @@ class FloatingAgentManager:
         The result is empty unless this host is the coordinator and can reach etcd. A coordinator on another host is not
         waited for: it may run quaestor 0.2, which places an agent only after its own host has got the change.
         """
-        view, host = self.view, self._child_actor_planner.spec.host
+        view, host = self.view, self._plans.spec.host
         if view is None or view.trouble or view.coordinator != host:
             return set()
         places = {each.member: each.host for each in view.places} | dict.fromkeys(view.withheld, "")
         return {
             slot.agent
-            for agent in self._child_actor_planner.placeable_agents
+            for agent in self._plans.placeable_agents
             for slot in agent.slots
             if places.get(slot.member_name, host) == host
             and (
@@ -132,17 +130,16 @@ class FloatingAgentManager:
                 self._handle_grant(message)
             case JobHistoriesReadFromEtcd():
                 before, self._job_histories_in_etcd = self._job_histories_in_etcd, message.records
-                for slot in (
-                    slot for slot, record in self._job_histories_in_etcd.items() if before.get(slot) != record
-                ):
-                    self.send_job_history(slot.agent)
+                for slot, record in message.records.items():
+                    if before.get(slot) != record:
+                        self.send_job_history(slot.agent)
             case OneOffRunAnswersReceived():
                 self._answers_to_one_off_run_requests = message.answers
-                self.send_agent_plans(self._update_one_off_step_permissions())
+                self._send_agent_plans(self._update_one_off_step_permissions())
             case CoordinationReported():
                 self._events.record_coordination_change(self.view, message.view)
                 self.view = message.view
-                self._set_moves(self._child_actor_planner.moves)
+                self._set_moves(self._plans.moves)
             case _:
                 assert_never(message)
 
@@ -151,12 +148,12 @@ class FloatingAgentManager:
             # The last message of a dead coordinator may come late.
             return
         self._grant = grant
-        self._child_actor_planner.grant_number = grant.number
-        self._child_actor_planner.moved_states = grant.moved_states
-        self._child_actor_planner.spec = self.apply_grant(self._child_actor_planner.spec)
+        self._plans.grant_number = grant.number
+        self._plans.moved_states = grant.moved_states
+        self._plans.spec = self.apply_grant(self._plans.spec)
         self._update_one_off_step_permissions()
-        self.send_agent_plans(self._list_floating_agents())
-        self._set_moves(self._child_actor_planner.moves)
+        self._send_agent_plans(self._list_floating_agents())
+        self._set_moves(self._plans.moves)
 
     def begin_move(self, member: str, host: str) -> None:
         """Move a floating member to another host, if it is still here. A job first finishes its run."""
@@ -165,47 +162,47 @@ class FloatingAgentManager:
             for slot, token in self._grant.token_by_member.items()
             if slot.member_name == member
         }
-        self._set_moves({**self._child_actor_planner.moves, **new})
+        self._set_moves({**self._plans.moves, **new})
 
     def on_drain_changed(self) -> None:
         """Notify the coordinator that the host was drained or undrained, and cancel the moves that still wait."""
         self._set_moves({})
-        self._configure_coordinator(self._child_actors.find_address(COORDINATOR))
+        self._configure_coordinator(self._children.find_address(COORDINATOR))
 
     def _set_moves(self, moves: Mapping[Slot, MemberMove]) -> None:
         """Keep those moves whose member is still here and whose target is online, and hold their jobs."""
-        plans, online = self._child_actor_planner, () if self.view is None else self.view.hosts
+        plans, online = self._plans, () if self.view is None else self.view.hosts
         before = plans.moves
         plans.moves = {
             slot: move
             for slot, move in moves.items()
             if self._grant.token_by_member.get(slot) == move.token and move.host in online
         }
-        self.send_agent_plans(
+        self._send_agent_plans(
             {slot.agent for slot in before.keys() ^ plans.moves.keys()} & self._list_floating_agents()
         )
 
     def _list_ready_moves(self, members: Mapping[str, MemberView]) -> dict[Slot, MemberMove]:
         ready = {}
-        for slot, move in self._child_actor_planner.moves.items():
+        for slot, move in self._plans.moves.items():
             if (member := members.get(slot.member_name)) is None:
                 # Otherwise its supervisor has yet to report it.
-                if not any(slot in each.slots for each in self._child_actor_planner.placeable_agents):
+                if not any(slot in each.slots for each in self._plans.placeable_agents):
                     ready[slot] = move
             elif member.state not in _UNDECIDED_STATES and (member.job is None or member.job.is_held_and_idle):
                 ready[slot] = replace(move, state=_extract_moved_state(member))
         return ready
 
     def _configure_coordinator(self, coordinator: ActorAddress | None) -> None:
-        spec = self._child_actor_planner.spec
+        spec = self._plans.spec
         if coordinator is not None and spec.stores and spec.hosts:
             settings = ConfigureCoordinator(
                 hosts=tuple(host.name for host in spec.hosts),
-                floating_agents=self._child_actor_planner.placeable_agents,
+                floating_agents=self._plans.placeable_agents,
                 etcd_endpoints=spec.stores[0].endpoints,
-                is_drained=self._child_actor_planner.drain is not None,
+                is_drained=self._plans.drain is not None,
             )
-            self._root_actor.send(coordinator, settings)
+            self._root.send(coordinator, settings)
 
     def _update_one_off_step_permissions(self) -> set[str]:
         """Update whether each floating one-off step may run here, and return the agents for which it changed.
@@ -213,7 +210,7 @@ class FloatingAgentManager:
         The permissions are stored in the `ChildActorPlanner`, which includes them in the plans for the agents'
         supervisors.
         """
-        before, permits = self._child_actor_planner.one_off_step_permissions, {}
+        before, permits = self._plans.one_off_step_permissions, {}
         for slot in self._list_one_off_step_slots():
             token, result = self._grant.token_by_member.get(slot), self._one_off_step_results.get(slot)
             token = None if result is not None and result.token == token else token
@@ -223,24 +220,8 @@ class FloatingAgentManager:
                 claimed_spec_digest=digest,
                 run_request_answer=self._answers_to_one_off_run_requests.get(slot),
             )
-        self._child_actor_planner.one_off_step_permissions = permits
+        self._plans.one_off_step_permissions = permits
         return {name for name, permit in permits.items() if permit != before.get(name)}
-
-    def send_agent_plans(self, agents: Iterable[str], *, scaled_by: str = "") -> None:
-        """Send the supervisors of these agents their plans, where those have changed.
-
-        A supervisor that is being created gets its plan when it has started.
-        """
-        for agent in agents:
-            name = format_supervisor_name(agent)
-            if (
-                name not in self._child_actor_planner.agents
-                or (address := self._child_actors.find_address(name)) is None
-            ):
-                continue
-            if (plan := self._child_actor_planner.take_changed_agent_plan(name)) is not None:
-                self._root_actor.send(address, ConfigureAgent(plan=plan, scaled_by=scaled_by))
-                self.send_job_history(agent)
 
     def forget_supervisor(self, name: str) -> None:
         """Forget the reports of a supervisor that was removed."""
@@ -255,12 +236,10 @@ class FloatingAgentManager:
         Call this each time after sending the supervisor a plan. The plan may bring a new fencing token, and the
         supervisor ignores a history whose token differs from its own.
         """
-        record, spec = (
-            self._job_histories_in_etcd.get(Slot(agent, 1)),
-            self._child_actor_planner.agents.get(format_supervisor_name(agent)),
-        )
+        record = self._job_histories_in_etcd.get(Slot(agent, 1))
+        spec = self._plans.agents.get(format_supervisor_name(agent))
         if record is not None and spec is not None and spec.job:
-            self._child_actors.send(format_supervisor_name(agent), record)
+            self._children.send(format_supervisor_name(agent), record)
 
     def on_agent_report(self, message: AgentChanged) -> None:
         """Record from a supervisor's report which grant it has applied, its job history and its one-off step.
@@ -277,19 +256,14 @@ class FloatingAgentManager:
             self._one_off_step_results[Slot(agent, 1)] = message.one_off_step_result
             self._update_one_off_step_permissions()
 
-    def notify_coordinator(self, members: MemberViews, *, force: bool = False) -> None:
-        """Report to the coordinator which floating members run here, if that has changed.
-
-        Args:
-            members: the members of all agents.
-            force: report in any case, as the coordinator actor is new.
-        """
+    def notify_coordinator(self) -> None:
+        """Report to the coordinator which floating members run here, if that has changed."""
         if self._coordinator is None:
             return
-        names = self._list_floating_agents()
+        members, names = self._members, self._list_floating_agents()
         self._current_and_past_floating_agents |= names
         # Members of an agent that is still configured, but no longer floats, need no grant.
-        configured = self._child_actor_planner.agents
+        configured = self._plans.agents
         agents = names | {
             agent for agent in self._current_and_past_floating_agents if format_supervisor_name(agent) not in configured
         }
@@ -323,48 +297,46 @@ class FloatingAgentManager:
         )
         # A stopping coordinator needs the report, too: it waits until no floating member runs here.
         is_there = self._get_child_state(COORDINATOR) in {ActorState.RUNNING, ActorState.STOPPING}
-        if not is_there or (report == self._last_report and not force):
+        if not is_there or report == self._last_report:
             return
         self._last_report = report
-        self._root_actor.send(self._coordinator, report)
+        self._root.send(self._coordinator, report)
 
-    def on_coordinator_ready(self, coordinator: ActorAddress, members: MemberViews) -> None:
+    def on_coordinator_ready(self, coordinator: ActorAddress) -> None:
         """Send a newly started coordinator the floating agents and the running members."""
-        self._coordinator = coordinator
+        self._coordinator, self._last_report = coordinator, None
         if self._is_leaving:
-            self._root_actor.send(coordinator, HostLeaving())
+            self._root.send(coordinator, HostLeaving())
         self._configure_coordinator(coordinator)
-        self.notify_coordinator(members, force=True)
+        self.notify_coordinator()
 
     def leave_cluster(self) -> None:
         """Ask the coordinator to stop this host's floating members, so that other hosts can run them."""
         self._is_leaving = True
-        self._child_actors.send(COORDINATOR, HostLeaving())
+        self._children.send(COORDINATOR, HostLeaving())
 
     def on_spec_changed(self, before: ClusterSpec) -> None:
         """Update the coordinator after a configuration change.
 
         It is restarted only if etcd's settings have changed in more than the endpoints.
         """
-        spec, coordinator = self._child_actor_planner.spec, self._child_actors.find_address(COORDINATOR)
+        spec, coordinator = self._plans.spec, self._children.find_address(COORDINATOR)
         if coordinator is None:
             return
         old, new = ([replace(store, endpoints=()) for store in each.stores[:1]] for each in (before, spec))
         if old != new:
-            self._child_actors.replace_child(COORDINATOR, "its configuration changed")
+            self._children.replace_child(COORDINATOR, "its configuration changed")
         else:
             self._configure_coordinator(coordinator)
 
     def _list_floating_agents(self) -> set[str]:
-        return {agent.agent_type for agent in self._child_actor_planner.floating_agents}
+        return {agent.agent_type for agent in self._plans.floating_agents}
 
     def _list_one_off_step_slots(self) -> frozenset[Slot]:
-        return frozenset(
-            Slot(agent.agent_type, 1) for agent in self._child_actor_planner.floating_agents if agent.step_digest
-        )
+        return frozenset(Slot(agent.agent_type, 1) for agent in self._plans.floating_agents if agent.step_digest)
 
     def _get_child_state(self, name: str) -> ActorState | None:
-        child = self._child_actors.state.children.get(name)
+        child = self._children.state.children.get(name)
         return None if child is None else child.state
 
 

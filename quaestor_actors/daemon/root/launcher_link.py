@@ -12,7 +12,6 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.launcher import TreeChanged
 from quaestor_actors.actors.messages.supervision import MessageBatch
 
-DELIVERY_CHECK_WAKE_KEY = "launcher"
 DELIVERY_CHECK_INTERVAL_S = 0.02
 """The seconds between two checks whether the launcher has read the last message."""
 MAX_VIEWS_PER_BATCH = 500
@@ -42,7 +41,7 @@ class LauncherLink:
         if not self._unsent or root.env.has_delivered_all_messages(root, root.parent):
             self._flush()
         else:
-            root.wake_at(DELIVERY_CHECK_WAKE_KEY, root.env.clock() + DELIVERY_CHECK_INTERVAL_S)
+            root.call_in(self.send_changes, DELIVERY_CHECK_INTERVAL_S)
 
     def _flush(self) -> None:
         while self._unsent:

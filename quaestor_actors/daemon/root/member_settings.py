@@ -31,7 +31,7 @@ def answer_member_settings_request(
     if previous is not None and name in previous.members and member is not None and not member.is_changed:
         # A change is on trial, and has not reached this member.
         agent = previous
-    environment = add_xds_bootstrap(dict(plans.member_environment), agent, plan.xds_control_plane, f"exec {name}")
+    environment = add_xds_bootstrap(dict(plans.start.environment), agent, plan.xds_control_plane, f"exec {name}")
     settings = MemberSettings(
         agent=agent,
         number=number,

@@ -5,15 +5,13 @@ It merges their answers into one reply.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import assert_never
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.hosts import HOST_REPLY_TIMEOUT_S, ForwardedRequest
 from quaestor_actors.actors.messages.offers import (
     CheckAgentOffersRequest,
@@ -22,7 +20,6 @@ from quaestor_actors.actors.messages.offers import (
     merge_not_offered_reasons,
 )
 from quaestor_actors.actors.messages.supervision import CarriedActorAddress
-from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.actors.wakeups import WakeupQueue
 from quaestor_actors.core.hosts import inquiry
 from quaestor_actors.core.hosts.inquiry import MultiHostRequest
@@ -30,10 +27,9 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.core.offer_question import MAX_OLD_ADDRESSES_PER_OFFER_QUERY
 from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec
-from quaestor_actors.daemon.root.child_plans import HOSTS_ACTOR_NAME, REGISTRY_ACTOR_NAME, ChildActorPlanner
+from quaestor_actors.daemon.root.child_plans import HOSTS_ACTOR_NAME, REGISTRY_ACTOR_NAME
+from quaestor_actors.daemon.root.context import RootContext
 from quaestor_actors.util.data_classes import dataclass
-
-OFFER_REQUEST_TIMEOUT_WAKE_KEY = "offers"
 
 OTHER_HOST_OFFER_QUERY_TIMEOUT_S, SUPERVISOR_OFFER_QUERY_TIMEOUT_S = (
     HOST_REPLY_TIMEOUT_S / 2,
@@ -59,26 +55,13 @@ class _PendingOfferRequest:
 
 
 class OfferRequestAggregator:
-    """Asks the root's children whether locations are offered to clients, and merges their answers.
+    """Asks the root's children whether locations are offered to clients, and merges their answers."""
 
-    The root passes all requests and replies about offers to `handle_offer_request_or_reply`, and calls
-    `reply_to_finished_requests` when its timer `OFFER_REQUEST_TIMEOUT_WAKE_KEY` fires.
-    """
-
-    def __init__(
-        self, owner: ProcessActor, plans: ChildActorPlanner, children: ChildActors, members: Mapping[str, MemberView]
-    ) -> None:
-        """Store the root's components that answer requests about offers.
-
-        `members` is the root's view of all members, which the root keeps current.
-        """
-        self._root_actor = owner
-        self._child_actor_planner = plans
-        self._child_actors = children
-        self._member_views_by_name = members
+    def __init__(self, root: RootContext) -> None:
+        self._root = root
         self._pending_requests: dict[str, _PendingOfferRequest] = {}
         """The requests about offers that wait for answers, by request number."""
-        self._reply_times: WakeupQueue[Hashable] = WakeupQueue()
+        self._reply_times: WakeupQueue[str] = WakeupQueue()
         """When each pending request is finished at the latest, by request number."""
         self._last_request_number = 0
         self._compared_agents: tuple[Sequence[AgentSpec], Sequence[AgentSpec]] = (), ()
@@ -93,23 +76,22 @@ class OfferRequestAggregator:
             case CheckAgentOffersRequest():
                 self._handle_agent_request(message)
             case OffersRequest():
-                self._forward_request_to_child_actors(
-                    message, sender, self._child_actor_planner.balancers, timeout_s=OTHER_HOST_OFFER_QUERY_TIMEOUT_S
+                self._ask_children(
+                    message, sender, self._root.plans.balancers, timeout_s=OTHER_HOST_OFFER_QUERY_TIMEOUT_S
                 )
             case OffersReply():
                 number, _, name = message.request_id.partition(" ")
                 if (pending := self._pending_requests.get(number)) is not None:
-                    self._record_request(
-                        number, replace(pending, child_answers=inquiry.add_answer(pending.child_answers, name, message))
-                    )
+                    answers = inquiry.add_answer(pending.child_answers, name, message)
+                    self._record_request(number, replace(pending, child_answers=answers))
             case _:
                 assert_never(message)
-        self.reply_to_finished_requests()
+        self._reply_if_finished()
 
-    def reply_to_finished_requests(self) -> None:
+    def _reply_if_finished(self) -> None:
         """Reply to the requests about offers that have all their answers or have timed out."""
-        for number in self._reply_times.pop_due_keys(self._root_actor.env.clock()):
-            pending = self._pending_requests.pop(str(number))
+        for number in self._reply_times.pop_due_keys(self._root.env.clock()):
+            pending = self._pending_requests.pop(number)
             count, answers = len(pending.request.questions), pending.child_answers.answers
             found = (
                 ("" if name == HOSTS_ACTOR_NAME else f"{name} ", answers[name].objections)
@@ -129,21 +111,21 @@ class OfferRequestAggregator:
                 objections=merge_not_offered_reasons(count, found),
                 counted=tuple(each for name in sources for each in answers[name].label_counts_with_source(name)),
             )
-            self._root_actor.send(pending.reply_to, reply)
-        self._root_actor.wake_at(OFFER_REQUEST_TIMEOUT_WAKE_KEY, self._reply_times.earliest_time)
-        if self._child_actor_planner.changes.change is None:
+            self._root.send(pending.reply_to, reply)
+        self._root.call_at(self._reply_if_finished, self._reply_times.earliest_time)
+        if self._root.changes.change is None:
             # The specifications of a finished change must not stay in memory.
             self._compared_agents, self._leaving_members_by_service = ((), ()), {}
 
     def _record_request(self, number: str, pending: _PendingOfferRequest) -> None:
         self._pending_requests[number] = pending
-        now = self._root_actor.env.clock()
+        now = self._root.env.clock()
         self._reply_times.set(number, now if pending.child_answers.is_finished(now) else pending.child_answers.deadline)
 
     def _handle_agent_request(self, wanted: CheckAgentOffersRequest) -> None:
-        if (supervisor := self._child_actors.find_address(wanted.agent)) is None:
+        if (supervisor := self._root.children.find_address(wanted.agent)) is None:
             return
-        spec, names = self._child_actor_planner.spec, self._child_actor_planner.balancers
+        spec, names = self._root.plans.spec, self._root.plans.balancers
         if spec.stores:
             # Without a store, nobody else knows the locations of this host. Its outage explains their objections.
             names = [*names, REGISTRY_ACTOR_NAME, *([HOSTS_ACTOR_NAME] if spec.has_other_hosts else [])]
@@ -158,21 +140,21 @@ class OfferRequestAggregator:
         request = OffersRequest(
             request_id=wanted.request_id, questions=questions, watched=wanted.watched_addresses + old
         )
-        self._forward_request_to_child_actors(request, supervisor, names, timeout_s=SUPERVISOR_OFFER_QUERY_TIMEOUT_S)
+        self._ask_children(request, supervisor, names, timeout_s=SUPERVISOR_OFFER_QUERY_TIMEOUT_S)
 
     def _list_addresses_being_removed(self, service: str) -> tuple[str, ...]:
         """Return the addresses of a service's members that the current change will remove when it commits."""
-        changes = self._child_actor_planner.changes
+        changes = self._root.changes
         if changes.change is None or changes.change.previous_spec is None:
             return ()
         old, new = changes.change.previous_spec.agents, changes.desired_spec.agents
         if old is not self._compared_agents[0] or new is not self._compared_agents[1]:
             self._compared_agents, self._leaving_members_by_service = (old, new), _list_leaving_members(old, new)
-        members = map(self._member_views_by_name.get, self._leaving_members_by_service.get(service, ()))
+        members = map(self._root.members.get, self._leaving_members_by_service.get(service, ()))
         addresses = (join_address(each.host, each.port) for each in members if each and each.pid and each.port)
         return tuple(islice(addresses, MAX_OLD_ADDRESSES_PER_OFFER_QUERY))
 
-    def _forward_request_to_child_actors(
+    def _ask_children(
         self,
         request: OffersRequest,
         reply_to: ActorAddress | CarriedActorAddress,
@@ -181,21 +163,18 @@ class OfferRequestAggregator:
         timeout_s: float,
     ) -> None:
         self._last_request_number += 1
-        running = {name: address for name in names if (address := self._child_actors.find_address(name)) is not None}
+        running = {name: address for name in names if (address := self._root.children.find_address(name)) is not None}
         for name, address in running.items():
-            numbered = replace(request, request_id=f"{self._last_request_number} {name}")
-            message = (
-                ForwardedRequest(request=numbered, reply_to=self._root_actor.myAddress)
-                if name == HOSTS_ACTOR_NAME
-                else numbered
-            )
+            message: object = replace(request, request_id=f"{self._last_request_number} {name}")
+            if name == HOSTS_ACTOR_NAME:
+                message = ForwardedRequest(request=message, reply_to=self._root.myAddress)
             # Hundreds of supervisors may ask at once. One by one, their requests would time out in the queue.
-            self._root_actor.queue_message_for_batch(address, message)
+            self._root.queue_message_for_batch(address, message)
         # Clients of a balancer that is being restarted still use what it has told them.
         timeout_objections = {
             name: f"does not answer within {timeout_s:g} s" if name in running else "does not run" for name in names
         }
-        begun = inquiry.begin_multi_host_request(running, now=self._root_actor.env.clock(), timeout_s=timeout_s)
+        begun = inquiry.begin_multi_host_request(running, now=self._root.env.clock(), timeout_s=timeout_s)
         pending = _PendingOfferRequest(
             request=request, reply_to=reply_to, no_answer_reasons_by_actor=timeout_objections, child_answers=begun
         )

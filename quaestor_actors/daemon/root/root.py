@@ -1,18 +1,15 @@
 """The root actor, which supervises everything that a cluster runs on one host, and answers operators.
 
-It only dispatches. Each message goes to a component, which owns its state.
+It dispatches each message to a part, which owns its state.
 """
-
-# ruff: noqa: PLW0108 - each lambda refers to a part that is created later
 
 from __future__ import annotations
 
 import os
+from functools import partial
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors import event_ring
-from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.balancer import BalancerChanged
@@ -21,7 +18,14 @@ from quaestor_actors.actors.messages.coordinator import CoordinationReported
 from quaestor_actors.actors.messages.host_drain import DrainRequest, RunningCallsRequest
 from quaestor_actors.actors.messages.hosts import ForwardedReply, HostsChanged, HostsRequest, LauncherRequest
 from quaestor_actors.actors.messages.keeper import EtcdUnavailabilityReported, RestartEtcd
-from quaestor_actors.actors.messages.launcher import ApplyClusterSpec, Ping, Pong, StartRoot, UpdateConfigurationView
+from quaestor_actors.actors.messages.launcher import (
+    ApplyClusterSpec,
+    Ping,
+    Pong,
+    StartRoot,
+    TreeChanged,
+    UpdateConfigurationView,
+)
 from quaestor_actors.actors.messages.loads import LoadsRequest
 from quaestor_actors.actors.messages.member_settings import MemberSettingsRequest
 from quaestor_actors.actors.messages.observer import ObservationRequest, UsageRequest
@@ -37,7 +41,7 @@ from quaestor_actors.actors.messages.operator import (
 )
 from quaestor_actors.actors.messages.parts import MessageAssembler, MessagePart
 from quaestor_actors.actors.messages.records import EventsRequest, OutputRequest
-from quaestor_actors.actors.messages.registry import RegistryStatusReported
+from quaestor_actors.actors.messages.registry import ListRegistrations, RegistryStatusReported
 from quaestor_actors.actors.messages.signals import SignalReply, SignalRequest
 from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.actors.messages.spec_difference import ApplySpecDifference
@@ -45,47 +49,83 @@ from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorReady, ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
 from quaestor_actors.adapters.records.counter_file import remove_counter_files
-from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobHistoriesReadFromEtcd, OneOffRunAnswersReceived
 from quaestor_actors.core.hosts.membership import ROOT_ADDRESS_CAPABILITY
-from quaestor_actors.daemon.root import host_drain, launcher_link, offer_inquiries, signal_requests, silences
-from quaestor_actors.daemon.root import view as root_view
-from quaestor_actors.daemon.root.agent_order import AgentStartOrder
-from quaestor_actors.daemon.root.child_plans import ChildActorPlanner
-from quaestor_actors.daemon.root.child_reports import ChildReportDispatcher
-from quaestor_actors.daemon.root.cluster_stop import ClusterStopper
+from quaestor_actors.core.spec import LOAD_BALANCER, Condition
+from quaestor_actors.core.states import AgentPhase, StoreConnectionState
+from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, StoreReported, create_cluster_agents
+from quaestor_actors.daemon.root import agent_order, cluster_stop, operator_requests, user_actors
+from quaestor_actors.daemon.root.child_plans import (
+    NOTIFIER_ACTOR_NAME,
+    REGISTRY_ACTOR_NAME,
+    ChildActorPlanner,
+    parse_supervisor_name,
+)
+from quaestor_actors.daemon.root.context import RootContext
 from quaestor_actors.daemon.root.events import RootEventRecorder
-from quaestor_actors.daemon.root.feed import FEED_WAKE_KEY, StatusFeed
-from quaestor_actors.daemon.root.floating_agents import FloatingAgentManager
+from quaestor_actors.daemon.root.feed import StatusFeed
+from quaestor_actors.daemon.root.host_drain import HostDrainKeeper
 from quaestor_actors.daemon.root.introductions import ChildActorConnector
 from quaestor_actors.daemon.root.launcher_link import LauncherLink
 from quaestor_actors.daemon.root.member_commands import MemberCommandSender
+from quaestor_actors.daemon.root.member_settings import answer_member_settings_request
+from quaestor_actors.daemon.root.member_views import MemberViews
 from quaestor_actors.daemon.root.offer_inquiries import OfferRequestAggregator
-from quaestor_actors.daemon.root.operator_requests import OperatorRequestRouter
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.reconfigurer import Reconfigurer
-from quaestor_actors.daemon.root.spec_applier import ClusterSpecApplier
-from quaestor_actors.daemon.root.user_actors import UserActorManager
+from quaestor_actors.daemon.root.signal_requests import SignalRouter
+from quaestor_actors.daemon.root.silences import SilenceKeeper
 from quaestor_actors.daemon.root.view import TreeViewBuilder
 
 
-class RootSupervisor(ProcessActor):
+class RootSupervisor(RootContext):
     """Supervises the registry, the balancers, the agents' supervisors and the other actors of the tree."""
 
     def __init__(self) -> None:
-        """Create the root actor without its components, which are built when `StartRoot` arrives."""
         super().__init__()
         self._is_initialized = False
-        self._launcher_message_assembler = MessageAssembler()
-        self._has_unpublished_changes = False
-        """Whether the tree has changed since it was last published to the launcher, coordinator and registry."""
+        self._assembler = MessageAssembler()
+
+    def _start(self, start: StartRoot, launcher: ActorAddress) -> None:
+        self.begin(start.identity, launcher)
+        self.start, self.members, self.pending_commands = start, MemberViews(), PendingCommands()
+        self.events = RootEventRecorder(self, cluster=start.spec.name, log_directory=start.log_directory)
+        if start.identity.incarnation == 1:
+            remove_counter_files(start.state_directory)
+        self.events.record_start(start.identity.incarnation)
+        self.plans = ChildActorPlanner(start, get_dependencies=self.get_dependencies)
+        self.changes = self.plans.changes
+        self._connector = ChildActorConnector(self)
+        self.children = ChildActors(
+            self,
+            on_ready=self._connector.on_child_ready,
+            on_change=self.note_change,
+            on_removed=self._forget_child,
+            on_stopped=partial(cluster_stop.on_all_stopped, self),
+        )
+        self.plans.spec = self.apply_grant(self.plans.spec)
+        self.launcher = LauncherLink(self)
+        self._view = TreeViewBuilder(self)
+        self.agent_states = create_cluster_agents(self.changes.running_spec)
+        self._commands = MemberCommandSender(self)
+        self._offers = OfferRequestAggregator(self)
+        self._signals = SignalRouter(self)
+        self._reconfigurer = Reconfigurer(self, self._view)
+        self._feed = StatusFeed(self, self._view)
+        self._drain = HostDrainKeeper(self)
+        self._silences = SilenceKeeper(self, self._view)
+        self._is_initialized = True
+        self.children.start(self.plans.take_changed_plans()[0], previous=self.plans.plan_removed_agent_supervisors())
+        if start.spec.has_other_hosts:
+            self.updateCapability(ROOT_ADDRESS_CAPABILITY, self.myAddress)
+        self.send(launcher, ActorReady(identity=self.identity, pid=os.getpid()))
 
     def receive(self, message: object, sender: ActorAddress) -> None:  # noqa: C901, PLR0912, PLR0915 - a table
-        """Dispatch a message to the component of the root that handles it."""
+        """Dispatch a message to the part of the root that handles it."""
         match message:
             # From the launcher
             case MessagePart():
-                if (whole := self._launcher_message_assembler.add_part(message)) is not None:
+                if (whole := self._assembler.add_part(message)) is not None:
                     self.receive(whole, sender)
             case StartRoot():
                 self._start(message, sender)
@@ -100,84 +140,94 @@ class RootSupervisor(ProcessActor):
             case ForwardedReply():
                 self.send(message.reply_to, message.reply)
             case StopActor():
-                self._stop.stop_children("as commanded", force=message.force)
+                cluster_stop.stop_children(self, "as commanded", force=message.force)
             # From operators
             case StatusRequest():
                 self._feed.add(message, sender)
             case PlanRequest():
-                self.send(sender, self._reconfigurer.plan(message, self.env))
+                self.send(sender, self._reconfigurer.plan(message))
             case ScaleRequest():
                 self.send(sender, self._reconfigurer.scale(message))
             case EndRequest():
-                self.send(sender, self._stop.stop_on_request(message))
+                self.send(sender, operator_requests.stop_on_request(self, message))
             case CommandRequest():
-                self.send(sender, self._operator_request_router.send_command_to_members(message))
+                self.send(sender, self._commands.handle_request(message))
             case SignalRequest() | SignalReply():
-                self._signal_router.handle_request_or_reply(message, sender)
+                self._signals.handle_request_or_reply(message, sender)
             case MemberSettingsRequest():
-                self.send(sender, self._operator_request_router.look_up_member_settings(message))
+                self.send(sender, answer_member_settings_request(message, self.plans, self.members))
             case ReloadRequest() | ConfigurationRequest() | LauncherRequest():
-                self._operator_request_router.forward_to_launcher(message, sender)
+                operator_requests.forward_to_launcher(self, message, sender)
             case DrainRequest():
-                self._set_has_unpublished_changes()
-                self.send(sender, self._host_drain.handle_request(message))
+                self.note_change()
+                self.send(sender, self._drain.handle_request(message))
             case SilenceRequest():
-                self.send(sender, self._silence_keeper.handle_request(message))
+                self.send(sender, self._silences.handle_request(message))
             case RunningCallsRequest():
-                self._host_drain.count_running_calls(message, sender)
+                self._drain.count_running_calls(message, sender)
             case RegistryRequest():
-                self._operator_request_router.forward_to_registry(message, sender)
-            case LoadsRequest() | XdsClientsRequest():
-                self._operator_request_router.forward_to_balancers(message, sender)
+                self.children.send(
+                    REGISTRY_ACTOR_NAME, ListRegistrations(request_id=message.request_id, reply_to=sender)
+                )
+            case LoadsRequest():
+                operator_requests.request_loads(self, message, sender)
+            case XdsClientsRequest():
+                operator_requests.request_xds_clients(self, message, sender)
             case HostsRequest() | EventsRequest() | OutputRequest():
-                self._operator_request_router.forward_to_hosts_actor(message, sender)
+                operator_requests.forward_to_hosts_actor(self, message, sender)
             case ObservationRequest() | UsageRequest():
-                self._operator_request_router.forward_to_observer(message, sender)
+                operator_requests.forward_to_observer(self, message, sender)
             # From children, and from other hosts
             case AgentChanged():
-                self._child_report_dispatcher.on_agent_changed(message)
-            case (
-                BalancerChanged()
-                | RegistryStatusReported()
-                | ListenStatusReported()
-                | HostsChanged()
-                | EtcdUnavailabilityReported()
-            ):
-                self._child_report_dispatcher.on_actor_report(message)
+                self._apply_agent_report(message)
+            case BalancerChanged():
+                self._view.apply_balancer_report(message)
+                reached = frozenset({Condition.STARTED, Condition.SERVING})
+                report = AgentReport(phase=AgentPhase.RUNNING, met_conditions=reached)
+                agent_order.apply_event(self, AgentReported(agent=LOAD_BALANCER, report=report))
+            case RegistryStatusReported():
+                self._view.apply_registry_report(message.view)
+                is_away = message.view.state in {StoreConnectionState.FALLBACK, StoreConnectionState.DEGRADED}
+                agent_order.apply_event(self, StoreReported(is_away=is_away))
+            case ListenStatusReported():
+                self._view.apply_port_report(message)
+            case HostsChanged():
+                self.launcher.report(TreeChanged(hosts=message.hosts))
+                self.children.send(NOTIFIER_ACTOR_NAME, message)
+            case EtcdUnavailabilityReported():
+                self._view.set_etcd_unavailable_reason(message.reason)
             case RestartEtcd():
-                self._operator_request_router.restart_etcd(message.reason)
-            case FloatingMemberGrant() | JobHistoriesReadFromEtcd() | OneOffRunAnswersReceived():
-                self._floating_agent_manager.handle_coordinator_message(message)
-            case CoordinationReported():
+                self._commands.restart_etcd(message.reason)
+            case FloatingMemberGrant() | JobHistoriesReadFromEtcd() | OneOffRunAnswersReceived() if self.floating:
+                self.floating.handle_coordinator_message(message)
+            case CoordinationReported() if self.floating:
                 # A change may be waiting for floating members to be placed.
-                self._set_has_unpublished_changes()
-                self._floating_agent_manager.handle_coordinator_message(message)
+                self.note_change()
+                self.floating.handle_coordinator_message(message)
             case CheckAgentOffersRequest() | OffersRequest() | OffersReply():
-                self._offered_locations_aggregator.handle_offer_request_or_reply(message, sender)
-            case FindActor() | FindActorOnThisHost():
-                self._user_actors.handle_find_actor_request(message, sender)
-            case _ if not self._child_actors.handle_lifecycle_message(message, sender):
+                self._offers.handle_offer_request_or_reply(message, sender)
+            case FindActor():
+                user_actors.find_actor(self, message, sender)
+            case FindActorOnThisHost():
+                self.send(sender, user_actors.locate_on_this_host(self, message.name, message.request_id))
+            case _ if not self.children.handle_lifecycle_message(message, sender):
                 self.log.warning("unexpected message %s", type(message).__name__)
 
-    def on_wake(self, key: str) -> None:
-        """Dispatch an expired timer to the component of the root that set it."""
-        match key:
-            case root_view.SILENCE_CHECK_WAKE_KEY:
-                self._set_has_unpublished_changes()
-            case offer_inquiries.OFFER_REQUEST_TIMEOUT_WAKE_KEY:
-                self._offered_locations_aggregator.reply_to_finished_requests()
-            case signal_requests.SIGNAL_TIMEOUT_WAKE_KEY:
-                self._signal_router.reply_to_finished_requests()
-            case host_drain.DRAIN_FILES_WAKE_KEY:
-                self._host_drain.sync_files()
-            case silences.SILENCES_WAKE_KEY:
-                self._silence_keeper.update()
-            case event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
-                self._event_recorder.retry_pending_writes()
-            case launcher_link.DELIVERY_CHECK_WAKE_KEY:
-                self._launcher.send_changes()
-            case _ if key != FEED_WAKE_KEY:
-                self._child_actors.check_deadlines()
+    def _apply_agent_report(self, message: AgentChanged) -> None:
+        """Apply the report of an agent's supervisor, unless that supervisor has been replaced since."""
+        child = self.children.state.children.get(message.agent)
+        if child is None or child.incarnation != message.incarnation:
+            return
+        self.children.record_sign_of_life(child.carrier_name)
+        self.pending_commands.acknowledge(message.agent, message.last_command_number)
+        if self.floating is not None:
+            self.floating.on_agent_report(message)
+        self._view.apply_agent_report(message)
+        agent = parse_supervisor_name(message.agent)
+        agent_order.apply_event(
+            self, AgentReported(agent=agent, report=message.report, member_restart_times=message.restarts)
+        )
+        self.note_change()
 
     def on_messages_handled(self) -> None:
         """Publish the changes from a whole batch of messages at once.
@@ -186,15 +236,16 @@ class RootSupervisor(ProcessActor):
         """
         if not self._is_initialized:
             return
-        while self._has_unpublished_changes:
-            self._has_unpublished_changes = False
+        while self.has_unpublished_changes:
+            self.has_unpublished_changes = False
             self._reconfigurer.advance_change()
-            self._command_sender.advance()
-            self._agent_start_order.apply_user_actor_states()
-            self._tree_view_builder.detect_silent_actors()
-            self._floating_agent_manager.notify_coordinator(self._tree_view_builder.members)
-            self._tree_view_builder.report_actors_and_agents(self._agent_start_order.cluster_agents_state)
-        if not self._tree_view_builder.is_liveness_ping_pending:
+            self._commands.advance()
+            agent_order.apply_user_actor_states(self)
+            self._view.detect_silent_actors()
+            if self.floating is not None:
+                self.floating.notify_coordinator()
+            self._view.report_actors_and_agents()
+        if not self._view.is_liveness_ping_pending:
             self._feed.answer()
 
     def on_crash(self, _reason: str) -> None:
@@ -203,79 +254,11 @@ class RootSupervisor(ProcessActor):
 
     def on_log_level(self, message: SetLogLevel) -> None:
         """Pass the log level on to all children."""
-        self._child_actors.broadcast(message)
-
-    def _set_has_unpublished_changes(self) -> None:
-        self._has_unpublished_changes = True
+        self.children.broadcast(message)
 
     def _forget_child(self, name: str) -> None:
-        self._child_actor_connector.deregister_removed_agent(name)
-        self._tree_view_builder.remove_supervisor(name)
-        self._floating_agent_manager.forget_supervisor(name)
-        self._child_actor_planner.sent_agent_plans.pop(name, None)
-
-    def _start(self, start: StartRoot, launcher: ActorAddress) -> None:
-        self.begin(start.identity, launcher)
-        self._event_recorder = RootEventRecorder(self, cluster=start.spec.name, log_directory=start.log_directory)
-        if start.identity.incarnation == 1:
-            remove_counter_files(start.state_directory)
-        self._event_recorder.record_start(start.identity.incarnation)
-        plans = self._create_components(start)
-        self._child_actors.start(plans.take_changed_plans()[0], previous=plans.plan_removed_agent_supervisors())
-        if start.spec.has_other_hosts:
-            self.updateCapability(ROOT_ADDRESS_CAPABILITY, self.myAddress)
-        self.send(launcher, ActorReady(identity=self.identity, pid=os.getpid()))
-
-    def _create_components(self, start: StartRoot) -> ChildActorPlanner:
-        """Create the objects to which the root dispatches messages, and return the `ChildActorPlanner`."""
-        events, commands = self._event_recorder, PendingCommands()
-        self._child_actor_planner = plans = ChildActorPlanner(
-            start, get_dependencies=lambda agent: self._agent_start_order.get_dependencies(agent)
-        )
-        self._child_actors = children = ChildActors(
-            self,
-            on_ready=lambda name, address: self._child_actor_connector.on_child_ready(name, address),
-            on_change=self._set_has_unpublished_changes,
-            on_removed=self._forget_child,
-            on_stopped=lambda: self._stop.on_all_stopped(),
-        )
-        self._launcher = launcher = LauncherLink(self)
-        self._tree_view_builder = view = TreeViewBuilder(self, plans, children, events, launcher, start.configuration)
-        self._floating_agent_manager = floating = FloatingAgentManager(
-            self, plans, children, LeaseTermFile(start.state_directory), events
-        )
-        self._user_actors = user_actors = UserActorManager(self, plans, children)
-        self._offered_locations_aggregator = OfferRequestAggregator(self, plans, children, view.members)
-        self._signal_router = signal_requests.SignalRouter(self, children)
-        self._stop = ClusterStopper(
-            self,
-            plans,
-            children,
-            launcher,
-            view.members,
-            events,
-            floating,
-            end_all_members=lambda: applier.set_all_members_to_stop_on_shutdown(),
-        )
-        self._agent_start_order = order = AgentStartOrder(
-            self, plans.changes.running_spec, children, user_actors, self._stop
-        )
-        applier: ClusterSpecApplier = ClusterSpecApplier(
-            self, plans, children, view, order, floating, user_actors, commands
-        )
-        self._reconfigurer = Reconfigurer(plans, children, view, launcher, events, order, floating, applier)
-        self._child_report_dispatcher = ChildReportDispatcher(
-            children, view, launcher, order, floating, commands, on_change=self._set_has_unpublished_changes
-        )
-        self._child_actor_connector: ChildActorConnector = ChildActorConnector(
-            self, plans, children, view.members, order, floating, commands
-        )
-        self._command_sender = MemberCommandSender(plans, children, view.members, order, floating, commands)
-        self._operator_request_router = OperatorRequestRouter(
-            self, plans, children, view.members, launcher, self._command_sender, start.state_directory.parent
-        )
-        self._feed = StatusFeed(self, children, lambda: view.build_tree_view(order.cluster_agents_state, floating.view))
-        self._host_drain = host_drain.HostDrainKeeper(self, start, plans, children, view.members, floating, events)
-        self._silence_keeper = silences.SilenceKeeper(self, start.log_directory, view, events)
-        self._is_initialized = True
-        return plans
+        self._connector.deregister_removed_agent(name)
+        self._view.remove_supervisor(name)
+        if self.floating is not None:
+            self.floating.forget_supervisor(name)
+        self.plans.sent_agent_plans.pop(name, None)

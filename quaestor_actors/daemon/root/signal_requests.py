@@ -9,8 +9,6 @@ from dataclasses import replace
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.base import ProcessActor
-from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages.signals import (
     SUPERVISOR_SIGNAL_TIMEOUT_S,
     SignalMembers,
@@ -22,9 +20,8 @@ from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.member.signals import SignalOutcome, SignalResult
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.daemon.root.child_plans import format_supervisor_name
+from quaestor_actors.daemon.root.context import RootContext
 from quaestor_actors.util.data_classes import dataclass
-
-SIGNAL_TIMEOUT_WAKE_KEY = "signals"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,15 +32,10 @@ class _PendingSignal:
 
 
 class SignalRouter:
-    """Asks supervisors to signal their members.
+    """Asks supervisors to signal their members."""
 
-    The root calls `reply_to_finished_requests` when its timer `SIGNAL_TIMEOUT_WAKE_KEY` fires.
-    """
-
-    def __init__(self, owner: ProcessActor, children: ChildActors) -> None:
-        """Begin without requests."""
-        self._root_actor = owner
-        self._child_actors = children
+    def __init__(self, root: RootContext) -> None:
+        self._root = root
         self._pending_requests: dict[str, _PendingSignal] = {}
         self._last_request_number = 0
 
@@ -56,29 +48,29 @@ class SignalRouter:
             if (pending := self._pending_requests.get(number)) is not None:
                 answers = inquiry.add_answer(pending.supervisor_answers, name, message)
                 self._pending_requests[number] = replace(pending, supervisor_answers=answers)
-        self.reply_to_finished_requests()
+        self._reply_if_finished()
 
-    def reply_to_finished_requests(self) -> None:
+    def _reply_if_finished(self) -> None:
         """Reply to the requests that have all their answers, or have timed out."""
-        now = self._root_actor.env.clock()
+        now = self._root.env.clock()
         for number, pending in list(self._pending_requests.items()):
             if pending.supervisor_answers.is_finished(now):
                 del self._pending_requests[number]
-                self._root_actor.send(pending.reply_to, _merge_results(pending))
+                self._root.send(pending.reply_to, _merge_results(pending))
         deadlines = (each.supervisor_answers.deadline for each in self._pending_requests.values())
-        self._root_actor.wake_at(SIGNAL_TIMEOUT_WAKE_KEY, min(deadlines, default=None))
+        self._root.call_at(self._reply_if_finished, min(deadlines, default=None))
 
     def _forward_request(self, request: SignalRequest, sender: ActorAddress) -> None:
         self._last_request_number += 1
         running: dict[str, list[str]] = {}
         for member in request.members:
-            if self._child_actors.find_address(name := _find_supervisor_name(member)) is not None:
+            if self._root.children.find_address(name := _find_supervisor_name(member)) is not None:
                 running.setdefault(name, []).append(member)
-        now = self._root_actor.env.clock()
+        now = self._root.env.clock()
         begun = inquiry.begin_multi_host_request(running, now=now, timeout_s=SUPERVISOR_SIGNAL_TIMEOUT_S)
         for name, members in running.items():
             part = replace(request, request_id=f"{self._last_request_number} {name}", members=tuple(members))
-            self._child_actors.send(name, SignalMembers(request=part, deadline=begun.deadline))
+            self._root.children.send(name, SignalMembers(request=part, deadline=begun.deadline))
         self._pending_requests[str(self._last_request_number)] = _PendingSignal(
             request=request, reply_to=sender, supervisor_answers=begun
         )

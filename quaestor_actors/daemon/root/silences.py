@@ -3,35 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from pathlib import Path
 
-from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.hosts import MaintenanceReply
 from quaestor_actors.actors.messages.silences import SilenceRequest
 from quaestor_actors.adapters.records.silence_file import SILENCE_FILE_NAME, load_silences, save_silences
 from quaestor_actors.core.alerts.silences import SilenceView, merge_silences
-from quaestor_actors.daemon.root.events import RootEventRecorder
+from quaestor_actors.daemon.root.context import RootContext
 from quaestor_actors.daemon.root.view import TreeViewBuilder
 
-SILENCES_WAKE_KEY = "silences of alerts"
 FILE_RETRY_INTERVAL_S = 5.0
 
 
 class SilenceKeeper:
     """Merges the silences from operators, other hosts and the file, and stores them."""
 
-    def __init__(
-        self,
-        owner: TreeActor,
-        log_directory: Path,
-        view: TreeViewBuilder,
-        events: RootEventRecorder,
-    ) -> None:
+    def __init__(self, root: RootContext, view: TreeViewBuilder) -> None:
         """Read the stored silences. This comes before the notifier starts."""
-        self._root_actor = owner
-        self._log_directory = log_directory
-        self._view = view
-        self._events = events
+        self._root, self._view = root, view
+        self._log_directory = root.start.log_directory
         self._versions: tuple[SilenceView, ...] = ()
         self._stored: tuple[SilenceView, ...] | None = None
         """What the file has, or None until it has been read."""
@@ -43,26 +32,26 @@ class SilenceKeeper:
         if request.is_new:
             if error := self._store(request.silences):
                 return MaintenanceReply(request_id=request.request_id, refusal=error)
-            self._events.record_silences(request.silences)
+            self._root.events.record_silences(request.silences)
         self.update(request.silences)
         return MaintenanceReply(request_id=request.request_id)
 
     def update(self, learned: Iterable[SilenceView] = ()) -> None:
         """Add versions, drop the expired ones, and bring the file and the status up to date."""
-        env = self._root_actor.env
+        env = self._root.env
         self._versions = merge_silences((*self._versions, *learned), at=env.wall_clock())
         error = self._store(())
         if error and not self._last_error:
-            self._root_actor.log.error("%s; it is tried again", error)
+            self._root.log.error("%s; it is tried again", error)
         self._last_error, at = error, env.wall_clock()
         self._view.set_silences(self._versions, at=at)
         delays = [end - at for each in self._versions for end in (each.until, each.kept_until) if end > at]
         delays += [FILE_RETRY_INTERVAL_S] if error else []
-        self._root_actor.wake_at(SILENCES_WAKE_KEY, env.clock() + min(delays) if delays else None)
+        self._root.call_at(self.update, env.clock() + min(delays) if delays else None)
 
     def _store(self, new: Iterable[SilenceView]) -> str:
         """Make the file and the memory hold the same versions, with the new ones; return an error if that fails."""
-        at = self._root_actor.env.wall_clock()
+        at = self._root.env.wall_clock()
         try:
             if self._stored is None:
                 self._stored = self._load()
@@ -79,5 +68,5 @@ class SilenceKeeper:
         try:
             return load_silences(self._log_directory)
         except ValueError as error:
-            self._root_actor.log.error("%s; its silences do not hold, and the next one replaces it", error)  # noqa: TRY400 - no bug
+            self._root.log.error("%s; its silences do not hold, and the next one replaces it", error)  # noqa: TRY400 - no bug
             return ()

@@ -6,8 +6,6 @@ import os
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from quaestor_actors.actors.base import TreeActor
-from quaestor_actors.actors.children import ChildActors
 from quaestor_actors.actors.messages import view
 from quaestor_actors.actors.messages.agent import AgentChanged
 from quaestor_actors.actors.messages.balancer import BalancerChanged
@@ -16,7 +14,6 @@ from quaestor_actors.actors.messages.supervision import ListenStatusReported
 from quaestor_actors.actors.messages.view import (
     ActorView,
     ConfigurationView,
-    CoordinationView,
     MemberView,
     RegistryView,
     SilenceView,
@@ -31,22 +28,18 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import ActorState, MemberState
 from quaestor_actors.core.tree import silence
 from quaestor_actors.core.tree.child_actors import ChildActor
-from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 from quaestor_actors.core.wire_message import NEWEST_PROTOCOL_VERSION
 from quaestor_actors.daemon.root.actor_views import ActorAndAgentViews
 from quaestor_actors.daemon.root.child_plans import (
     PROBER_ACTOR_NAME,
     SUPERVISOR_CARRIER_ACTOR_NAME,
-    ChildActorPlanner,
     format_supervisor_name,
     parse_supervisor_name,
 )
-from quaestor_actors.daemon.root.events import RootEventRecorder
-from quaestor_actors.daemon.root.launcher_link import LauncherLink
-from quaestor_actors.daemon.root.member_views import MemberViews
+from quaestor_actors.daemon.root.context import RootContext
 from quaestor_actors.util.data_classes import dataclass
 
-SILENCE_CHECK_WAKE_KEY = "silence"
+_Liveness = silence.SupervisorResponsivenessState
 _STATES_SHOWING_ETCD_OUTAGE = frozenset(
     {MemberState.STARTING, MemberState.SERVING, MemberState.BACKING_OFF, MemberState.FAILED}
 )
@@ -76,39 +69,21 @@ class TreeViewBuilder:
     It records the events that the reports imply, and decides nothing.
     """
 
-    def __init__(
-        self,
-        root: TreeActor,
-        plans: ChildActorPlanner,
-        children: ChildActors,
-        events: RootEventRecorder,
-        launcher: LauncherLink,
-        configuration: ConfigurationView | None,
-    ) -> None:
-        """Create a builder that has no reports from child actors yet, only the latest configuration's status."""
-        self._root_actor = root
-        self._child_actor_planner = plans
-        self._child_actors = children
-        self._event_recorder = events
-        self._launcher = launcher
-        self.members = MemberViews()
-        """The state of each member as its supervisor last reported it, by member name.
-
-        For status output use `build_tree_view`, which allows for unresponsive supervisors.
-        """
+    def __init__(self, root: RootContext) -> None:
+        self._root = root
         self._incarnations_by_supervisor: dict[str, int] = {}
         """The incarnation of each supervisor at the time of its last report."""
-        self._supervisor_liveness = self._prober_liveness = silence.SupervisorResponsivenessState()
+        self._supervisor_liveness = self._prober_liveness = _Liveness()
         self._etcd_unavailable_reason = ""
         """Why this host's etcd does not serve, according to its keeper."""
         self._balancer_address: str | None = None
         self._last_registry_report: RegistryView | None = None
         self._silences: tuple[SilenceView, ...] = ()
         self._ended_silences: tuple[SilenceView, ...] = ()
-        self.configuration = configuration
+        self.configuration = root.start.configuration
         self.configuration_reload_count = 0
         """The number of configurations that the root has received since its start."""
-        self._actor_and_agent_views = ActorAndAgentViews(root, events)
+        self._actor_and_agent_views = ActorAndAgentViews(root, root.events)
         self._children_at_last_check: ChunkedMap[ChildActor] = ChunkedMap()
         """The child actors as they were at the last check for silent ones."""
         self._reporters_since_last_check: set[str] = set()
@@ -123,17 +98,17 @@ class TreeViewBuilder:
         self._incarnations_by_supervisor[message.agent] = message.incarnation
         self._reporters_since_last_check.add(message.agent)
         gone = self._list_members_removed_by_report(message)
-        self.members.update_agent(parse_supervisor_name(message.agent), message.members, gone)
+        self._root.members.update_agent(parse_supervisor_name(message.agent), message.members, gone)
         if message.members or gone:
             members = tuple(map(self._with_health_check_status, message.members))
-            self._launcher.report(TreeChanged(members=members, gone=gone))
+            self._root.launcher.report(TreeChanged(members=members, gone=gone))
 
     def _list_members_removed_by_report(self, message: AgentChanged) -> tuple[str, ...]:
         if not message.has_all_members:
             return message.removed_members
         # The last supervisor may have ended before it reported the members that it removed.
         there = {member.member for member in message.members}
-        known = self.members.get_agent_members(parse_supervisor_name(message.agent))
+        known = self._root.members.get_agent_members(parse_supervisor_name(message.agent))
         return tuple(name for name in known if name not in there)
 
     def set_silences(self, versions: tuple[SilenceView, ...], *, at: float) -> None:
@@ -144,36 +119,34 @@ class TreeViewBuilder:
     def apply_balancer_report(self, message: BalancerChanged) -> None:
         """Apply a balancer's report of its locations."""
         self._balancer_address = message.address
-        self._event_recorder.record_location_changes(message.locations)
-        self._launcher.report(TreeChanged(locations=message.locations))
+        self._root.events.record_location_changes(message.locations)
+        self._root.launcher.report(TreeChanged(locations=message.locations))
 
     def apply_registry_report(self, registry: RegistryView) -> None:
         """Store the registry's status. Its counters change all the time, so they alone are no step."""
         before, self._last_registry_report = self._last_registry_report, registry
         if before is None or _summarize_registry(before) != _summarize_registry(registry):
-            self._event_recorder.record_registry_state(before, registry)
-            self._launcher.report(TreeChanged(registry=registry))
+            self._root.events.record_registry_state(before, registry)
+            self._root.launcher.report(TreeChanged(registry=registry))
 
     def apply_port_report(self, message: ListenStatusReported) -> None:
         """Report the address that an actor listens on, or why it cannot."""
         if message.error:
-            self._event_recorder.record_listen_error(message.name, message.error)
-        self._launcher.report(TreeChanged(said=(message.error or f"{message.name} on {message.address}",)))
+            self._root.events.record_listen_error(message.name, message.error)
+        self._root.launcher.report(TreeChanged(said=(message.error or f"{message.name} on {message.address}",)))
 
     def set_configuration(self, configuration: ConfigurationView) -> None:
         """Store the status of the latest configuration."""
-        self._event_recorder.record_configuration_result(self.configuration, configuration)
+        self._root.events.record_configuration_result(self.configuration, configuration)
         self.configuration = configuration
-        self._launcher.report(TreeChanged(configuration=configuration))
+        self._root.launcher.report(TreeChanged(configuration=configuration))
 
     def detect_silent_actors(self) -> None:
         """Check whether the supervisors and the prober respond.
 
         A member's state is unknown while its supervisor, or the prober that checks its health, does not respond.
-
-        The next check is scheduled with the root's timer `SILENCE_CHECK_WAKE_KEY`.
         """
-        children = self._child_actors.state.children
+        children = self._root.children.state.children
         changed = (*children.list_changed_names(self._children_at_last_check), *self._reporters_since_last_check)
         self._children_at_last_check, self._reporters_since_last_check = children, set()
         before, prober_before = self._supervisor_liveness, self._prober_liveness
@@ -182,47 +155,29 @@ class TreeViewBuilder:
         )
         probers = {PROBER_ACTOR_NAME: children[PROBER_ACTOR_NAME].incarnation} if PROBER_ACTOR_NAME in children else {}
         self._prober_liveness = self._find_silent_supervisors(PROBER_ACTOR_NAME, prober_before, probers, probers)
-        times = (
-            each.next_check_at
-            for each in (self._supervisor_liveness, self._prober_liveness)
-            if each.next_check_at is not None
-        )
-        self._root_actor.wake_at(SILENCE_CHECK_WAKE_KEY, min(times, default=None))
-        names = (
-            before.unresponsive_since_by_supervisor.keys()
-            ^ self._supervisor_liveness.unresponsive_since_by_supervisor.keys()
-        )
-        if (
-            prober_before.unresponsive_since_by_supervisor.keys()
-            != self._prober_liveness.unresponsive_since_by_supervisor.keys()
-        ):
-            names |= {
-                _get_supervisor_name(name)
-                for name, each in self.members.items()
-                if self._is_health_checked_by_prober(each)
-            }
+        times = (self._supervisor_liveness.next_check_at, self._prober_liveness.next_check_at)
+        self._root.call_at(self._root.note_change, min((at for at in times if at is not None), default=None))
+        names = _list_changed_liveness(before, self._supervisor_liveness)
+        if _list_changed_liveness(prober_before, self._prober_liveness):
+            checked = filter(self._is_health_checked_by_prober, self._root.members.values())
+            names |= {_get_supervisor_name(each.member) for each in checked}
         if names:
             agents = map(parse_supervisor_name, sorted(names))
-            self._report_members(each for agent in agents for each in self.members.get_agent_members(agent).values())
+            self._report_members(
+                each for agent in agents for each in self._root.members.get_agent_members(agent).values()
+            )
 
     def _report_members(self, members: Iterable[MemberView]) -> None:
-        self._launcher.report(TreeChanged(members=tuple(map(self._with_unknown_state_if_silent, members))))
+        self._root.launcher.report(TreeChanged(members=tuple(map(self._with_unknown_state_if_silent, members))))
 
     def _find_silent_supervisors(
-        self,
-        name: str,
-        before: silence.SupervisorResponsivenessState,
-        reporters: Mapping[str, int],
-        changed: Iterable[str],
-    ) -> silence.SupervisorResponsivenessState:
-        children, now = self._child_actors.state.children, self._root_actor.env.clock()
+        self, name: str, before: _Liveness, reporters: Mapping[str, int], changed: Iterable[str]
+    ) -> _Liveness:
+        children, now = self._root.children.state.children, self._root.env.clock()
         if (carrier := children.get(name)) is None:
-            return silence.SupervisorResponsivenessState()
-        activity = (
-            self._child_actors.read_child_cpu_activity(name)
-            if silence.needs_carrier_cpu_sample(before, carrier, now)
-            else None
-        )
+            return _Liveness()
+        needs_sample = silence.needs_carrier_cpu_sample(before, carrier, now)
+        activity = self._root.children.read_child_cpu_activity(name) if needs_sample else None
         supervisors = silence.ReportingSupervisors(children, reporters, changed)
         return silence.find_unresponsive_supervisors(before, carrier, supervisors, activity, now)
 
@@ -232,22 +187,20 @@ class TreeViewBuilder:
         return self._supervisor_liveness.is_carrier_ping_pending or self._prober_liveness.is_carrier_ping_pending
 
     def _is_health_checked_by_prober(self, member: MemberView) -> bool:
-        spec = self._child_actor_planner.agents.get(_get_supervisor_name(member.member))
+        spec = self._root.plans.agents.get(_get_supervisor_name(member.member))
         is_probed = spec is not None and spec.probe.kind.is_run_by_prober
         return is_probed and member.state in {MemberState.SERVING, MemberState.DEGRADED}
 
     def _with_unknown_state_if_silent(self, member: MemberView) -> MemberView:
-        if (
-            since := self._supervisor_liveness.unresponsive_since_by_supervisor.get(_get_supervisor_name(member.member))
-        ) is not None:
-            return view.mark_member_unknown(member, "its supervisor", since=self._root_actor.to_wall_clock_time(since))
+        since = self._supervisor_liveness.unresponsive_since_by_supervisor.get(_get_supervisor_name(member.member))
+        if since is not None:
+            return view.mark_member_unknown(member, "its supervisor", since=self._root.to_wall_clock_time(since))
         return self._with_health_check_status(member)
 
     def _with_health_check_status(self, member: MemberView) -> MemberView:
-        if (
-            since := self._prober_liveness.unresponsive_since_by_supervisor.get(PROBER_ACTOR_NAME)
-        ) is not None and self._is_health_checked_by_prober(member):
-            return view.mark_member_unknown(member, "the prober", since=self._root_actor.to_wall_clock_time(since))
+        since = self._prober_liveness.unresponsive_since_by_supervisor.get(PROBER_ACTOR_NAME)
+        if since is not None and self._is_health_checked_by_prober(member):
+            return view.mark_member_unknown(member, "the prober", since=self._root.to_wall_clock_time(since))
         if (
             self._etcd_unavailable_reason
             and member.member == ETCD_MEMBER_NAME
@@ -259,7 +212,7 @@ class TreeViewBuilder:
     def set_etcd_unavailable_reason(self, reason: str) -> None:
         """Store why this host's etcd does not serve, which its member shows."""
         self._etcd_unavailable_reason = reason
-        if (member := self.members.get(ETCD_MEMBER_NAME)) is not None:
+        if (member := self._root.members.get(ETCD_MEMBER_NAME)) is not None:
             self._report_members([member])
 
     def remove_supervisor(self, name: str) -> None:
@@ -267,44 +220,41 @@ class TreeViewBuilder:
         if self._incarnations_by_supervisor.pop(name, None) is None:
             return
         agent = parse_supervisor_name(name)
-        gone = tuple(self.members.get_agent_members(agent))
-        self.members.update_agent(agent, (), gone)
+        gone = tuple(self._root.members.get_agent_members(agent))
+        self._root.members.update_agent(agent, (), gone)
         if gone:
-            self._launcher.report(TreeChanged(gone=gone))
+            self._root.launcher.report(TreeChanged(gone=gone))
 
-    def report_actors_and_agents(self, agents: ClusterAgents) -> None:
+    def report_actors_and_agents(self) -> None:
         """Report the changes of actors and agents since the last call, and record the events of actors."""
-        if (change := self._update_views(agents).take_changes()) is not None:
-            self._launcher.report(change)
+        if (change := self._update_views().take_changes()) is not None:
+            self._root.launcher.report(change)
 
-    def _update_views(self, agents: ClusterAgents) -> ActorAndAgentViews:
+    def _update_views(self) -> ActorAndAgentViews:
         views = self._actor_and_agent_views
-        views.update(self._child_actors.state.children, agents.agents, self._child_actor_planner.spec.startup_retries)
+        views.update(
+            self._root.children.state.children, self._root.agent_states.agents, self._root.plans.spec.startup_retries
+        )
         return views
 
-    def build_tree_view(self, agents: ClusterAgents, coordination: CoordinationView | None) -> TreeView:
-        """Return the view of the whole tree. Its unchanged lists and views are the same objects as in the last one.
-
-        Args:
-            agents: the current state of the agents.
-            coordination: the last report of the coordinator.
-        """
+    def build_tree_view(self) -> TreeView:
+        """Return the view of the whole tree. Its unchanged lists and views are the same objects as in the last one."""
         root = ActorView(
-            name=self._root_actor.identity.name,
+            name=self._root.identity.name,
             parent=None,
-            state=(ActorState.STOPPING if self._child_actors.state.is_stopping else ActorState.RUNNING).value,
+            state=(ActorState.STOPPING if self._root.children.state.is_stopping else ActorState.RUNNING).value,
             reason="",
             since=self._started_at,
             pid=os.getpid(),
-            restarts=self._root_actor.identity.incarnation - 1,
+            restarts=self._root.identity.incarnation - 1,
         )
-        views, lists = self._update_views(agents), self._update_member_lists()
+        views, lists = self._update_views(), self._update_member_lists()
         children = views.actors.list_views()
         if root != self._all_actor_views[0] or children is not self._all_actor_views[1]:
             self._all_actor_views = root, children, (root, *children)
-        api = self._child_actor_planner.spec.api
+        spec, api = self._root.plans.spec, self._root.plans.spec.api
         return TreeView(
-            cluster=self._root_actor.identity.cluster,
+            cluster=self._root.identity.cluster,
             actors=self._all_actor_views[2],
             agents=views.agents.list_views(),
             members=tuple(map(self._with_unknown_state_if_silent, lists.members))
@@ -312,30 +262,30 @@ class TreeViewBuilder:
             or self._prober_liveness.unresponsive_since_by_supervisor
             or self._etcd_unavailable_reason
             else lists.members,
-            balancer_address=self._balancer_address if self._child_actor_planner.spec.balancer is not None else None,
+            balancer_address=self._balancer_address if spec.balancer is not None else None,
             registry=self._last_registry_report,
             reloads=self.configuration_reload_count,
-            configuration=self._child_actor_planner.spec.digest,
-            scaled=tuple(agent for agent, _ in self._child_actor_planner.spec.scaled),
+            configuration=spec.digest,
+            scaled=tuple(agent for agent, _ in spec.scaled),
             version=self._package_version,
-            drain=self._child_actor_planner.drain,
+            drain=self._root.plans.drain,
             silences=self._silences,
             ended_silences=self._ended_silences,
             protocol=NEWEST_PROTOCOL_VERSION,
-            coordination=coordination,
+            coordination=None if self._root.floating is None else self._root.floating.view,
             change=self.configuration,
             xds_address=self._format_xds_address(),
             api_url=None if api is None else api.own_url,
             page_url=None if api is None else api.public_url,
-            strategy=self._child_actor_planner.spec.strategy.value,
+            strategy=spec.strategy.value,
             to_add=lists.to_add,
             to_remove=lists.to_remove,
             floating=lists.floating,
         )
 
     def _update_member_lists(self) -> _MemberLists:
-        planner, known = self._child_actor_planner, self._member_lists
-        if known is not None and known.spec is planner.spec and known.members_version == self.members.version:
+        planner, known = self._root.plans, self._member_lists
+        if known is not None and known.spec is planner.spec and known.members_version == self._root.members.version:
             return known
         if known is not None and known.spec is planner.spec:
             wanted = known.wanted
@@ -347,21 +297,26 @@ class TreeViewBuilder:
                 for agent in planner.changes.desired_spec.agents
                 for number in range(1, agent.process_count + 1)
             }
-        names = set(self.members)
+        names = set(self._root.members)
         self._member_lists = _MemberLists(
             spec=planner.spec,
-            members_version=self.members.version,
+            members_version=self._root.members.version,
             wanted=wanted,
-            members=tuple(self.members.values()),
+            members=tuple(self._root.members.values()),
             to_add=tuple(name for name, is_local in wanted.items() if is_local and name not in names),
-            to_remove=tuple(name for name in self.members if name not in wanted),
+            to_remove=tuple(name for name in self._root.members if name not in wanted),
             floating=tuple(slot.member_name for each in planner.placeable_agents for slot in each.slots),
         )
         return self._member_lists
 
     def _format_xds_address(self) -> str | None:
-        balancer = self._child_actor_planner.spec.balancer
+        balancer = self._root.plans.spec.balancer
         return None if balancer is None or balancer.xds is None else join_address(balancer.host_name, balancer.xds.port)
+
+
+def _list_changed_liveness(before: _Liveness, after: _Liveness) -> set[str]:
+    """Return the actors that have fallen silent, or respond again."""
+    return before.unresponsive_since_by_supervisor.keys() ^ after.unresponsive_since_by_supervisor.keys()
 
 
 def _get_supervisor_name(member: str) -> str:

@@ -10,7 +10,9 @@ import pytest
 from unit.daemon.launcher.test_changes import build_tracker
 
 from quaestor_actors.actors.messages.host_list import HostListRequest
-from quaestor_actors.actors.messages.launcher import ConfigurationTrialEnded, ReloadRequested
+from quaestor_actors.actors.messages.hosts import ForwardedRequest
+from quaestor_actors.actors.messages.launcher import ConfigurationTrialEnded
+from quaestor_actors.actors.messages.operator import ReloadRequest
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.agent.adoption import upgrade_etcd_fingerprint
 from quaestor_actors.core.agent.launch import build_launch_spec
@@ -81,7 +83,7 @@ class Launcher:
 
     def deploy(self, **more):
         self.file.write_text(TEXT.replace(" one,", " two,"))
-        self.deploys.handle_message(ReloadRequested(**more))
+        self.deploys.handle_message(ForwardedRequest(request=ReloadRequest(request_id="", **more), reply_to=None))
         self.deploys.queue.tick()
 
     @property

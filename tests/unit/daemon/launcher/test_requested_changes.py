@@ -13,9 +13,10 @@ from unit.daemon.launcher.test_changes import build_tracker
 from quaestor_actors.actors.messages.configuration import (
     ConfigurationReply,
     ConfigurationRequest,
-    ForwardConfigurationRequest,
 )
-from quaestor_actors.actors.messages.launcher import ConfigurationAction, ConfigurationTrialEnded, ReloadRequested
+from quaestor_actors.actors.messages.hosts import ForwardedRequest
+from quaestor_actors.actors.messages.launcher import ConfigurationAction, ConfigurationTrialEnded
+from quaestor_actors.actors.messages.operator import ReloadRequest
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.changes.verdict import ChangeVerdict
 from quaestor_actors.core.configuration import Configuration
@@ -77,9 +78,13 @@ class Launcher:
     def cancel(self) -> None:
         os.close(self._readable)
 
+    def decide(self, step: ConfigurationAction, number: int) -> None:
+        request = ReloadRequest(request_id="", step=step, by="bob", entry=number)
+        self.deploys.handle_message(ForwardedRequest(request=request, reply_to=None))
+
     def ask(self, *files: tuple[str, bytes], **more) -> ConfigurationReply:
         request = ConfigurationRequest(request_id="", by="ann on a1", files=files, **more)
-        self.deploys.handle_message(ForwardConfigurationRequest(request=request, reply_to=ActorAddress(None)))
+        self.deploys.handle_message(ForwardedRequest(request=request, reply_to=ActorAddress(None)))
         self.deploys.queue.tick()
         return self.sent[-1].reply
 
@@ -175,7 +180,7 @@ def test__decision__counts_only_for_the_configuration_that_it_names(launcher, st
     )
     number = launcher.ask(INCLUDING, (INCLUDED[0], INCLUDED[1].replace(b"a:", b"b:")), canary="1").number
     before = launcher.deploys.changes.view
-    launcher.deploys.handle_message(ReloadRequested(step=step, requested_by="bob", history_entry_number=number - 1))
+    launcher.decide(step, number - 1)
     assert (launcher.deploys.changes.view, before.canary) == (before, "1")
-    launcher.deploys.handle_message(ReloadRequested(step=step, requested_by="bob", history_entry_number=number))
+    launcher.decide(step, number)
     assert (launcher.deploys.changes.view.result, launcher.deploys.changes.view.canary) == (result, "")
