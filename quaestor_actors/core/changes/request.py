@@ -34,8 +34,6 @@ class ChangeRequest:
     has_passed_trial: bool = False
     """Whether the configuration passed a trial earlier, so that its one-off steps have completed."""
     only_plans: bool = False
-    confirms_plan: bool = False
-    """Whether its sender has seen a plan, and wants no other."""
 
     @property
     def how(self) -> str:

@@ -32,7 +32,7 @@ CONFIG_READ_TIMEOUT_S = 30.0
 A read takes under a second, but hangs on a pipe or an unresponsive file system.
 """
 PLAN_LIFETIME_S = 3.0
-"""The seconds for which the read for a plan also serves its confirmation, if the files stay as they are.
+"""The seconds for which the read for a plan also serves the request that follows it, if the files stay as they are.
 
 A read checks more than the files, such as whether the programs exist. So it does not outlast a person's thinking.
 """
@@ -154,11 +154,11 @@ class ChangeQueue(EventSource):
             self._reads.pop().future.cancel()
 
     def _take_planned_spec(self, request: ChangeRequest) -> ClusterSpec | None:
-        """Return the specification of the plan that a request confirms, if a new read would find the same."""
+        """Return the specification of the plan that has preceded a request, if a new read would find the same."""
         planned, self._planned = self._planned, None
         if planned is None or planned.spec.origin is None or time.monotonic() >= planned.expires_at:
             return None
-        if request != replace(planned.request, only_plans=False, confirms_plan=True) or planned.files.differs():
+        if request != replace(planned.request, only_plans=False) or planned.files.differs():
             return None
         # A file's metadata miss a write within the same tick of the kernel's clock.
         contents = planned.spec.origin.contents_with_env_files if request.configuration is None else {}

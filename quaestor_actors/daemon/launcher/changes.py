@@ -62,7 +62,7 @@ class ConfigurationTracker(EventSource):
     def __init__(
         self, store: ConfigurationHistoryStore, secrets: SavedSecrets, print_line: Callable[[str], None]
     ) -> None:
-        self._store, self._secrets, self._print_line = store, secrets, print_line
+        self.store, self._secrets, self._print_line = store, secrets, print_line
         self._last_store_error = ""
         self._last_number_before_launch = 0
         self.history = ConfigurationHistory()
@@ -92,7 +92,7 @@ class ConfigurationTracker(EventSource):
         if (files := spec.origin) is None:
             return spec
         self._secrets.restore_after_boot()
-        past = self._secrets.fill_in(self._store.read())
+        past = self._secrets.fill_in(self.store.read())
         for problem in past.unreadable_files:
             self._print_line(f"a part of the history cannot be read: {problem}")
         self._last_number_before_launch = past.latest_number
@@ -186,7 +186,7 @@ class ConfigurationTracker(EventSource):
         """Remove the history entry that `choose_start_spec` has added, if any, because the cluster never started."""
         if (number := self.history.latest_number) > self._last_number_before_launch:
             try:
-                self._store.remove_entry(self.history.entries[-1])
+                self.store.remove_entry(self.history.entries[-1])
             except OSError as error:
                 self._print_line(f"configuration {number} never ran, but stays in the history: {error}")
 
@@ -195,7 +195,7 @@ class ConfigurationTracker(EventSource):
 
         Their members may still be running, if the last commit or rollback did not finish stopping them.
         """
-        past = self._secrets.fill_in(self._store.read())
+        past = self._secrets.fill_in(self.store.read())
         numbers = {each for entry in past.entries[-2:] for each in (entry.number, entry.former)}
         for entry in past.entries:
             if entry.number in numbers and (spec := read(entry.configuration)) is not None:
@@ -208,7 +208,7 @@ class ConfigurationTracker(EventSource):
 
         Number 0 means the last good entry before the one in force.
         """
-        past = self._secrets.fill_in(self._store.read())
+        past = self._secrets.fill_in(self.store.read())
         return past.find_entry(number) if number else past.previous_good_entry
 
     def needs_manual_apply(self, spec: ClusterSpec) -> bool:
@@ -275,7 +275,7 @@ class ConfigurationTracker(EventSource):
             if self.change is not None and request.canary not in {None, self.change.canary}:
                 # The files were saved a moment ago, so its trial has begun already.
                 self.change = replace(self.change, canary=request.canary)
-                self._remember(self._store.record_canary(self.history.entries[-1], request.canary))
+                self._remember(self.store.record_canary(self.history.entries[-1], request.canary))
             return False
         current = self.choose_rollback_target(is_any_serving=is_any_serving)
         if current is not None and current.previous_spec is None:
@@ -291,7 +291,7 @@ class ConfigurationTracker(EventSource):
         """
         if entry.result is not ConfigurationOutcome.GOOD:
             reason = "it was still on trial when the next change began"
-            entry = self._store.record_result(entry, ConfigurationOutcome.GOOD, reason)
+            entry = self.store.record_result(entry, ConfigurationOutcome.GOOD, reason)
         self._last_good_spec = spec
         self._remember(entry)
 
@@ -322,7 +322,7 @@ class ConfigurationTracker(EventSource):
         before = self.history
         files = before.rolled_back_entry or before.latest_entry
         is_set_aside = is_rollback and files is not None and not files.configuration.is_equivalent_to(spec.origin)
-        entry = self._store.add_entry(
+        entry = self.store.add_entry(
             spec.origin,
             by=request.by,
             how=request.how,
@@ -350,7 +350,7 @@ class ConfigurationTracker(EventSource):
         good, before = self.history.last_good_entry, None
         # Without secrets the history is not read.
         if good is not None and good.former is not None and self._secrets.exist:
-            before = self._store.read().find_entry(good.former)
+            before = self.store.read().find_entry(good.former)
         if spec.origin is not None:
             self._secrets.save(spec.origin, spec.agents, keep=(good, before, *masked))
 
@@ -393,7 +393,7 @@ class ConfigurationTracker(EventSource):
         if self.change is not None and not self.change.failure_reason:
             self.change = replace(self.change, canary=None)
             promoted = replace(self.history.entries[-1], reason=f"promoted by {by}")
-            self._remember(self._store.record_canary(promoted, None))
+            self._remember(self.store.record_canary(promoted, None))
 
     def _roll_back(self, change: ConfigurationChange, result: ConfigurationOutcome, reason: str) -> ClusterSpec | None:
         self.change = None
@@ -403,7 +403,7 @@ class ConfigurationTracker(EventSource):
         return change.previous_spec or self._last_good_spec
 
     def _record_result(self, result: ConfigurationOutcome, reason: str = "") -> None:
-        self._remember(self._store.record_result(self.history.entries[-1], result, reason))
+        self._remember(self.store.record_result(self.history.entries[-1], result, reason))
         if reason:
             # A failure matters more than files that wait.
             self._waiting_files_remark = ""
@@ -415,17 +415,17 @@ class ConfigurationTracker(EventSource):
     @property
     def needs_polling(self) -> bool:
         """Whether a write of the history must be retried."""
-        return bool(self._store.write_error)
+        return bool(self.store.write_error)
 
     def tick(self) -> None:
         """Retry failed writes of the history."""
-        self._store.write_pending_entries()
+        self.store.write_pending_entries()
         self._report_store_error()
 
     def _report_store_error(self) -> None:
-        if self._store.write_error not in {"", self._last_store_error}:
-            self._print_line(f"{self._store.write_error}; the history of the configuration is kept in memory")
-        self._last_store_error = self._store.write_error
+        if self.store.write_error not in {"", self._last_store_error}:
+            self._print_line(f"{self.store.write_error}; the history of the configuration is kept in memory")
+        self._last_store_error = self.store.write_error
 
     @property
     def view(self) -> ConfigurationView | None:

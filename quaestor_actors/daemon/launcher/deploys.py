@@ -257,7 +257,6 @@ class DeployManager(EventSource):
             by=wanted.by,
             canary=try_parse_canary(wanted.canary),
             only_plans=wanted.only_plans,
-            confirms_plan=bool(wanted.digest),
         )
         if wanted.goes_back or wanted.entry:
             if (entry := self.changes.find_earlier_entry(wanted.entry)) is None:

@@ -51,6 +51,8 @@ class HostSetup:
 
         `environ` is the launcher's environment, and `print_line` gets lines for the user.
         """
+        self.spec = spec
+        """The specification for which the host was last prepared."""
         self.actor_system_endpoint = build_host_endpoint(spec)
         self.directories = directories = LauncherDirectories(environ, spec.name)
         self.runtime_files = RuntimeFiles(
@@ -59,7 +61,7 @@ class HostSetup:
         self.member_environ = dict(environ)
         """The environment that the members inherit."""
         self.etcd_access = EtcdAccessServer(directories.runtime, self.member_environ, print_line)
-        self.cookies = LauncherCookies(directories.runtime, self.runtime_files, self.etcd_access, print_line)
+        self.cookies = LauncherCookies(directories.runtime, self.runtime_files, self.etcd_access)
         self.admin_record = ActorSystemAdminPidRecord(directories.runtime)
         self._stop_file_serializer = stop_file.StopFileSerializer()
         self._cgroup_setup = LauncherCgroupPreparer(directories.agents, print_line)
@@ -182,7 +184,7 @@ class HostSetup:
         settings.update_access(
             allowed_networks=listed.interface.allowed_networks, peer_admin_addresses=listed.peer_admin_addresses
         )
-        self.cookies.spec = spec
+        self.spec = spec
         self._cgroup_setup.enable_needed_controllers(spec)
         if error := write_etcd_certificates(spec, self.directories.runtime):
             self._print_line(error)

@@ -33,13 +33,7 @@ from quaestor_actors.daemon.launcher.configuration_source import NO_SOURCE, Conf
 from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManagerCallbacks
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.file_polls import FilePolls
-from quaestor_actors.daemon.launcher.history_replies import HistoryServer
-from quaestor_actors.daemon.launcher.host_list_edits import HostListEditor
-from quaestor_actors.daemon.launcher.host_list_sync import HostListSync
 from quaestor_actors.daemon.launcher.host_setup import HostSetup
-from quaestor_actors.daemon.launcher.joining import JoinService
-from quaestor_actors.daemon.launcher.leaving import LeaveHandler
-from quaestor_actors.daemon.launcher.port_probes import PortProbeServer
 from quaestor_actors.daemon.launcher.root_watch import TreeWatch
 from quaestor_actors.daemon.launcher.saved_secrets import SavedSecrets
 from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
@@ -100,7 +94,7 @@ class LauncherLoop:
         deploy_callbacks = DeployManagerCallbacks(
             send_to_root=self._send_deploy_message,
             print_line=callbacks.print_line,
-            prepare_host_for_new_config=lambda: host.prepare_host_for_spec(deploys),
+            prepare_host_for_new_config=self._prepare_for_new_spec,
             record_refusal=host.record_config_refusal,
             on_reload_begun=manager.notify_reloading,
             on_reload_without_change=lambda: manager.notify_reloaded(deploys.spec),
@@ -110,21 +104,16 @@ class LauncherLoop:
         self._stop_state = ClusterShutdownState(deploys, manager, callbacks, trees.send_to_root)
         self._signals = SignalDispatcher(self._stop_state, deploys)
         self._move_tree_at: float | None = None
-        editor = HostListEditor(deploys, callbacks.print_line)
-        sources = (
-            *(host.runtime_files, self._command_socket, host.etcd_access, host.cookies),
-            JoinService(places.logs, lambda: deploys.spec, callbacks.print_line),
-            LeaveHandler(lambda: deploys.running_spec, trees.send_to_root, callbacks.print_line),
-            PortProbeServer(lambda: deploys.running_spec),
-            HistoryServer(history.read),
-            *(secrets, changes, trees, manager, deploys.watcher, deploys.queue, deploys, self._stop_state),
-            *(editor, HostListSync(deploys, editor, places.logs, trees.send_to_root, callbacks.print_line)),
-        )
-        self._event_sources: tuple[EventSource, ...] = (FilePolls(sources), *sources)
+        self._has_host_services = False
+        self._event_sources: list[EventSource] = [
+            *(host.runtime_files, self._command_socket, host.etcd_access, secrets, changes, trees, manager),
+            *(deploys.watcher, deploys.queue, deploys, self._stop_state),
+        ]
         """The launcher's components that have descriptors, timers or files.
 
         They are woken in this order, and closed in the reverse one.
         """
+        self._event_sources.insert(0, FilePolls(self._event_sources))
 
     def run(self) -> int:
         """Run the cluster until it stops, and return the launcher's exit code.
@@ -201,6 +190,21 @@ class LauncherLoop:
         self._service_manager.notify_reloaded(self._deploys.spec)
         return TreeEndReason.LOST
 
+    def _prepare_for_new_spec(self) -> None:
+        self._host_setup.prepare_host_for_spec(self._deploys)
+        if self._deploys.running_spec.hosts:
+            self._add_host_services()
+
+    def _add_host_services(self) -> None:
+        if self._has_host_services:
+            return
+        from quaestor_actors.daemon.launcher.host_services import create_host_services  # noqa: PLC0415 - seldom needed
+
+        self._has_host_services = True
+        self._event_sources += create_host_services(
+            self._host_setup, self._deploys, self._tree_runner.send_to_root, self._callbacks.print_line
+        )
+
     def _send_deploy_message(self, message: object) -> None:
         """Send a message to the root, unless it is a specification that only the next tree can run."""
         if isinstance(message, ApplyClusterSpec) and self._host_setup.needs_other_endpoint(self._deploys.running_spec):
@@ -251,5 +255,6 @@ class LauncherLoop:
         def reply(answer: MaintenanceReply) -> None:
             self._tree_runner.send_to_root(ForwardedReply(reply=answer, reply_to=message.reply_to))
 
+        self._add_host_services()
         for source in self._event_sources:
             source.handle_request(message.request, reply)

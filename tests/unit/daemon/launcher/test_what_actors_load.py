@@ -31,6 +31,10 @@ NEVER = {
     "quaestor_actors.actors.user_actor",
     "quaestor_actors.adapters.etcd.store",
     "quaestor_actors.core.hosts.coordination",
+    "quaestor_actors.daemon.launcher.cookie_changes",
+    "quaestor_actors.daemon.launcher.host_list_edits",
+    "quaestor_actors.daemon.launcher.joining",
+    "quaestor_actors.daemon.root.floating_agents",
 }
 """Modules for the configuration, other hosts, etcd and so on."""
 
