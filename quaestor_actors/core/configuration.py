@@ -6,8 +6,10 @@ import re
 from collections.abc import Mapping
 from dataclasses import field
 from fnmatch import fnmatchcase
+from typing import Annotated
 
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import NOT_STORED
 
 CLUSTER_FILE = "quaestor.cluster.config.yml"
 LOAD_BALANCER_FILE = "quaestor.loadbalancer.config.yml"
@@ -52,7 +54,7 @@ class Configuration:
     """
     digest: str = ""
     """The hash of the files' settings, as in `ClusterSpec.digest`. It is empty until they are parsed."""
-    secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    secrets: Annotated[Mapping[str, bytes], NOT_STORED] = field(default_factory=dict, repr=False)
     """The content of each `envFile` by its absolute path, and the value of each `{env:NAME}` by its name.
 
     The history does not store them.

@@ -39,6 +39,9 @@ def encode(value: Any) -> Any:
     """Return the JSON form of a value."""
     if type(value) in _SCALARS or isinstance(value, Enum):
         return value
+    if isinstance(value, bytes):
+        # Each byte that is not UTF-8 becomes a character of its own, so all other text stays readable.
+        return value.decode(errors="surrogateescape")
     if is_dataclass(value):
         return _encode_fields(value, is_inline=False)
     if isinstance(value, Mapping):
@@ -132,6 +135,8 @@ def _build_reader(kind: Any) -> _Reader:
     if issubclass(kind, tuple):
         read = _build_reader(tuple.__class_getitem__(tuple(get_type_hints(kind).values())))
         return lambda value: kind(*read(value))
+    if kind is bytes:
+        return lambda value: _check(value, str).encode(errors="surrogateescape")
     if kind is float:
         return lambda value: float(_check(value, int | float))
     return kind if issubclass(kind, Enum) else lambda value: _check(value, kind)

@@ -9,83 +9,37 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, NotRequired, TypedDict
 
 from quaestor_actors.adapters.records.runtime_directory import make_private_directory
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
-from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind
+from quaestor_actors.core.changes.verdict import Canary, ChangeStep
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.errors import OperationError
-from quaestor_actors.util import bounded, paths
+from quaestor_actors.util import bounded, paths, records
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.data_classes import dataclass
 
 HISTORY_DIRECTORY_NAME = "history"
 """The name of the history's directory, which is in the cluster's log directory."""
 _UNWRITTEN_ENTRIES_FILE_NAME = "history.unwritten"
 MAX_HISTORY_ENTRIES = 100
 FORMAT_VERSION = 1
-_DAMAGED_FILE_ERRORS = (ValueError, KeyError, TypeError, AttributeError)
-"""The exceptions that are raised for a file that holds no valid entry."""
 
 
-if TYPE_CHECKING:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _UnwrittenEntries:
+    """The entries that could not be written to the history's directory, and are stored in the runtime directory."""
 
-    class _EntryJson(TypedDict):
-        """The JSON form of one entry in the configuration history.
-
-        Earlier versions do not write the optional keys.
-        """
-
-        version: int
-        number: int
-        at: float
-        by: str
-        how: str
-        configuration: _ConfigurationJson
-        actions: Sequence[str]
-        former: int | None
-        canary: NotRequired[_CanaryJson | None]
-        result: str
-        reason: str
-        judged_at: float | None
-        set_aside: NotRequired[int | None]
-        steps: NotRequired[list[_StepJson] | None]
-
-    class _ConfigurationJson(TypedDict):
-        """The JSON form of a configuration in the history, without its secrets."""
-
-        files: dict[str, str]
-        folder: str
-        links: dict[str, str]
-        digest: str
-        secrets_digest: NotRequired[str]
-        watched: NotRequired[Sequence[str]]
-
-    class _CanaryJson(TypedDict):
-        count: int
-        is_percent: bool
-
-    class _StepJson(TypedDict):
-        kind: str
-        agents: Sequence[str]
-        released: Sequence[str]
-
-    class _UnwrittenEntriesJson(TypedDict):
-        """The JSON form of the history entries that could not be written to the history's directory.
-
-        It is stored in the runtime directory.
-        """
-
-        entries: list[str]
-        """The text of each entry's file."""
-        guessed: list[int]
+    entries: tuple[str, ...]
+    """The text of each entry's file."""
+    guessed: frozenset[int]
 
 
 class ConfigurationHistoryStore:
@@ -119,13 +73,10 @@ class ConfigurationHistoryStore:
     def _load_unwritten_entries(self) -> None:
         if self._unwritten_entries_file is not None:
             # Usually there is none. The files in the directory are a whole history without it.
-            with suppress(OSError, *_DAMAGED_FILE_ERRORS):
-                document: _UnwrittenEntriesJson = json.loads(self._unwritten_entries_file.read_bytes())
-                entries = [parse_entry(json.loads(text)) for text in document["entries"]]
-                self._unwritten_entries, self._guessed_entry_numbers = (
-                    {each.number: each for each in entries},
-                    set(document["guessed"]),
-                )
+            with suppress(OSError, *records.DAMAGED):
+                stored = records.loads(_UnwrittenEntries, self._unwritten_entries_file.read_bytes())
+                self._unwritten_entries = {each.number: each for each in map(parse_entry, stored.entries)}
+                self._guessed_entry_numbers = set(stored.guessed)
                 self._last_number = max(self._unwritten_entries)
 
     def _save_unwritten_entries(self) -> None:
@@ -133,11 +84,9 @@ class ConfigurationHistoryStore:
             # The launcher reports a runtime directory that cannot be written.
             with suppress(OSError):
                 if self._unwritten_entries:
-                    document: _UnwrittenEntriesJson = {
-                        "entries": list(map(serialize_entry, self._unwritten_entries.values())),
-                        "guessed": list(self._guessed_entry_numbers),
-                    }
-                    write_atomically(self._unwritten_entries_file, json.dumps(document))
+                    entries = tuple(map(serialize_entry, self._unwritten_entries.values()))
+                    stored = _UnwrittenEntries(entries=entries, guessed=frozenset(self._guessed_entry_numbers))
+                    write_atomically(self._unwritten_entries_file, records.dumps(stored))
                 else:
                     self._unwritten_entries_file.unlink()
 
@@ -174,7 +123,7 @@ class ConfigurationHistoryStore:
                 continue
             except OSError as error:
                 unreadable.append(f"{path}: {error.strerror}")
-            except _DAMAGED_FILE_ERRORS as error:
+            except records.DAMAGED as error:
                 unreadable.append(f"{path}: damaged, or of a later version ({error!r})")
         return found, unreadable
 
@@ -299,7 +248,7 @@ class ConfigurationHistoryStore:
         It reads as few files as possible, because the launcher must stay small.
         """
         for number in sorted(files, reverse=True):
-            with suppress(OSError, *_DAMAGED_FILE_ERRORS):
+            with suppress(OSError, *records.DAMAGED):
                 entry = _read_entry_file(files[number])
                 if entry.result is ConfigurationOutcome.GOOD:
                     return entry
@@ -333,78 +282,16 @@ def _mark_unfinished_trials_as_replaced(entries: list[HistoryEntry]) -> tuple[Hi
 
 def serialize_entry(entry: HistoryEntry) -> str:
     """Return the text of an entry's file."""
-    canary = entry.canary
-    document: _EntryJson = {
-        "version": FORMAT_VERSION,
-        "number": entry.number,
-        "at": entry.at,
-        "by": entry.by,
-        "how": entry.how,
-        "configuration": _serialize_configuration(entry.configuration),
-        "actions": entry.actions,
-        "former": entry.former,
-        "canary": None if canary is None else {"count": canary.count, "is_percent": canary.is_percent},
-        "result": entry.result,
-        "reason": entry.reason,
-        "judged_at": entry.judged_at,
-        "set_aside": entry.rolled_back_from_number,
-        "steps": None if entry.steps is None else [_serialize_step(step) for step in entry.steps],
-    }
-    return json.dumps(document, indent=1)
+    return json.dumps({"version": FORMAT_VERSION, **records.encode(entry)}, indent=1)
 
 
-def _serialize_configuration(configuration: Configuration) -> _ConfigurationJson:
-    return {
-        # Each byte that is not UTF-8 becomes a character of its own, so all other text stays readable in the file.
-        "files": {name: content.decode(errors="surrogateescape") for name, content in configuration.files.items()},
-        "folder": configuration.folder,
-        "links": dict(configuration.links),
-        "digest": configuration.digest,
-        "secrets_digest": configuration.secrets_digest,
-        "watched": configuration.watched,
-    }
-
-
-def _serialize_step(step: ChangeStep) -> _StepJson:
-    return {"kind": step.kind, "agents": step.agents, "released": step.released}
+def parse_entry(text: str | bytes) -> HistoryEntry:
+    """Build an entry from the text of its file, which may come from another version of quaestor."""
+    document = json.loads(text)
+    if document["version"] != FORMAT_VERSION:
+        raise ValueError(f"version {document['version']}")
+    return records.decode(HistoryEntry, document)
 
 
 def _read_entry_file(file: Path) -> HistoryEntry:
-    return parse_entry(json.loads(paths.read_regular_file(file)))
-
-
-def parse_entry(document: _EntryJson) -> HistoryEntry:
-    """Build a history entry from its JSON form.
-
-    The file may come from another version of quaestor: unknown keys are ignored, and keys that were added later have
-    defaults.
-    """
-    if document["version"] != FORMAT_VERSION:
-        raise ValueError(f"version {document['version']}")
-    configuration = document["configuration"]
-    return HistoryEntry(
-        number=int(document["number"]),
-        at=float(document["at"]),
-        by=str(document["by"]),
-        how=str(document["how"]),
-        configuration=Configuration(
-            files={name: text.encode(errors="surrogateescape") for name, text in configuration["files"].items()},
-            folder=str(configuration["folder"]),
-            links={str(link): str(target) for link, target in configuration["links"].items()},
-            digest=str(configuration["digest"]),
-            secrets_digest=str(configuration.get("secrets_digest", "")),
-        ),
-        actions=tuple(map(str, document["actions"])),
-        former=document["former"],
-        canary=None if (canary := document.get("canary")) is None else Canary(**canary),
-        result=ConfigurationOutcome(document["result"]),
-        reason=str(document["reason"]),
-        judged_at=document["judged_at"],
-        rolled_back_from_number=document.get("set_aside"),
-        steps=None if (steps := document.get("steps")) is None else tuple(map(_parse_step, steps)),
-    )
-
-
-def _parse_step(document: _StepJson) -> ChangeStep:
-    agents, released = tuple(map(str, document["agents"])), tuple(map(str, document["released"]))
-    return ChangeStep(kind=ChangeStepKind(document["kind"]), agents=agents, released=released)
+    return parse_entry(paths.read_regular_file(file))

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Final
+from typing import Annotated, Final
 
 from quaestor_actors.core.changes.verdict import Canary, ChangeStep, ChangeStepKind
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.hosts.selector import format_member_list
 from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 
 APPLIED_BY_FILE_WATCHER_TEXT: Final = "the files were saved"
 """The origin that the history records for a configuration that was applied by the file watcher."""
@@ -45,7 +46,7 @@ class HistoryEntry:
     """Why the configuration has this result, in words."""
     judged_at: float | None = None
     """The time at which the configuration got its verdict, or None while it is on trial."""
-    rolled_back_from_number: int | None = None
+    rolled_back_from_number: Annotated[int | None, Key("set_aside")] = None
     """The number of the configuration from which an operator has rolled back to this one, or None.
 
     After such a rollback, the configuration files still contain that other configuration. None means that they contain

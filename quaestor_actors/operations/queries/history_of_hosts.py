@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 from quaestor_actors.actors.messages.history import HistoryRequest
 from quaestor_actors.adapters.records.history import parse_entry
 from quaestor_actors.core.changes.history import ConfigurationHistory
@@ -23,5 +21,5 @@ def fetch_history_of_host(cluster: RunningCluster, host: str, number: int | None
     reply = answers.get(host)
     if reply is None or reply.refusal:
         raise ConflictError(f"host {host} sends no history: {hosts[host].reason if reply is None else reply.refusal}")
-    entries = tuple(parse_entry(json.loads(text)) for text in reply.entries)
+    entries = tuple(map(parse_entry, reply.entries))
     return ConfigurationHistory(entries=entries, unreadable_files=reply.unreadable_files)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 from quaestor_actors.actors.messages.history import HistoryRequest
 from quaestor_actors.adapters.records.history import parse_entry
 from quaestor_actors.core.changes.history import ConfigurationHistory, HistoryEntry
@@ -27,7 +25,7 @@ def reply(number, *contents):
 
 
 def list_contents(found):
-    return [parse_entry(json.loads(each)).configuration.files["/etc/a.yml"] for each in found.entries]
+    return [parse_entry(each).configuration.files["/etc/a.yml"] for each in found.entries]
 
 
 def test__reply__has_the_files_of_the_two_compared_entries_alone():
