@@ -20,16 +20,13 @@ from quaestor_actors.actors.messages.offers import (
     merge_not_offered_reasons,
 )
 from quaestor_actors.actors.messages.supervision import CarriedActorAddress
-from quaestor_actors.actors.wakeups import WakeupQueue
-from quaestor_actors.core.hosts import inquiry
-from quaestor_actors.core.hosts.inquiry import MultiHostRequest
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.offer_question import MAX_OLD_ADDRESSES_PER_OFFER_QUERY
 from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.daemon.root.child_plans import HOSTS_ACTOR_NAME, REGISTRY_ACTOR_NAME
 from quaestor_actors.daemon.root.context import RootContext
-from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.daemon.root.inquiries import ChildInquiries
 
 OTHER_HOST_OFFER_QUERY_TIMEOUT_S, SUPERVISOR_OFFER_QUERY_TIMEOUT_S = (
     HOST_REPLY_TIMEOUT_S / 2,
@@ -43,27 +40,12 @@ answer.
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _PendingOfferRequest:
-    """A request about offered locations that some child actors have not answered yet."""
-
-    request: OffersRequest
-    reply_to: ActorAddress | CarriedActorAddress
-    no_answer_reasons_by_actor: Mapping[str, str]
-    """For each asked child actor, the "not offered" reason to report if it does not answer in time."""
-    child_answers: MultiHostRequest
-
-
 class OfferRequestAggregator:
     """Asks the root's children whether locations are offered to clients, and merges their answers."""
 
     def __init__(self, root: RootContext) -> None:
         self._root = root
-        self._pending_requests: dict[str, _PendingOfferRequest] = {}
-        """The requests about offers that wait for answers, by request number."""
-        self._reply_times: WakeupQueue[str] = WakeupQueue()
-        """When each pending request is finished at the latest, by request number."""
-        self._last_request_number = 0
+        self._inquiries: ChildInquiries[OffersReply] = ChildInquiries(root)
         self._compared_agents: tuple[Sequence[AgentSpec], Sequence[AgentSpec]] = (), ()
         """The last good and the desired agents, from which `_leaving_members_by_service` results."""
         self._leaving_members_by_service: Mapping[str, Sequence[str]] = {}
@@ -80,47 +62,9 @@ class OfferRequestAggregator:
                     message, sender, self._root.plans.balancers, timeout_s=OTHER_HOST_OFFER_QUERY_TIMEOUT_S
                 )
             case OffersReply():
-                number, _, name = message.request_id.partition(" ")
-                if (pending := self._pending_requests.get(number)) is not None:
-                    answers = inquiry.add_answer(pending.child_answers, name, message)
-                    self._record_request(number, replace(pending, child_answers=answers))
+                self._inquiries.add_answer(message.request_id, message)
             case _:
                 assert_never(message)
-        self._reply_if_finished()
-
-    def _reply_if_finished(self) -> None:
-        """Reply to the requests about offers that have all their answers or have timed out."""
-        for number in self._reply_times.pop_due_keys(self._root.env.clock()):
-            pending = self._pending_requests.pop(number)
-            count, answers = len(pending.request.questions), pending.child_answers.answers
-            found = (
-                ("" if name == HOSTS_ACTOR_NAME else f"{name} ", answers[name].objections)
-                if name in answers
-                else (f"the actor {name} ", (silence,) * count)
-                for name, silence in pending.no_answer_reasons_by_actor.items()
-            )
-            # All frontends of a host know the same calls.
-            frontends = [
-                name
-                for name in pending.no_answer_reasons_by_actor
-                if name != HOSTS_ACTOR_NAME and name in answers and answers[name].counted
-            ]
-            sources = [*frontends[:1], *answers.keys() & {HOSTS_ACTOR_NAME}]
-            reply = OffersReply(
-                request_id=pending.request.request_id,
-                objections=merge_not_offered_reasons(count, found),
-                counted=tuple(each for name in sources for each in answers[name].label_counts_with_source(name)),
-            )
-            self._root.send(pending.reply_to, reply)
-        self._root.call_at(self._reply_if_finished, self._reply_times.earliest_time)
-        if self._root.changes.change is None:
-            # The specifications of a finished change must not stay in memory.
-            self._compared_agents, self._leaving_members_by_service = ((), ()), {}
-
-    def _record_request(self, number: str, pending: _PendingOfferRequest) -> None:
-        self._pending_requests[number] = pending
-        now = self._root.env.clock()
-        self._reply_times.set(number, now if pending.child_answers.is_finished(now) else pending.child_answers.deadline)
 
     def _handle_agent_request(self, wanted: CheckAgentOffersRequest) -> None:
         if (supervisor := self._root.children.find_address(wanted.agent)) is None:
@@ -162,23 +106,45 @@ class OfferRequestAggregator:
         *,
         timeout_s: float,
     ) -> None:
-        self._last_request_number += 1
         running = {name: address for name in names if (address := self._root.children.find_address(name)) is not None}
-        for name, address in running.items():
-            message: object = replace(request, request_id=f"{self._last_request_number} {name}")
+        # Clients of a balancer that is being restarted still use what it has told them.
+        silences = {
+            name: f"does not answer within {timeout_s:g} s" if name in running else "does not run" for name in names
+        }
+
+        def reply(answers: Mapping[str, OffersReply]) -> None:
+            self._root.send(reply_to, _merge_answers(request, answers, silences))
+            if self._root.changes.change is None:
+                # The specifications of a finished change must not stay in memory.
+                self._compared_agents, self._leaving_members_by_service = ((), ()), {}
+
+        for name, request_id in self._inquiries.begin(running, self._root.env.clock() + timeout_s, reply).items():
+            message: object = replace(request, request_id=request_id)
             if name == HOSTS_ACTOR_NAME:
                 message = ForwardedRequest(request=message, reply_to=self._root.myAddress)
             # Hundreds of supervisors may ask at once. One by one, their requests would time out in the queue.
-            self._root.queue_message_for_batch(address, message)
-        # Clients of a balancer that is being restarted still use what it has told them.
-        timeout_objections = {
-            name: f"does not answer within {timeout_s:g} s" if name in running else "does not run" for name in names
-        }
-        begun = inquiry.begin_multi_host_request(running, now=self._root.env.clock(), timeout_s=timeout_s)
-        pending = _PendingOfferRequest(
-            request=request, reply_to=reply_to, no_answer_reasons_by_actor=timeout_objections, child_answers=begun
-        )
-        self._record_request(str(self._last_request_number), pending)
+            self._root.queue_message_for_batch(running[name], message)
+
+
+def _merge_answers(
+    request: OffersRequest, answers: Mapping[str, OffersReply], silences: Mapping[str, str]
+) -> OffersReply:
+    """Merge the children's answers. `silences` has the objection of each asked child in case it has given none."""
+    count = len(request.questions)
+    found = (
+        ("" if name == HOSTS_ACTOR_NAME else f"{name} ", answers[name].objections)
+        if name in answers
+        else (f"the actor {name} ", (silence,) * count)
+        for name, silence in silences.items()
+    )
+    # All frontends of a host know the same calls.
+    frontends = [name for name in silences if name != HOSTS_ACTOR_NAME and name in answers and answers[name].counted]
+    sources = [*frontends[:1], *answers.keys() & {HOSTS_ACTOR_NAME}]
+    return OffersReply(
+        request_id=request.request_id,
+        objections=merge_not_offered_reasons(count, found),
+        counted=tuple(each for name in sources for each in answers[name].label_counts_with_source(name)),
+    )
 
 
 def _list_leaving_members(old: Sequence[AgentSpec], new: Sequence[AgentSpec]) -> dict[str, list[str]]:

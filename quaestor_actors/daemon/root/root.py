@@ -65,6 +65,7 @@ from quaestor_actors.daemon.root.context import RootContext
 from quaestor_actors.daemon.root.events import RootEventRecorder
 from quaestor_actors.daemon.root.feed import StatusFeed
 from quaestor_actors.daemon.root.host_drain import HostDrainKeeper
+from quaestor_actors.daemon.root.inquiries import ChildInquiries
 from quaestor_actors.daemon.root.introductions import ChildActorConnector
 from quaestor_actors.daemon.root.launcher_link import LauncherLink
 from quaestor_actors.daemon.root.member_commands import MemberCommandSender
@@ -73,7 +74,7 @@ from quaestor_actors.daemon.root.member_views import MemberViews
 from quaestor_actors.daemon.root.offer_inquiries import OfferRequestAggregator
 from quaestor_actors.daemon.root.pending_commands import PendingCommands
 from quaestor_actors.daemon.root.reconfigurer import Reconfigurer
-from quaestor_actors.daemon.root.signal_requests import SignalRouter
+from quaestor_actors.daemon.root.signal_requests import forward_signal
 from quaestor_actors.daemon.root.silences import SilenceKeeper
 from quaestor_actors.daemon.root.view import TreeViewBuilder
 
@@ -109,7 +110,7 @@ class RootSupervisor(RootContext):
         self.agent_states = create_cluster_agents(self.changes.running_spec)
         self._commands = MemberCommandSender(self)
         self._offers = OfferRequestAggregator(self)
-        self._signals = SignalRouter(self)
+        self._signals: ChildInquiries[SignalReply] = ChildInquiries(self)
         self._reconfigurer = Reconfigurer(self, self._view)
         self._feed = StatusFeed(self, self._view)
         self._drain = HostDrainKeeper(self)
@@ -152,8 +153,10 @@ class RootSupervisor(RootContext):
                 self.send(sender, operator_requests.stop_on_request(self, message))
             case CommandRequest():
                 self.send(sender, self._commands.handle_request(message))
-            case SignalRequest() | SignalReply():
-                self._signals.handle_request_or_reply(message, sender)
+            case SignalRequest():
+                forward_signal(self, self._signals, message, sender)
+            case SignalReply():
+                self._signals.add_answer(message.request_id, message)
             case MemberSettingsRequest():
                 self.send(sender, answer_member_settings_request(message, self.plans, self.members))
             case ReloadRequest() | ConfigurationRequest() | LauncherRequest():
