@@ -69,7 +69,7 @@ class SimpleLauncher:
         self._files = directory / "conf"
         self._ports = ports
         self._clock = clock
-        self._run: Any = SimpleNamespace(tree=SimpleNamespace(send=send))
+        self._tree: Any = SimpleNamespace(send=send)
         self._report = LauncherProgressCallbacks(
             on_tree_changed=lambda _: None,
             print_line=say,
@@ -132,7 +132,7 @@ class SimpleLauncher:
         )
         self._setup = loop._host_setup
         self._setup.directories.create()
-        loop._tree_runner._current_run, self._deploys = self._run, loop._deploys
+        loop._tree_runner._tree, self._deploys = self._tree, loop._deploys
         self._deploys._port_operations = self._deploys._process_operations = self._ports
         self._deploys.choose_start_spec(running_agents)
         self._deploys.edit_current_and_rollback_specs(
@@ -155,7 +155,6 @@ class SimpleLauncher:
     def start_root(self) -> list[object]:
         """Return the first messages to the next root."""
         self._loop._tree_runner._root_incarnation += 1
-        self._deploys.reset_for_new_root()
         start = self._loop._tree_runner.build_start_message(self._deploys)
         return [start, StopActor()] if self._loop._stop_state.is_stopping else [start]
 

@@ -20,7 +20,7 @@ from quaestor_actors.daemon.launcher.admin_record import ActorSystemAdminPidReco
 from quaestor_actors.daemon.root.root import RootSupervisor
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import actor_system
-from quaestor_actors.transport.actor_system import ActorSystemConnection, format_address
+from quaestor_actors.transport.actor_system import ActorSystemConnection
 from quaestor_actors.util import system_calls
 
 KILL_WAIT_TIMEOUT_S = 2.0
@@ -43,8 +43,8 @@ class ActorTree:
         self._actor_system = system
         self._admin_process = admin_process
         self._root_process: WatchedProcess | None = None
-        self._root_address: ActorAddress | None = None
-        self.actor_system_connection = ActorSystemConnection(system)
+        self.root_address: ActorAddress | None = None
+        self.connection = ActorSystemConnection(system)
 
     @property
     def admin_process(self) -> ProcessId:
@@ -58,11 +58,6 @@ class ActorTree:
         return self._root_process.process
 
     @property
-    def root_address(self) -> str:
-        """The root actor's address as `host:port`."""
-        return format_address(self._root_address)
-
-    @property
     def process_pidfds(self) -> tuple[int, ...]:
         """The pidfds of the administrator and the root actor, which become readable when a process ends."""
         return tuple(each.pidfd for each in (self._admin_process, self._root_process) if each is not None)
@@ -74,14 +69,14 @@ class ActorTree:
             NotRunningError: the actor system has ended, or does not answer.
             OperationError: the root actor has ended already.
         """
-        self._root_address = self.actor_system_connection.create_actor(RootSupervisor)
+        self.root_address = self.connection.create_actor(RootSupervisor)
         self._root_process = _watch_new_root_process(self._admin_process)
         for message in messages:
             self._send_to_root(message)
 
     def _send_to_root(self, message: object) -> None:
         for part in split_message(message) if isinstance(message, StartRoot | ApplySpecDifference) else (message,):
-            self.actor_system_connection.send(self._root_address, part)
+            self.connection.send(self.root_address, part)
 
     def watch_reported_root_pid(self, pid: int) -> bool:
         """Watch the pid that the root actor has reported as its own, and return whether that process is alive."""
@@ -94,19 +89,6 @@ class ActorTree:
         """Send a message to the root actor. If the actor has ended, its descriptor in `process_pidfds` is readable."""
         with contextlib.suppress(NotRunningError):
             self._send_to_root(message)
-
-    def send_without_waiting(self, message: object) -> None:
-        """Send a message to the root actor without blocking, because the actor may hang."""
-        self.actor_system_connection.send_without_waiting(self._root_address, message)
-
-    def ping_admin(self) -> None:
-        """Send the actor system's administrator a ping without blocking."""
-        self.actor_system_connection.start_admin_ping()
-
-    @property
-    def is_admin_ping_pending(self) -> bool:
-        """Whether the actor system's administrator has not yet accepted the last message to it."""
-        return self.actor_system_connection.is_admin_send_pending
 
     def find_ended_process(self, ready: tuple[int, ...]) -> str | None:
         """Return the name of the watched process that has ended, given the readable descriptors, or None."""

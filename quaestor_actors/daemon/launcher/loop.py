@@ -8,6 +8,8 @@ them. When the cluster stops, the launcher itself ends any members that the acto
 
 from __future__ import annotations
 
+import select
+import signal
 import time
 from collections.abc import Mapping
 from enum import StrEnum
@@ -23,7 +25,9 @@ from quaestor_actors.actors.messages.launcher import (
     TreeChanged,
 )
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, MessageBatch
+from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, ConfigurationHistoryStore
+from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree.readiness import RootMessageReceived, TreeLost
 from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
@@ -37,9 +41,9 @@ from quaestor_actors.daemon.launcher.host_setup import HostSetup
 from quaestor_actors.daemon.launcher.root_watch import TreeWatch
 from quaestor_actors.daemon.launcher.saved_secrets import SavedSecrets
 from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
-from quaestor_actors.daemon.launcher.signals import SignalPipe
-from quaestor_actors.daemon.launcher.stop_state import ClusterShutdownState, SignalDispatcher
-from quaestor_actors.daemon.launcher.tree_run import TreeRun, TreeRunner
+from quaestor_actors.daemon.launcher.signals import LauncherTerminal, SignalPipe, reap_orphans
+from quaestor_actors.daemon.launcher.stop_state import ClusterShutdownState
+from quaestor_actors.daemon.launcher.tree_run import TreeRunner
 from quaestor_actors.daemon.root.child_plans import parse_supervisor_name
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport.actor_system import ReadableDescriptors
@@ -102,7 +106,7 @@ class LauncherLoop:
         deploys: DeployManager = DeployManager(spec, source or NO_SOURCE, changes, deploy_callbacks)
         self._deploys = deploys
         self._stop_state = ClusterShutdownState(deploys, manager, callbacks, trees.send_to_root)
-        self._signals = SignalDispatcher(self._stop_state, deploys)
+        self._terminal = LauncherTerminal()
         self._move_tree_at: float | None = None
         self._has_host_services = False
         self._event_sources: list[EventSource] = [
@@ -131,9 +135,10 @@ class LauncherLoop:
                 self._host_setup.prepare_launch(self._deploys)
                 self._service_manager.begin_startup(self._deploys.spec)
                 self._callbacks.on_start_spec_chosen(self._deploys.spec)
-                self._signals.handle_pending_signals(pipe)
+                self._handle_signals(pipe)
                 while self._run_tree(pipe) is TreeEndReason.LOST and not self._stop_state.is_overdue:
-                    self._signals.sleep(pipe, self._tree_runner.record_tree_failure())
+                    select.select([pipe.fd], [], [], self._tree_runner.record_tree_failure())
+                    self._handle_signals(pipe)
                 have_members_ended = self._host_setup.clean_up(self._deploys)
                 return 0 if have_members_ended and not self._stop_state.has_failed else 1
         finally:
@@ -144,22 +149,15 @@ class LauncherLoop:
         try:
             self._move_tree_at = None
             self._host_setup.switch_endpoint_if_needed(self._deploys)
-            run = self._tree_runner.begin_run(self._deploys.running_spec)
-            try:
-                self._deploys.reset_for_new_root()
-                start, agents = (
-                    self._tree_runner.build_start_message(self._deploys),
-                    len(self._deploys.running_spec.agents),
-                )
-                watch = run.start_root(start, agents=agents, is_stopping=self._stop_state.is_stopping)
-                return self._handle_events(run, watch, pipe)
-            finally:
-                self._tree_runner.end_run(graceful=self._stop_state.is_stopping)
+            watch = self._tree_runner.start(self._deploys, is_stopping=self._stop_state.is_stopping)
+            return self._handle_events(watch, pipe)
         except (OperationError, NotRunningError) as error:
             self._callbacks.print_line(f"the tree did not start: {error}")
             return TreeEndReason.LOST
+        finally:
+            self._tree_runner.end(graceful=self._stop_state.is_stopping)
 
-    def _handle_events(self, run: TreeRun, watch: TreeWatch, pipe: SignalPipe) -> TreeEndReason:
+    def _handle_events(self, watch: TreeWatch, pipe: SignalPipe) -> TreeEndReason:
         """Handle events until the actor tree has stopped or must be replaced, and return which happened."""
         while self._move_tree_at is None or time.monotonic() < self._move_tree_at:
             match watch.wait_for_event(self._event_sources, signal_fd=pipe.fd):
@@ -172,9 +170,8 @@ class LauncherLoop:
                 case ActorStopped():
                     return TreeEndReason.STOPPED
                 case ActorReady(pid=pid):
-                    if not run.tree.watch_reported_root_pid(pid):
+                    if not self._tree_runner.publish_root(pid, self._deploys.source.main_file):
                         return TreeEndReason.LOST
-                    run.publish_root_address(self._deploys.source.main_file)
                     self._command_socket.ensure_listening()
                     self._service_manager.handle_event(RootMessageReceived())
                 case ReadableDescriptors(fds=ready):
@@ -217,7 +214,19 @@ class LauncherLoop:
     def _handle_readable(self, ready: tuple[int, ...], pipe: SignalPipe) -> None:
         for source in self._event_sources:
             source.handle_readable(ready)
-        self._signals.handle_pending_signals(pipe)
+        self._handle_signals(pipe)
+
+    def _handle_signals(self, pipe: SignalPipe) -> None:
+        """Turn the signals that have arrived into a stop or a change, and reap the orphans that have ended."""
+        numbers = pipe.read()
+        reap_orphans()
+        stop_signals = numbers & {signal.SIGTERM, signal.SIGINT}
+        if signal.SIGHUP in numbers and self._terminal.is_closed():
+            stop_signals.add(signal.SIGHUP)
+        elif signal.SIGHUP in numbers:
+            self._deploys.request_change(ChangeRequest(origin=ChangeOrigin.SIGNAL, by=find_user_name()))
+        if stop_signals:
+            self._stop_state.handle_stop_signal(min(stop_signals).name)
 
     def _tick(self) -> None:
         for source in self._event_sources:

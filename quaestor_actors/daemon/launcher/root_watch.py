@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 
 from quaestor_actors.actors.messages.launcher import Ping
 from quaestor_actors.actors.messages.supervision import ActorCrashed
@@ -24,7 +25,9 @@ from quaestor_actors.transport.actor_system import ReadableDescriptors
 class RootLivenessWatch:
     """Detects that one root actor hangs or has crashed."""
 
-    def __init__(self, process: ProcessId, heartbeat: Heartbeat, *, agents: int, send_ping: Callable[[], None]) -> None:
+    def __init__(
+        self, process: ProcessId, heartbeat: Heartbeat, *, agents: int, send_ping: Callable[[], object]
+    ) -> None:
         """Start watching a root actor that has not sent its first message yet.
 
         Args:
@@ -102,13 +105,13 @@ class AdminLivenessWatch(RootLivenessWatch):
 
     def __init__(self, tree: ActorTree) -> None:
         """Start watching an administrator process that has just responded."""
-        super().__init__(tree.admin_process, tree.admin_heartbeat, agents=0, send_ping=tree.ping_admin)
+        super().__init__(tree.admin_process, tree.admin_heartbeat, agents=0, send_ping=tree.connection.start_admin_ping)
         self._liveness_state = root_liveness.create_admin_liveness_state(time.monotonic())
         self._tree = tree
 
     def check_for_failure(self) -> str | None:
         """Check the administrator's liveness if due, and return why the tree must be replaced, or None."""
-        if self._liveness_state.is_answer_pending and not self._tree.is_admin_ping_pending:
+        if self._liveness_state.is_answer_pending and not self._tree.connection.is_admin_send_pending:
             self.record_message()
         return super().check_for_failure()
 
@@ -122,8 +125,10 @@ class TreeWatch:
         `agents` is the number of agents that the root supervises.
         """
         self._actor_tree = tree
+        # The root may hang, so its ping must not block.
+        ping = partial(tree.connection.send_without_waiting, tree.root_address, Ping())
         self._root_liveness_watch = RootLivenessWatch(
-            tree.root_process, tree.root_heartbeat, agents=agents, send_ping=lambda: tree.send_without_waiting(Ping())
+            tree.root_process, tree.root_heartbeat, agents=agents, send_ping=ping
         )
         self._admin_liveness_watch = AdminLivenessWatch(tree)
 
@@ -139,7 +144,7 @@ class TreeWatch:
         waiting: tuple[RootLivenessWatch | EventSource, ...] = (*watches, *sources)
         fds = (signal_fd, *self._actor_tree.process_pidfds, *(fd for each in waiting for fd in each.fds))
         wake_at = min(at for each in waiting if (at := each.wake_at) is not None)
-        event = self._actor_tree.actor_system_connection.receive(max(0.0, wake_at - time.monotonic()), watch_fds=fds)
+        event = self._actor_tree.connection.receive(max(0.0, wake_at - time.monotonic()), watch_fds=fds)
         match event:
             case ReadableDescriptors(fds=ready):
                 if (process := self._actor_tree.find_ended_process(ready)) is not None:

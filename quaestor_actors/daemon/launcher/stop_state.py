@@ -1,30 +1,24 @@
-"""Tracks the shutdown of a launcher's cluster, and turns signals into a stop or a reload."""
+"""Tracks the shutdown of a launcher's cluster."""
 
 from __future__ import annotations
 
-import select
-import signal
 import time
 from collections.abc import Callable
 
 from quaestor_actors.actors.messages.launcher import ClusterEnding
 from quaestor_actors.actors.messages.supervision import StopActor
-from quaestor_actors.adapters.machine.user_name import find_user_name
 from quaestor_actors.core.changes import plan
-from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.tree import readiness
 from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
-from quaestor_actors.daemon.launcher.signals import LauncherTerminal, SignalPipe, reap_orphans
 
 SHUTDOWN_MARGIN_S = 15.0
 """The extra seconds that the actor tree gets to stop before it is killed.
 
 They come on top of the members' stop timeouts, and of an allowance that grows with the number of members.
 """
-STOP_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT})
 
 
 class ClusterShutdownState(EventSource):
@@ -110,34 +104,3 @@ class ClusterShutdownState(EventSource):
         self._shutdown_deadline = (
             time.monotonic() + SHUTDOWN_MARGIN_S + readiness.compute_tree_stop_s(self._deploy_manager.running_spec)
         )
-
-
-class SignalDispatcher:
-    """Turns the signals of a launcher into a stop or a reload."""
-
-    def __init__(self, stop_state: ClusterShutdownState, deploys: DeployManager) -> None:
-        """Create the dispatcher, and record whether the launcher has a terminal.
-
-        The meaning of SIGHUP depends on that.
-        """
-        self._stop_state = stop_state
-        self._deploy_manager = deploys
-        self._launcher_terminal = LauncherTerminal()
-
-    def handle_pending_signals(self, pipe: SignalPipe) -> None:
-        """Handle the signals that have arrived, and reap the orphaned processes that have ended."""
-        numbers = pipe.read()
-        reap_orphans()
-        stop_signals = numbers & STOP_SIGNALS
-        if signal.SIGHUP in numbers and self._launcher_terminal.is_closed():
-            stop_signals = stop_signals | {signal.SIGHUP}
-        elif signal.SIGHUP in numbers:
-            self._deploy_manager.request_change(ChangeRequest(origin=ChangeOrigin.SIGNAL, by=find_user_name()))
-        if stop_signals:
-            self._stop_state.handle_stop_signal(min(stop_signals).name)
-
-    def sleep(self, pipe: SignalPipe, delay_s: float) -> None:
-        """Sleep until the time is over or a signal comes, and handle that signal."""
-        ready, _, _ = select.select([pipe.fd], [], [], delay_s)
-        if ready:
-            self.handle_pending_signals(pipe)
