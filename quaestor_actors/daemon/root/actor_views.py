@@ -32,14 +32,14 @@ class _ViewCache(Generic[StateT, ViewT]):
         self._views: dict[str, ViewT] = {}
         self._all_views: tuple[ViewT, ...] | None = None
 
-    def update(self, states: ChunkedMap[StateT], *, rebuild_all: bool) -> dict[str, ViewT | None]:
-        """Bring the views up to date, and return those that have changed; None stands for a removed one."""
+    def update(self, states: ChunkedMap[StateT], *, rebuild_all: bool) -> list[tuple[str, ViewT | None, ViewT | None]]:
+        """Bring the views up to date, and return each changed one by name, before and after. None is no view."""
         names = states.list_changed_names(self._states)
-        changes: dict[str, ViewT | None] = {}
+        changes = []
         for name in (*states, *names) if rebuild_all else names:
             new = self._build(name, states[name]) if name in states else None
             if new != self._views.get(name):
-                changes[name] = new
+                changes.append((name, self._views.get(name), new))
                 if new is None:
                     del self._views[name]
                 else:
@@ -57,68 +57,41 @@ class _ViewCache(Generic[StateT, ViewT]):
 
 
 class ActorAndAgentViews:
-    """The current views of the child actors and agents, and their changes that are not published yet."""
+    """The current views of the child actors and agents."""
 
     def __init__(self, root: TreeActor, events: RootEventRecorder) -> None:
-        """Begin without views."""
         self._root_actor = root
         self._event_recorder = events
         self._wall_clock_offset_s = root.to_wall_clock_time(0.0)
         self._startup_retries = 1
-        self._children: ChunkedMap[ChildActor] = ChunkedMap()
         self.actors = _ViewCache(self._build_actor_view)
         self.agents = _ViewCache(self._build_agent_view)
-        self._unpublished_actors: dict[str, ActorView | None] = {}
-        self._unpublished_agents: dict[str, AgentView | None] = {}
         self._published_actors: dict[str, ActorView] = {}
-        self._published_agents: dict[str, AgentView] = {}
 
-    def update(self, children: ChunkedMap[ChildActor], agents: ChunkedMap[TrackedAgent], startup_retries: int) -> None:
-        """Bring the views up to date."""
+    def update(
+        self, children: ChunkedMap[ChildActor], agents: ChunkedMap[TrackedAgent], startup_retries: int
+    ) -> TreeChanged:
+        """Bring the views up to date, record the events of actors, and return the changes."""
         offset_s = self._root_actor.to_wall_clock_time(0.0)
         if has_clock_moved := abs(offset_s - self._wall_clock_offset_s) > _MAX_CLOCK_DRIFT_S:
             self._wall_clock_offset_s = offset_s
-        has_new_retries = startup_retries != self._startup_retries
-        self._children, self._startup_retries = children, startup_retries
-        self._unpublished_actors |= self.actors.update(children, rebuild_all=has_clock_moved)
-        self._unpublished_agents |= self.agents.update(agents, rebuild_all=has_clock_moved or has_new_retries)
-
-    def take_changes(self) -> TreeChanged | None:
-        """Return the changes since the last call, and record the events of actors."""
-        removed_agents = tuple(name for name, agent in self._unpublished_agents.items() if agent is None)
-        removed_actors = tuple(name for name, actor in self._unpublished_actors.items() if actor is None)
-        actors, agents = self._take_changed_actors(), self._take_changed_agents()
-        if not (actors or agents or removed_agents or removed_actors):
-            return None
-        return TreeChanged(actors=actors, agents=agents, removed_agents=removed_agents, removed_actors=removed_actors)
-
-    def _take_changed_actors(self) -> tuple[ActorView, ...]:
-        changes, self._unpublished_actors = self._unpublished_actors, {}
-        after = {}
-        for name, actor in changes.items():
-            if actor is None:
-                self._published_actors.pop(name, None)
-            elif not self._children[name].was_ended_by_carrier_exit:
-                # The carrier's event covers all actors that it carried.
-                after[name] = actor
+        has_new_retries, self._startup_retries = startup_retries != self._startup_retries, startup_retries
+        actor_changes = self.actors.update(children, rebuild_all=has_clock_moved)
+        agent_changes = self.agents.update(agents, rebuild_all=has_clock_moved or has_new_retries)
+        # The carrier's event covers all actors that it carried.
+        after = {name: new for name, _, new in actor_changes if new and not children[name].was_ended_by_carrier_exit}
         before = {name: self._published_actors[name] for name in after if name in self._published_actors}
         self._event_recorder.record_actor_changes(before, after)
         self._published_actors.update(after)
-        return tuple(actor for name, actor in after.items() if _has_actor_changed(actor, before.get(name)))
-
-    def _take_changed_agents(self) -> tuple[AgentView, ...]:
-        changes, self._unpublished_agents = self._unpublished_agents, {}
-        changed = []
-        for name, agent in changes.items():
-            if agent is None:
-                self._published_agents.pop(name, None)
-                continue
-            # New times alone are not a change. They appear only when someone requests the whole tree.
-            timeless = replace(agent, recent_restarts=(), settles_at=None)
-            if self._published_agents.get(name) != timeless:
-                self._published_agents[name] = timeless
-                changed.append(timeless)
-        return tuple(changed)
+        removed_actors = tuple(name for name, _, new in actor_changes if new is None)
+        for name in removed_actors:
+            self._published_actors.pop(name, None)
+        return TreeChanged(
+            actors=tuple(actor for name, actor in after.items() if _has_actor_changed(actor, before.get(name))),
+            agents=tuple(_drop_times(new) for _, old, new in agent_changes if new and _has_agent_changed(new, old)),
+            removed_agents=tuple(name for name, _, new in agent_changes if new is None),
+            removed_actors=removed_actors,
+        )
 
     def _build_actor_view(self, _name: str, child: ChildActor) -> ActorView:
         since = child.since + self._wall_clock_offset_s
@@ -149,6 +122,15 @@ class ActorAndAgentViews:
             depends_on=tuple(other for other, _ in spec.depends_on),
             settles_at=None if report.settles_at is None else report.settles_at + self._wall_clock_offset_s,
         )
+
+
+def _drop_times(agent: AgentView) -> AgentView:
+    """Return the view without its times. They alone are no change, and appear only in the view of the whole tree."""
+    return replace(agent, recent_restarts=(), settles_at=None)
+
+
+def _has_agent_changed(new: AgentView, old: AgentView | None) -> bool:
+    return old is None or _drop_times(new) != _drop_times(old)
 
 
 def _has_actor_changed(new: ActorView, old: ActorView | None) -> bool:

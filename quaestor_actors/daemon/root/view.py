@@ -83,7 +83,7 @@ class TreeViewBuilder:
         self.configuration = root.start.configuration
         self.configuration_reload_count = 0
         """The number of configurations that the root has received since its start."""
-        self._actor_and_agent_views = ActorAndAgentViews(root, root.events)
+        self._views = ActorAndAgentViews(root, root.events)
         self._children_at_last_check: ChunkedMap[ChildActor] = ChunkedMap()
         """The child actors as they were at the last check for silent ones."""
         self._reporters_since_last_check: set[str] = set()
@@ -227,15 +227,12 @@ class TreeViewBuilder:
 
     def report_actors_and_agents(self) -> None:
         """Report the changes of actors and agents since the last call, and record the events of actors."""
-        if (change := self._update_views().take_changes()) is not None:
-            self._root.launcher.report(change)
-
-    def _update_views(self) -> ActorAndAgentViews:
-        views = self._actor_and_agent_views
-        views.update(
-            self._root.children.state.children, self._root.agent_states.agents, self._root.plans.spec.startup_retries
+        root = self._root
+        change = self._views.update(
+            root.children.state.children, root.agent_states.agents, root.plans.spec.startup_retries
         )
-        return views
+        if change != TreeChanged():
+            root.launcher.report(change)
 
     def build_tree_view(self) -> TreeView:
         """Return the view of the whole tree. Its unchanged lists and views are the same objects as in the last one."""
@@ -248,7 +245,9 @@ class TreeViewBuilder:
             pid=os.getpid(),
             restarts=self._root.identity.incarnation - 1,
         )
-        views, lists = self._update_views(), self._update_member_lists()
+        # The wall clock may have been set since the last change.
+        self.report_actors_and_agents()
+        views, lists = self._views, self._update_member_lists()
         children = views.actors.list_views()
         if root != self._all_actor_views[0] or children is not self._all_actor_views[1]:
             self._all_actor_views = root, children, (root, *children)
