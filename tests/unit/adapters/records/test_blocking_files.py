@@ -163,7 +163,7 @@ def test__events_whose_write_is_late__arrive_once_and_in_order(tmp_path):
     (path := tmp_path / "Web.events").touch()
     clock = iter(range(0, 10**9, 10))
     outside = SimpleNamespace(clock=lambda: next(clock), boot_clock=time.monotonic, wall_clock=time.time)
-    ring = EventRecorder(SimpleNamespace(env=outside, wake_at=lambda *_: None, log=logging.getLogger("test")), path)
+    ring = EventRecorder(SimpleNamespace(env=outside, call_at=lambda *_: None, log=logging.getLogger("test")), path)
     events = [
         Event(at=n, kind=EventKind.MEMBER, subject="Web/1", before=None, after=str(n), reason="") for n in range(3)
     ]
