@@ -17,6 +17,7 @@ from quaestor_actors.actors.messages.supervision import ActorStopped, StopActor
 from quaestor_actors.adapters.machine.file_writers import FileWriteDetector
 from quaestor_actors.adapters.machine.proc_stat import read_start_ticks
 from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.cli.commands.launch import _ConfigurationReloadReader
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher import change_queue, configuration_source, scale_file, start_configuration
@@ -195,11 +196,8 @@ class SimpleLauncher:
 
     def _begin_reading(self, previous: Configuration | None) -> Any:
         reader = ConfigurationReader(partial(self._read, previous=previous), self._files)
-        return SimpleNamespace(
-            fileno=lambda: self._readable,
-            wait_for_result=lambda: _spec_of(reader.wait_for_result()),
-            cancel=lambda: None,
-        )
+        reader.fileno, reader.cancel = lambda: self._readable, lambda: None
+        return _ConfigurationReloadReader(reader, lambda _: None)
 
     def _read(
         self, directory: Path, *, previous: Configuration | None = None, is_tolerant: bool = False

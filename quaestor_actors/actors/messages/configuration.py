@@ -63,3 +63,7 @@ class ConfigurationReply(WireMessage):
     """The number of the new configuration in the host's history, or 0 if only a plan was requested."""
     is_outdated: bool = False
     """Whether the request was refused because the plan is no longer the confirmed one."""
+    warnings: tuple[str, ...] | None = None
+    """With a plan: the warnings about the files, or None if a command has to read them itself to know all."""
+    main_file: str = ""
+    """With a plan: the path of the leading configuration file."""

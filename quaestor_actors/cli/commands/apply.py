@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -18,7 +19,12 @@ from quaestor_actors.cli.options import cluster_option, copy_config_to_hosts_opt
 from quaestor_actors.core.changes.verdict import Canary, parse_canary
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import ConfigError, ConfigFaultKind, ConflictError
-from quaestor_actors.operations.actions.host_rollout import ConfigurationRefusedError, HostRollout, begin_host_rollout
+from quaestor_actors.operations.actions.host_rollout import (
+    ConfigurationRefusedError,
+    HostRollout,
+    ask_for_plans,
+    begin_host_rollout,
+)
 from quaestor_actors.operations.queries.configuration import (
     ConfigurationReader,
     ConfigurationReadResult,
@@ -26,7 +32,7 @@ from quaestor_actors.operations.queries.configuration import (
     read_load_balancer_config,
     read_with_launcher_environment,
 )
-from quaestor_actors.operations.queries.hosts import RunningCluster, find_running_cluster
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster, find_running_cluster
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal.")
 
@@ -113,8 +119,8 @@ def change_local_configuration(
 ) -> None:
     """Change the configuration of this host alone.
 
-    The launcher reports errors only as text. So this command reads the configuration too, to print its warnings, and
-    to exit with the right code for each kind of error.
+    Usually only the launcher reads the files. But it reports errors only as text, and one of 0.3.0 reports no warnings.
+    Then this command reads them too, to print the warnings, and to exit with the right code for each kind of error.
 
     Args:
         cluster: the running cluster.
@@ -123,11 +129,16 @@ def change_local_configuration(
         previous: the configuration of the history that the request names, or None if it is about the files.
     """
     read = partial(read_running_configuration, cluster, previous=previous)
-    reading = read()
-    for remark in reading.warnings:
+    rollout = HostRollout(cluster=cluster, request=request)
+    reply = ask_for_plans(rollout)[LOCAL_HOST_PLACEHOLDER]
+    # For an earlier configuration, the launcher overlooks what this machine lacks.
+    if reply.warnings is None or previous is not None:
+        reading = read()
+        reply = replace(reply, warnings=reading.warnings, main_file=str(reading.watched_files[0]))
+    for remark in reply.warnings or ():
         click.echo(remark, err=True)
     try:
-        run_rollout(HostRollout(cluster=cluster, request=request), options, file=str(reading.watched_files[0]))
+        run_rollout(rollout, options, local=reply)
     except ConfigurationRefusedError as error:
         raise read().prerequisite_error or error from None
 

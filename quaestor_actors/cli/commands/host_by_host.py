@@ -9,6 +9,7 @@ from contextlib import contextmanager
 
 import click
 
+from quaestor_actors.actors.messages.configuration import ConfigurationReply
 from quaestor_actors.cli.commands.scale import print_member_change
 from quaestor_actors.cli.terminal.following import wait_for_change
 from quaestor_actors.core.changes.confirmation import is_same_configuration
@@ -55,13 +56,13 @@ class ChangeOptions:
     """The digest of a plan that the user has already confirmed, or an empty string if there is none."""
 
 
-def run_rollout(rollout: HostRollout, options: ChangeOptions, *, file: str = "") -> None:
+def run_rollout(rollout: HostRollout, options: ChangeOptions, *, local: ConfigurationReply | None = None) -> None:
     """Show what will change on the hosts, ask for confirmation, and change one host after the other.
 
     Args:
         rollout: the hosts and the request.
         options: the command's options.
-        file: the leading file of the configuration, if the rollout is about this host alone.
+        local: the launcher's reply to the request for a plan, if the rollout is about this host alone.
 
     Raises:
         ConflictError: a host cannot use the configuration, or the plan has changed; nothing was done.
@@ -70,7 +71,8 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, file: str = "")
     """
     for reason in rollout.skipped_hosts:
         click.echo(f"quaestor: left out: {reason}", err=True)
-    plans = fetch_plans(rollout)
+    plans = fetch_plans(rollout, None if local is None else {LOCAL_HOST_PLACEHOLDER: local})
+    file = "" if local is None else local.main_file
     if options.digest:
         try:
             check_confirmed_plan_digest(rollout, plans, options.digest)

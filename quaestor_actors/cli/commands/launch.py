@@ -237,10 +237,13 @@ class _ConfigurationReloadReader:
         self._reader = reader
         self._console = console
         self.fileno, self.cancel = reader.fileno, reader.cancel
+        self.warnings: tuple[str, ...] | None = None
 
     def wait_for_result(self) -> ClusterSpec:
         reading = self._reader.wait_for_result()
         _print_configuration_warnings(reading.warnings, self._console)
+        # A command also warns of the limits that this launcher may not set.
+        self.warnings = None if any(agent.has_limits for agent in reading.spec.agents) else reading.warnings
         return replace(reading.spec, origin=reading.configuration)
 
 

@@ -12,10 +12,6 @@ from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.util.data_classes import dataclass
 from quaestor_actors.util.records import Key
 
-APPLIED_BY_FILE_WATCHER_TEXT: Final = "the files were saved"
-"""The origin that the history records for a configuration that was applied by the file watcher."""
-
-
 _REVERTED_OUTCOMES: Final = frozenset({ConfigurationOutcome.ROLLED_BACK, ConfigurationOutcome.ABORTED})
 
 

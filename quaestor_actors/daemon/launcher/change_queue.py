@@ -46,6 +46,7 @@ class ReadResult:
 
     spec: ClusterSpec | None = None
     refusal: str = ""
+    warnings: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -144,7 +145,7 @@ class ChangeQueue(EventSource):
                 self._planned = _PlannedRead(
                     request=read.request, spec=outcome, files=read.files, expires_at=time.monotonic() + PLAN_LIFETIME_S
                 )
-            read.finish(self._check(read.request, outcome))
+            read.finish(replace(self._check(read.request, outcome), warnings=read.future.warnings))
         if self._planned is not None and time.monotonic() >= self._planned.expires_at:
             self._planned = None
 

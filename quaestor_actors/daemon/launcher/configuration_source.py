@@ -26,6 +26,9 @@ NO_FILES_REASON = "this cluster was started from Python, and has no configuratio
 class ClusterSpecFuture(Protocol):
     """A future for a cluster specification that another process is reading from the configuration."""
 
+    warnings: tuple[str, ...] | None
+    """After `wait_for_result`: all that a command would warn of, or None if that is not known."""
+
     def fileno(self) -> int:
         """Return a descriptor that becomes readable when the result is ready.
 

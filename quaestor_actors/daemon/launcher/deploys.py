@@ -289,7 +289,8 @@ class DeployManager(EventSource):
         if planned.plan.refusal is not None:
             return replace(reply, refusal=planned.plan.refusal)
         if wanted.only_plans:
-            return replace(reply, plan=planned.plan)
+            main_file = "" if read.spec.origin is None else next(iter(read.spec.origin.files))
+            return replace(reply, plan=planned.plan, warnings=read.warnings, main_file=main_file)
         if wanted.digest and explain_digest_mismatch(planned.plan, wanted.digest):
             return replace(reply, refusal=OUTDATED_PLAN_REASON, plan=planned.plan, is_outdated=True)
         if received:

@@ -12,8 +12,8 @@ from quaestor_actors.core.changes.confirmation import (
     explain_digest_mismatch,
     split_plan_digest_by_host,
 )
-from quaestor_actors.core.changes.history import APPLIED_BY_FILE_WATCHER_TEXT
 from quaestor_actors.core.changes.plan import CANARY_ACTION_SUBJECT, ChangePlan
+from quaestor_actors.core.changes.request import ChangeOrigin
 from quaestor_actors.core.changes.verdict import try_parse_canary
 from quaestor_actors.core.hosts.rollout_order import plan_host_rollout
 from quaestor_actors.core.spec import ClusterSpec
@@ -96,13 +96,18 @@ def begin_host_rollout(cluster: RunningCluster, host_names: str, request: Config
     )
 
 
-def fetch_plans(rollout: HostRollout) -> dict[str, ChangePlan]:
-    """Return the changes that each host of a rollout would make.
+def ask_for_plans(rollout: HostRollout) -> dict[str, ConfigurationReply]:
+    """Return each host's reply to the request for a plan."""
+    return _send_config_request_to_hosts(rollout, rollout.host_order, replace(rollout.request, only_plans=True))
+
+
+def fetch_plans(rollout: HostRollout, replies: Mapping[str, ConfigurationReply] | None = None) -> dict[str, ChangePlan]:
+    """Return the changes that each host of a rollout would make, from the `replies` of `ask_for_plans` if given.
 
     Raises:
         ConfigurationRefusedError: a host cannot use the configuration.
     """
-    replies = _send_config_request_to_hosts(rollout, rollout.host_order, replace(rollout.request, only_plans=True))
+    replies = replies or ask_for_plans(rollout)
     if LOCAL_HOST_PLACEHOLDER in replies and replies[LOCAL_HOST_PLACEHOLDER].refusal:
         raise ConfigurationRefusedError(f"{replies[LOCAL_HOST_PLACEHOLDER].refusal}\nnothing was done")
     if found := [f"{host}: {reply.refusal}" for host, reply in replies.items() if reply.refusal]:
@@ -216,7 +221,7 @@ def _can_canary_apply_to_last_config(last: ConfigurationView) -> bool:
 
     It does not if an operator has applied that configuration and it has passed its trial: nothing is left to try out.
     """
-    return last.result != ConfigurationOutcome.GOOD or last.how == APPLIED_BY_FILE_WATCHER_TEXT
+    return last.result != ConfigurationOutcome.GOOD or last.how == ChangeOrigin.WATCHER
 
 
 def _build_configuration_to_wait_for(

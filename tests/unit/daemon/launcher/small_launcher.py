@@ -26,6 +26,8 @@ DEADLINE_S = 60.0
 class ReadAlready:
     """A specification that is available at once."""
 
+    warnings = None
+
     def __init__(self, spec: ClusterSpec) -> None:
         self._spec = spec
         self._readable, writable = os.pipe()

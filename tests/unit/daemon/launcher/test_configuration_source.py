@@ -27,6 +27,8 @@ FAULT = ConfigFault(file="quaestor.cluster.config.yml", line=1, column=1, path="
 class Reading:
     """A reading that the test answers."""
 
+    warnings = None
+
     def __init__(self) -> None:
         self._readable, self._writable = os.pipe()
         self._answer: ClusterSpec | Exception = RUNNING

@@ -52,7 +52,9 @@ class Launcher:
             return replace(loaded.spec, origin=loaded.configuration)
 
         def begin(previous):
-            return SimpleNamespace(fileno=readable.fileno, wait_for_result=lambda: load(previous), cancel=list)
+            return SimpleNamespace(
+                fileno=readable.fileno, wait_for_result=lambda: load(previous), cancel=list, warnings=None
+            )
 
         source = ConfigurationSource(files=(self.file,), begin_reading=begin)
         callbacks = DeployManagerCallbacks(

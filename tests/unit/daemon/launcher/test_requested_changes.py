@@ -34,6 +34,8 @@ FAULT = ConfigFault(file=FILE, line=1, column=1, path="port", message="no such k
 class Launcher:
     """The launcher's files, and readings that have ended already."""
 
+    warnings = None
+
     def __init__(self, folder: Path) -> None:
         self.file, self.balancer_file = folder / "quaestor.cluster.config.yaml", folder / BALANCER_FILE
         self.file.write_bytes(b"old")

@@ -49,6 +49,8 @@ NOBODY = 65534
 class Pending:
     """A reading by the real loader in this process, which has ended at once."""
 
+    warnings = None
+
     def __init__(self, directory: Path, _former: Configuration | None) -> None:
         self._descriptor = os.eventfd(1)
         self._outcome: ClusterSpec | ConfigError
