@@ -16,6 +16,7 @@ from quaestor_actors.core.states import (
     MemberState,
     PeerGroupEventState,
 )
+from quaestor_actors.operations.views.common_fields import OptionalHostNameField, SchemaVersionField
 from quaestor_actors.operations.views.fields import (
     Field,
     Time,
@@ -32,10 +33,6 @@ from quaestor_actors.operations.views.listing import (
     choose_state_colour,
     format_cell,
     render_listing,
-)
-from quaestor_actors.operations.views.status_documents import (
-    OptionalHostNameField,
-    SchemaVersionField,
 )
 from quaestor_actors.operations.views.text import (
     MISSING_VALUE_TEXT,

@@ -11,6 +11,7 @@ from quaestor_actors.cluster.snapshot_states import PeerRole
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.etcd.space import is_database_full_error
 from quaestor_actors.core.location import join_address
+from quaestor_actors.operations.views.common_fields import SchemaVersionField
 from quaestor_actors.operations.views.fields import (
     Age,
     Count,
@@ -31,9 +32,6 @@ from quaestor_actors.operations.views.peers_etcd import (
     GroupEtcdView,
     format_etcd_problems,
     parse_group_etcd,
-)
-from quaestor_actors.operations.views.status_documents import (
-    SchemaVersionField,
 )
 from quaestor_actors.operations.views.text import MISSING_VALUE_TEXT, format_count
 from quaestor_actors.util.data_classes import dataclass

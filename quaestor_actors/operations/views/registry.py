@@ -16,15 +16,13 @@ from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.store import NO_LEASE, KeyValue
+from quaestor_actors.operations.views.common_fields import SchemaVersionField
 from quaestor_actors.operations.views.fields import (
     Field,
     Port,
     build_document,
 )
 from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, OutputListing, TableDetailLevel
-from quaestor_actors.operations.views.status_documents import (
-    SchemaVersionField,
-)
 from quaestor_actors.operations.views.text import escape_unprintable, format_state
 from quaestor_actors.util.data_classes import dataclass
 

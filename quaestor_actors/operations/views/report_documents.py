@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
 from quaestor_actors.operations.views.canary import CanaryCohort
+from quaestor_actors.operations.views.common_fields import OptionalHostNameField, SchemaVersionField
 from quaestor_actors.operations.views.events import EventDocument
 from quaestor_actors.operations.views.fields import Time
 from quaestor_actors.operations.views.member_documents import MemberDocument
@@ -18,8 +19,6 @@ from quaestor_actors.operations.views.status_documents import (
     AgentDocument,
     ConfigurationDocument,
     LocationErrorsDocument,
-    OptionalHostNameField,
-    SchemaVersionField,
     SilenceDocument,
     TreeDocument,
 )

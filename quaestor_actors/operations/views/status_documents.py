@@ -12,29 +12,15 @@ from quaestor_actors.core.states import (
     HostConnectionState,
     StoreConnectionState,
 )
+from quaestor_actors.operations.views.common_fields import OptionalHostNameField, SchemaVersionField
 from quaestor_actors.operations.views.fields import Age, Count, Field, Filled, Share, Time
-from quaestor_actors.operations.views.listing import SCHEMA_VERSION
 from quaestor_actors.operations.views.member_documents import HostMemberDocument
-
-
-class SchemaVersionField(TypedDict):
-    """The beginning of every whole output."""
-
-    schemaVersion: Annotated[int, Field(lambda _view, _now: SCHEMA_VERSION, const=SCHEMA_VERSION)]
-    """Within one version, fields are only added."""
 
 
 class SchemaVersionAndClusterFields(SchemaVersionField):
     """The beginning of every whole output about a cluster."""
 
     cluster: str
-
-
-class OptionalHostNameField(TypedDict, total=False):
-    """The host of an entry."""
-
-    cluster_host: Filled
-    """The host, in a cluster of several hosts; otherwise this is missing."""
 
 
 class StateDurationFields(TypedDict):
