@@ -278,18 +278,20 @@ class HostsActor(ProcessActor):
 
     def _send_to_root(self, root: object, name: str, ask: Any, *, number: int) -> None:
         if isinstance(ask, StatusRequest):
-            ask = replace(ask, known_version=self._trees_by_host[name].copy.version)
+            # A request with a number needs the answers of all hosts, so none may wait.
+            wait_s = 0.0 if number else ask.wait_s
+            ask = replace(ask, known_version=self._trees_by_host[name].copy.version, wait_s=wait_s)
         self.send(root, replace(ask, request_id=_build_request_id(number, name)))
 
     def _forward_request_to_named_hosts(self, request: HostsRequest, reply_to: ActorAddress) -> None:
         asks = dict(request.asks)
         if (everywhere := asks.pop(ALL_HOSTS_WILDCARD, None)) is not None:
             asks = dict.fromkeys(self._host_membership.hosts, everywhere) | asks
-        if request.wait_s and self._has_latest_trees(request):
-            self._held_requests.append((request, reply_to, self.env.clock() + request.wait_s))
+        if isinstance(everywhere, StatusRequest) and everywhere.wait_s and self._has_latest_trees(request):
+            self._held_requests.append((request, reply_to, self.env.clock() + everywhere.wait_s))
             self.call_at(self._release_held_requests, min(deadline for _, _, deadline in self._held_requests))
             for name in asks:
-                self._request_status(name, wait_s=request.wait_s)
+                self._request_status(name, wait_s=everywhere.wait_s)
         else:
             self._send_to_hosts(request, asks, reply_to)
 
@@ -302,7 +304,8 @@ class HostsActor(ProcessActor):
         """Ask all hosts for each held request, so that no answer is older than the change."""
         held, self._held_requests = self._held_requests, []
         for request, reply_to, _ in held:
-            self._forward_request_to_named_hosts(replace(request, wait_s=0.0), reply_to)
+            asks = dict.fromkeys(self._host_membership.hosts, StatusRequest(request_id=""))
+            self._send_to_hosts(request, asks, reply_to)
 
     def _find_actor_on_hosts(self, request: FindActorOnOtherHosts, reply_to: ActorAddress) -> None:
         question = FindActorOnThisHost(request_id="", name=request.name)

@@ -54,14 +54,13 @@ class HostsRequest(WireMessage):
     asks: tuple[tuple[str, Any], ...]
     """The requests to send, as pairs of a host name and the request for that host's root.
 
-    `ALL_HOSTS_WILDCARD` stands for all hosts that are not named.
+    `ALL_HOSTS_WILDCARD` stands for all hosts that are not named. A `StatusRequest` for all of them waits its `wait_s`
+    for a change of any host.
     """
     patience_s: float = HOST_REPLY_TIMEOUT_S
     """The seconds within which the hosts must answer."""
     known_versions: tuple[tuple[str, tuple[str, int]], ...] | None = None
     """The versions of the trees that the requester has, by host, or None if it takes no differences."""
-    wait_s: float = 0.0
-    """The seconds to hold a request for the status until a host or its tree changes. 0.3.0 answers at once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -192,7 +192,7 @@ class RunningCluster:
         tree, answers, timeout_s = None, {}, timeout_s or ROOT_REPLY_TIMEOUT_S
         for request in [requests] if isinstance(requests, WireMessage) else requests.values():
             if isinstance(request, StatusRequest):
-                tree = self.fetch_tree()
+                tree = self.fetch_tree(wait_s=request.wait_s)
             else:
                 answers[LOCAL_HOST_PLACEHOLDER] = self.ask(request, WireMessage, timeout_s=timeout_s)
         state, now = HostConnectionState.HERE.value, time.time()
@@ -226,22 +226,23 @@ class RunningCluster:
             "being replaced; try again"
         )
 
-    def fetch_tree(self) -> TreeView:
-        """Return the current tree of this host."""
+    def fetch_tree(self, *, wait_s: float = 0.0) -> TreeView:
+        """Return the tree of this host, as soon as it differs from the last one, or after `wait_s`."""
         last = _get_last_trees(self.directory)
         known = last.from_root
-        reply = self.ask(StatusRequest(request_id="", known_version=known.version), WireMessage)
+        reply = self.ask(StatusRequest(request_id="", known_version=known.version, wait_s=wait_s), WireMessage)
         assert isinstance(reply, StatusReply | StatusDifferenceReply)  # noqa: S101 - it has the request's id
         last.from_root = copy = known.apply_reply(reply)
         assert copy.tree is not None  # noqa: S101 - the reply builds on the version in the request
         return copy.tree
 
-    def fetch_hosts(self, *, only_here: bool = False) -> dict[str, HostView]:
+    def fetch_hosts(self, *, only_here: bool = False, wait_s: float = 0.0) -> dict[str, HostView]:
         """Return all hosts by name, each with its current or last known tree.
 
-        With `only_here`, return this one alone, as `LOCAL_HOST_PLACEHOLDER`.
+        With `only_here`, return this one alone, as `LOCAL_HOST_PLACEHOLDER`. `wait_s` is the time to wait for a change,
+        which must be well below the time for an answer.
         """
-        request = StatusRequest(request_id="")
+        request = StatusRequest(request_id="", wait_s=wait_s)
         hosts, _ = self.ask_hosts({LOCAL_HOST_PLACEHOLDER: request} if only_here else request)
         if LOCAL_HOST_PLACEHOLDER not in hosts and hosts[self.own_host].tree is None:
             raise NotRunningError(f"the cluster {self.name!r} does not answer on this host")

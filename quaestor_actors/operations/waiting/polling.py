@@ -18,6 +18,8 @@ from quaestor_actors.operations.waiting.outcome import ChangeEvaluation, Request
 
 FIRST_STATUS_PAUSE_S = 0.01
 """The seconds before the second look at the status. Many changes are complete after some milliseconds."""
+MAX_STATUS_WAIT_S = 0.5
+"""The seconds after which an unchanged status comes again, so that a waiter can show its progress."""
 
 
 class Look(NamedTuple):
@@ -30,22 +32,24 @@ class Look(NamedTuple):
 def watch_hosts(find: Callable[[], RunningCluster], deadline: float, *, only_here: bool = False) -> Iterator[Look]:
     """Yield the current status, and each next one until a monotonic time. Whoever waits for a status gets it here.
 
-    An outage does not end this, because the members keep running while their cluster's actors are replaced.
+    The cluster holds each request until something changes. An outage does not end this, because the members keep
+    running while their cluster's actors are replaced.
 
     Args:
         find: returns the cluster, which may start or stop meanwhile.
         deadline: `math.inf` for none.
         only_here: leave out the other hosts, and give this one the name `LOCAL_HOST_PLACEHOLDER`.
     """
-    asked_at = time.perf_counter()
+    asked_at, max_wait_s = time.perf_counter(), 0.0
     for _ in poll_until(deadline, pause_s=FIRST_STATUS_PAUSE_S):
         try:
             cluster = find()
-            look = _get_shared_looks(cluster.directory, only_here=only_here).fetch(cluster, not_before=asked_at)
+            wait_s = max(0.0, min(max_wait_s, deadline - time.monotonic()))
+            look = _get_shared_looks(cluster.directory, only_here=only_here).fetch(cluster, asked_at, wait_s)
         except NotRunningError as error:
             look = Look({}, error)
         yield look
-        asked_at = time.perf_counter()
+        asked_at, max_wait_s = time.perf_counter(), MAX_STATUS_WAIT_S
 
 
 class _SharedLooks:
@@ -56,12 +60,12 @@ class _SharedLooks:
         self._lock = threading.RLock()
         self._last, self._begun_at = Look({}), 0.0
 
-    def fetch(self, cluster: RunningCluster, *, not_before: float) -> Look:
+    def fetch(self, cluster: RunningCluster, not_before: float, wait_s: float) -> Look:
         with self._lock:
             if self._begun_at <= not_before:
                 begun_at = time.perf_counter()
                 try:
-                    self._last = Look(cluster.fetch_hosts(only_here=self._only_here))
+                    self._last = Look(cluster.fetch_hosts(only_here=self._only_here, wait_s=wait_s))
                 except NotRunningError as error:
                     self._last = Look({}, error)
                 self._begun_at = begun_at

@@ -351,7 +351,7 @@ def test__request_that_takes_long__has_as_much_time_as_it_says(world: World) -> 
 def test__held_request__is_answered_at_a_change_or_at_its_deadline(world: World, cause: str) -> None:
     Root.trees = dict.fromkeys(("a1", "a2", "a3"), build_large_tree(2))
     copies, _ = apply_hosts_reply({}, world.reply(world.ask((ALL_HOSTS_WILDCARD, STATUS), known_versions=())))
-    held = world.ask((ALL_HOSTS_WILDCARD, STATUS), known_versions=list_versions(copies), wait_s=3.0)
+    held = world.ask((ALL_HOSTS_WILDCARD, replace(STATUS, wait_s=3.0)), known_versions=list_versions(copies))
     world.pass_time(2.0)
     assert held not in {each.request_id for each in world.system.heard if isinstance(each, HostsReply)}
     if cause == "tree":
