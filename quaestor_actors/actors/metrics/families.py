@@ -7,7 +7,7 @@ and fixed words: never a pid, an address or a sentence.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
 
 from quaestor_actors.actors.messages.view import UNKNOWN_MEMBER_STATE, HostView, LoadView, MemberView, TreeView
@@ -31,16 +31,12 @@ from quaestor_actors.core.metrics.counter_files import (
 from quaestor_actors.core.metrics.exposition import (
     Labels,
     MetricFamily,
-    MetricSample,
     MetricType,
     build_histogram_samples,
+    counter,
+    gauge,
 )
-from quaestor_actors.core.states import (
-    ConfigurationOutcome,
-    HostConnectionState,
-    MemberState,
-    StoreConnectionState,
-)
+from quaestor_actors.core.states import ConfigurationOutcome, HostConnectionState, MemberState, StoreConnectionState
 from quaestor_actors.util.data_classes import dataclass
 
 REGISTRY_CONNECTION_STATES = (
@@ -82,13 +78,9 @@ def build_metric_families(
 ) -> Iterator[MetricFamily]:
     """Yield all metrics of a cluster."""
     build_labels = (("version", build.version), ("python", build.python), ("cluster", tree.cluster))
-    yield _build_gauge(
-        "quaestor_build_info", "The software that runs; the value is always 1.", [MetricSample(build_labels, 1)]
-    )
-    started = [MetricSample((), actor.since) for actor in tree.actors if actor.parent is None]
-    yield _build_gauge(
-        "process_start_time_seconds", "When the root actor was started, in seconds since the epoch.", started
-    )
+    yield gauge("quaestor_build_info", "The software that runs; the value is always 1.", [(build_labels, 1)])
+    started = [((), actor.since) for actor in tree.actors if actor.parent is None]
+    yield gauge("process_start_time_seconds", "When the root actor was started, in seconds since the epoch.", started)
     yield from _build_member_metrics(tree, read_counters)
     yield from _build_job_metrics(tree)
     yield from _build_usage_metrics(tree, measurements)
@@ -107,46 +99,43 @@ def build_metric_families(
     yield from _build_balancer_metrics(tree, read_counters)
     yield from _build_registry_metrics(tree)
     yield from _build_cluster_metrics(tree, measurements)
-    yield _build_counter(
+    yield counter(
         "quaestor_actor_restarts_total",
         "Restarts of an actor. For root, restarts of the whole tree.",
-        [MetricSample((("actor", actor.name),), actor.restarts) for actor in tree.actors],
+        [((("actor", actor.name),), actor.restarts) for actor in tree.actors],
     )
 
 
 def _build_member_metrics(tree: TreeView, read_counters: CounterFileReader) -> Iterator[MetricFamily]:
     count = Counter((member.agent, member.state) for member in tree.members)
-    yield _build_gauge(
+    yield gauge(
         "quaestor_members",
         "Members of an agent by state.",
         [
-            MetricSample((("agent", agent.agent), ("state", state)), count[agent.agent, state])
+            ((("agent", agent.agent), ("state", state)), count[agent.agent, state])
             for agent in tree.agents
             for state in (*(each.value for each in MemberState), UNKNOWN_MEMBER_STATE)
         ],
     )
     members = sorted(tree.members, key=lambda member: (member.agent, MemberName.parse(member.member).number))
-    yield _build_gauge(
+    yield gauge(
         "quaestor_member_serving",
         "Whether a member serves: 1 or 0.",
-        [MetricSample(_build_member_labels(member), member.state == MemberState.SERVING) for member in members],
+        [(_build_member_labels(member), member.state == MemberState.SERVING) for member in members],
     )
-    yield _build_gauge(
+    yield gauge(
         "quaestor_member_state",
         "The current state of a member; the value is always 1.",
-        [MetricSample((*_build_member_labels(member), ("state", member.state)), 1) for member in members],
+        [((*_build_member_labels(member), ("state", member.state)), 1) for member in members],
     )
     counters = {
         agent: read_counters(build_restart_counter_file_name(agent)) for agent in {member.agent for member in members}
     }
-    yield _build_counter(
+    yield counter(
         "quaestor_member_restarts_total",
         "Restarts of a member, by the cause of the restart.",
         [
-            MetricSample(
-                (*_build_member_labels(member), ("reason", kind.value)),
-                _get_counter_value(counters[member.agent], slot),
-            )
+            ((*_build_member_labels(member), ("reason", kind.value)), _get_counter_value(counters[member.agent], slot))
             for member in members
             for slot, kind in enumerate(
                 RESTART_KINDS, start=(MemberName.parse(member.member).number - 1) * len(RESTART_KINDS)
@@ -159,11 +148,11 @@ def _build_job_metrics(tree: TreeView) -> Iterator[MetricFamily]:
     jobs = [((("agent", each.agent),), each.job) for each in tree.members if each.job is not None]
     if not jobs:
         return
-    yield _build_counter(
+    yield counter(
         "quaestor_job_runs_total",
         "Runs of a job that are over, by their outcome.",
         [
-            MetricSample((*labels, ("outcome", outcome.value)), dict(job.totals).get(outcome, 0))
+            ((*labels, ("outcome", outcome.value)), dict(job.totals).get(outcome, 0))
             for labels, job in jobs
             for outcome in JobRunOutcome
             if outcome is not JobRunOutcome.RUNNING
@@ -188,11 +177,7 @@ def _build_job_metrics(tree: TreeView) -> Iterator[MetricFamily]:
         ],
     }
     for (name, text), values in gauges.items():
-        yield _build_gauge(f"quaestor_job_{name}", text, [MetricSample(*each) for each in _skip_unknown_values(values)])
-
-
-def _skip_unknown_values(values: Iterable[tuple[Labels, float | None]]) -> Iterator[tuple[Labels, float]]:
-    return ((labels, value) for labels, value in values if value is not None)
+        yield gauge(f"quaestor_job_{name}", text, values)
 
 
 def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iterator[MetricFamily]:
@@ -202,51 +187,45 @@ def _build_usage_metrics(tree: TreeView, measurements: HostMeasurements) -> Iter
         for each in tree.members
         if each.pid and each.pid in measurements.member_usage_by_pid
     ]
-    yield _build_counter(
+    yield counter(
         "quaestor_member_cpu_seconds_total",
         "CPU time of a member's current process and its child processes.",
-        [MetricSample(labels, total.cpu_s) for labels, total in used],
+        [(labels, total.cpu_s) for labels, total in used],
     )
-    yield _build_gauge(
+    yield gauge(
         "quaestor_member_memory_bytes",
         "Resident memory of a member and of the processes that it has started.",
-        [MetricSample(labels, total.memory_bytes) for labels, total in used],
+        [(labels, total.memory_bytes) for labels, total in used],
     )
     members = {join_address(each.host, each.port): _build_member_labels(each) for each in tree.members if each.port}
-    yield _build_gauge(
+    yield gauge(
         "quaestor_member_load",
         "How busy a member is, as the balancer ranks it: 0 is idle, 1 is full.",
         [
-            MetricSample((*members[each.address], ("service", each.service)), each.load)
+            ((*members[each.address], ("service", each.service)), each.load)
             for each in measurements.loads
-            if each.load is not None and each.address in members
+            if each.address in members
         ],
     )
     yield from _build_call_error_metrics(members, measurements.loads)
-    yield _build_gauge(
+    yield gauge(
         "quaestor_queue_waiting_calls",
         "Calls that wait for a slot at this host's balancer.",
-        [MetricSample((("service", name),), waiting) for name, waiting, _ in measurements.queues],
+        [((("service", name),), waiting) for name, waiting, _ in measurements.queues],
     )
-    yield _build_gauge(
+    yield gauge(
         "quaestor_queue_wait_seconds",
         "How long the oldest of these calls has waited.",
-        [MetricSample((("service", name),), wait_s) for name, _, wait_s in measurements.queues],
+        [((("service", name),), wait_s) for name, _, wait_s in measurements.queues],
     )
     if (machine := measurements.host_resource_usage) is not None:
-        yield _build_counter(
-            "quaestor_host_cpu_seconds_total",
-            "Total CPU time used on this host.",
-            [MetricSample((), machine.cpu_s)],
-        )
-        yield _build_gauge("quaestor_host_cpus", "CPUs of this host.", [MetricSample((), machine.cpu_count)])
-        yield _build_gauge(
-            "quaestor_host_memory_bytes", "Memory of this host.", [MetricSample((), machine.memory_bytes)]
-        )
-        yield _build_gauge(
+        yield counter("quaestor_host_cpu_seconds_total", "Total CPU time used on this host.", [((), machine.cpu_s)])
+        yield gauge("quaestor_host_cpus", "CPUs of this host.", [((), machine.cpu_count)])
+        yield gauge("quaestor_host_memory_bytes", "Memory of this host.", [((), machine.memory_bytes)])
+        yield gauge(
             "quaestor_host_memory_available_bytes",
             "Memory that is available to programs on this host.",
-            [MetricSample((), machine.available_bytes)],
+            [((), machine.available_bytes)],
         )
 
 
@@ -259,48 +238,45 @@ def _build_call_error_metrics(members: Mapping[str, Labels], loads: Sequence[Loa
         for labels, each in located
         for host, ended, failed in each.calls
     ]
-    yield _build_counter(
+    yield counter(
         "quaestor_member_calls_total",
         "Ended calls of a member, as it or its clients have reported them to a balancer.",
-        [MetricSample(labels, ended) for labels, ended, _ in counted],
+        [(labels, ended) for labels, ended, _ in counted],
     )
-    yield _build_counter(
+    yield counter(
         "quaestor_member_failed_calls_total",
         "Calls of a member that failed, and not because of their caller.",
-        [MetricSample(labels, failed) for labels, _, failed in counted],
+        [(labels, failed) for labels, _, failed in counted],
     )
-    yield _build_gauge(
+    yield gauge(
         "quaestor_member_ejected",
         "Whether a member is ejected because its error rate is far above that of its siblings: 1 or 0.",
-        [MetricSample(labels, each.ejected_at is not None) for labels, each in located],
+        [(labels, each.ejected_at is not None) for labels, each in located],
     )
 
 
 def _build_cluster_metrics(tree: TreeView, measurements: HostMeasurements) -> Iterator[MetricFamily]:
     """Yield the metrics of the other hosts, of the configuration, and of the certificates."""
-    yield _build_gauge(
+    yield gauge(
         "quaestor_host_joined",
         "Whether this host reaches another host of the cluster: 1 or 0.",
         [
-            MetricSample((("host", host.name),), host.state == HostConnectionState.JOINED)
+            ((("host", host.name),), host.state == HostConnectionState.JOINED)
             for host in measurements.hosts
             if host.state != HostConnectionState.HERE
         ],
     )
     if tree.change is not None:
-        yield _build_gauge(
+        yield gauge(
             "quaestor_configuration_result",
             "How the last configuration has turned out: 1 for its result, 0 for the others.",
-            [
-                MetricSample((("result", result.value),), tree.change.result == result)
-                for result in ConfigurationOutcome
-            ],
+            [((("result", result.value),), tree.change.result == result) for result in ConfigurationOutcome],
         )
     for at, name, phrase in ((0, "before", "begins to be valid"), (1, "after", "expires")):
-        yield _build_gauge(
+        yield gauge(
             f"quaestor_certificate_not_{name}_timestamp_seconds",
             f"When a certificate that the cluster presents {phrase}, in seconds since the epoch.",
-            [MetricSample((("file", file),), times[at]) for file, times in measurements.certificates.items()],
+            [((("file", file),), times[at]) for file, times in measurements.certificates.items()],
         )
 
 
@@ -330,13 +306,10 @@ def _build_balancer_metrics(tree: TreeView, read_counters: CounterFileReader) ->
             for sample in build_histogram_samples(labels, DISCOVER_LATENCY_BUCKETS, counters)
         ],
     )
-    yield _build_counter(
+    yield counter(
         "quaestor_discover_empty_total",
         "Answers of the balancer without any location.",
-        [
-            MetricSample(labels, _get_counter_value(counters, NO_LOCATION_ANSWER_COUNTER_INDEX))
-            for labels, counters in parts
-        ],
+        [(labels, _get_counter_value(counters, NO_LOCATION_ANSWER_COUNTER_INDEX)) for labels, counters in parts],
     )
 
 
@@ -349,37 +322,25 @@ def _build_registry_metrics(tree: TreeView) -> Iterator[MetricFamily]:
     if (registry := tree.registry) is None:
         return
     store = (("store", registry.store.partition(" at ")[0]),)
-    yield _build_gauge(
-        "quaestor_registry_locations",
-        "Locations that the registry sends to balancers.",
-        [MetricSample(store, registry.locations)],
+    yield gauge(
+        "quaestor_registry_locations", "Locations that the registry sends to balancers.", [(store, registry.locations)]
     )
-    yield _build_gauge(
-        "quaestor_registry_registered",
-        "Locations that this cluster has registered.",
-        [MetricSample(store, registry.registered)],
+    yield gauge(
+        "quaestor_registry_registered", "Locations that this cluster has registered.", [(store, registry.registered)]
     )
-    yield _build_gauge(
+    yield gauge(
         "quaestor_registry_state",
         "Connection of the registry to its store: 1 for the current state, 0 for the others.",
-        [MetricSample((*store, ("state", state)), registry.state == state) for state in REGISTRY_CONNECTION_STATES],
+        [((*store, ("state", state)), registry.state == state) for state in REGISTRY_CONNECTION_STATES],
     )
     if registry.size_bytes is not None:
         for field, text in SPACE_METRIC_DESCRIPTIONS.items():
-            yield _build_gauge(f"quaestor_etcd_{field}", text, [MetricSample((), getattr(registry, field))])
-        yield _build_gauge(
+            yield gauge(f"quaestor_etcd_{field}", text, [((), getattr(registry, field))])
+        yield gauge(
             "quaestor_etcd_space_low",
             "Whether the database of etcd is full, or nearly: 1 or 0.",
-            [MetricSample((), bool(registry.space_warning))],
+            [((), bool(registry.space_warning))],
         )
-
-
-def _build_gauge(name: str, text: str, samples: Sequence[MetricSample]) -> MetricFamily:
-    return MetricFamily(name=name, type=MetricType.GAUGE, help=text, samples=samples)
-
-
-def _build_counter(name: str, text: str, samples: Sequence[MetricSample]) -> MetricFamily:
-    return MetricFamily(name=name, type=MetricType.COUNTER, help=text, samples=samples)
 
 
 def _build_member_labels(member: MemberView) -> Labels:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from enum import StrEnum
 
 from quaestor_actors.core.metrics.counter_files import LatencyHistogramLayout
@@ -43,6 +44,21 @@ class MetricFamily:
     type: MetricType
     help: str
     samples: Sequence[MetricSample]
+
+
+def gauge(name: str, text: str, values: Iterable[tuple[Labels, float | None]]) -> MetricFamily:
+    """Return a gauge without the unknown values. Prometheus would refuse a repeated series, so it has the highest."""
+    found: dict[Labels, float] = {}
+    for labels, value in values:
+        if value is not None:
+            found[labels] = max(value, found.get(labels, value))
+    samples = [MetricSample(labels, value) for labels, value in found.items()]
+    return MetricFamily(name=name, type=MetricType.GAUGE, help=text, samples=samples)
+
+
+def counter(name: str, text: str, values: Iterable[tuple[Labels, float | None]]) -> MetricFamily:
+    """Return a counter, by the rules of `gauge`."""
+    return replace(gauge(name, text, values), type=MetricType.COUNTER)
 
 
 def build_histogram_samples(

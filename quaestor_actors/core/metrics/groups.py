@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Literal
 
 from quaestor_actors.cluster.snapshot_states import EtcdHostState, PeerRole
 from quaestor_actors.core.etcd.space import SPACE_METRIC_DESCRIPTIONS, describe_space_warning, parse_database_space
-from quaestor_actors.core.metrics.exposition import Labels, MetricFamily, MetricSample, MetricType
+from quaestor_actors.core.metrics.exposition import Labels, MetricFamily, counter, gauge
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.snapshot import DaemonEtcdSnapshot, DaemonSnapshot, EtcdHostSnapshot
@@ -33,7 +33,7 @@ def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFami
     stores = snapshot["stores"]
     # Members with different leases are in different stores of the daemon, and may be in the same group.
     groups = [group for store in stores for group in store["groups"] if any(peer["is_here"] for peer in group["peers"])]
-    yield _build_family_without_duplicates(
+    yield gauge(
         "quaestor_peer_leads",
         "Whether a member of this host leads its group: 1 or 0.",
         [
@@ -44,37 +44,35 @@ def build_group_metric_families(snapshot: DaemonSnapshot) -> Iterator[MetricFami
             if peer["is_here"] and peer["role"] != PeerRole.MEMBER
         ],
     )
-    yield _build_family_without_duplicates(
+    yield gauge(
         "quaestor_peer_members",
         "Members of a group, on all hosts.",
         [((("group", group["group"]),), len(group["peers"])) for group in groups],
     )
-    yield _build_family_without_duplicates(
+    yield counter(
         "quaestor_peer_leader_changes_total",
         "Changes of a group's leader.",
         [((("group", group["group"]),), group["leader_changes"]) for group in groups],
-        MetricType.COUNTER,
     )
     for field, text in _COUNTER_DESCRIPTIONS.items():
-        yield _build_family_without_duplicates(
+        yield counter(
             f"quaestor_peer_{field}_total",
             text,
             # A daemon of an earlier version does not count them.
             [((("group", group["group"]),), group[field]) for group in groups if field in group],
-            MetricType.COUNTER,
         )
-    yield _build_family_without_duplicates(
+    yield gauge(
         "quaestor_peer_lease_renewal_seconds",
         "Duration of the last renewal of this host's lease in an etcd.",
         [(_build_store_labels(store), store["renewal_s"]) for store in stores],
     )
-    yield _build_family_without_duplicates(
+    yield gauge(
         "quaestor_peer_etcd_answers",
         "Whether an etcd of groups answers: 1 or 0.",
         [(_build_store_labels(store), store["trouble"] is None) for store in stores],
     )
     yield from _build_etcd_space_families(stores)
-    yield _build_family_without_duplicates(
+    yield gauge(
         "quaestor_peer_host_answers",
         "Whether another host that keeps an etcd together with this one answers: 1 or 0.",
         [
@@ -91,10 +89,8 @@ def _build_etcd_space_families(stores: list[DaemonEtcdSnapshot]) -> Iterator[Met
         (_build_store_labels(store), space) for store in stores if (space := parse_database_space(store.get("space")))
     ]
     for field, text in SPACE_METRIC_DESCRIPTIONS.items():
-        yield _build_family_without_duplicates(
-            f"quaestor_peer_etcd_{field}", text, [(labels, getattr(each, field)) for labels, each in spaces]
-        )
-    yield _build_family_without_duplicates(
+        yield gauge(f"quaestor_peer_etcd_{field}", text, [(labels, getattr(each, field)) for labels, each in spaces])
+    yield gauge(
         "quaestor_peer_etcd_space_low",
         "Whether the database of the groups' etcd is full, or nearly: 1 or 0.",
         [(labels, describe_space_warning(each, is_managed=True) is not None) for labels, each in spaces],
@@ -113,15 +109,3 @@ def _build_store_labels(store: DaemonEtcdSnapshot) -> Labels:
     if hosts := _list_etcd_hosts(store):
         return (("etcd", hosts[0]["address"]),)
     return (("etcd", OWN_ETCD_LABEL if store["is_own"] else store["etcd"]),)
-
-
-def _build_family_without_duplicates(
-    name: str, text: str, samples: list[tuple[Labels, float]], kind: MetricType = MetricType.GAUGE
-) -> MetricFamily:
-    """Return a metric family without duplicate series, which Prometheus would refuse."""
-    found: dict[Labels, float] = {}
-    for labels, value in samples:
-        found[labels] = max(value, found.get(labels, value))
-    return MetricFamily(
-        name=name, type=kind, help=text, samples=[MetricSample(labels, value) for labels, value in found.items()]
-    )
