@@ -8,7 +8,6 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.supervision import ListenStatusReported
 from quaestor_actors.errors import ConflictError, OperationError
 
-LISTEN_RETRY_WAKE_KEY = "listen"
 LISTEN_RETRY_S = 5.0
 """The time between two attempts to listen on a port that is taken."""
 
@@ -22,7 +21,7 @@ class PortListener:
     def __init__(self, owner: TreeActor, start: Callable[[], None], address: str) -> None:
         """Create the listener without opening the port.
 
-        The actor must call `listen` when it starts, and again whenever its timer `LISTEN_RETRY_WAKE_KEY` fires.
+        The actor must call `listen` when it starts.
 
         Args:
             owner: the actor.
@@ -41,7 +40,7 @@ class PortListener:
             self._start_server()
         except (ConflictError, OperationError) as error:
             problem = str(error)
-            self._owning_actor.wake_at(LISTEN_RETRY_WAKE_KEY, self._owning_actor.env.clock() + LISTEN_RETRY_S)
+            self._owning_actor.call_in(self.listen, LISTEN_RETRY_S)
         if problem == self._last_error:
             return
         self._last_error = problem

@@ -21,6 +21,7 @@ from quaestor_actors.actors.messages.user_actor import (
     pack_message,
     unpack_message,
 )
+from quaestor_actors.actors.wakeups import CallWith
 from quaestor_actors.adapters.members.actor_class import load_actor_class
 from quaestor_actors.core.hosts.finding import ActorUnavailableReason
 from quaestor_actors.errors import ActorClassError, MessageError
@@ -35,9 +36,6 @@ ADDRESS_CACHE_S = 1.0
 
 If the recipient is restarted in this time, messages to its old address may be lost.
 """
-
-_USER_WAKE_KEY_PREFIX = "own "
-_LOOKUP_WAKE_KEY = "find"
 
 
 @dataclass(slots=True, kw_only=True)
@@ -85,13 +83,6 @@ class UserActor(ProcessActor):
                 self.finish()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
-
-    def on_wake(self, key: str) -> None:
-        """Pass an expired timer on to the user's object, or retry the lookups of recipients' addresses."""
-        if key == _LOOKUP_WAKE_KEY:
-            self._retry_address_lookups()
-        else:
-            self._user_class_instance.on_wake(key.removeprefix(_USER_WAKE_KEY_PREFIX))
 
     def _start(self, message: StartUserActor, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
@@ -169,7 +160,10 @@ class UserActor(ProcessActor):
 
     def wake_in(self, seconds: float | None, key: str) -> None:
         """Schedule a call of the user's `on_wake` after a delay; see `Actor.wake_in`."""
-        self.wake_at(_USER_WAKE_KEY_PREFIX + key, None if seconds is None else self.env.clock() + seconds)
+        self.call_at(CallWith(self._wake_user_actor, key), None if seconds is None else self.env.clock() + seconds)
+
+    def _wake_user_actor(self, key: str) -> None:
+        self._user_class_instance.on_wake(key)
 
     def finish(self) -> None:
         """End this actor gracefully; see `Actor.finish`."""
@@ -248,4 +242,4 @@ class UserActor(ProcessActor):
             for recipient in self._recipients.values()
             if recipient.next_address_lookup_at is not None
         ]
-        self.wake_at(_LOOKUP_WAKE_KEY, min(times, default=None))
+        self.call_at(self._retry_address_lookups, min(times, default=None))

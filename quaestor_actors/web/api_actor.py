@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors import port_listener
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.hosts import ConfigureHosts
@@ -29,7 +28,6 @@ class ApiActor(ProcessActor):
     """The actor that runs the HTTP API server and the `HostObserver` that monitors this host."""
 
     _server: ApiServer
-    _retrying_port_listener: PortListener
     _observer: HostObserver
 
     def __init__(self) -> None:
@@ -64,13 +62,6 @@ class ApiActor(ProcessActor):
                 # The thread that waited for this reply has timed out.
                 self.log.debug("a late %s", type(message).__name__)
 
-    def on_wake(self, key: str) -> None:
-        """Handle a timer by retrying to listen on the port, or by passing it to the `HostObserver`."""
-        if key == port_listener.LISTEN_RETRY_WAKE_KEY:
-            self._retrying_port_listener.listen()
-        else:
-            self._observer.handle_timer()
-
     def _start_server(self) -> None:
         self._server_loop_thread.call(self._server.start()).result(HTTP_SERVER_START_TIMEOUT_S)
 
@@ -82,8 +73,7 @@ class ApiActor(ProcessActor):
         from quaestor_actors.web.api.server import ApiServer
 
         self._server = ApiServer(message, ask=self._ask_root)
-        self._retrying_port_listener = PortListener(self, self._start_server, self._server.url)
-        self._retrying_port_listener.listen()
+        PortListener(self, self._start_server, self._server.url).listen()
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
         self._observer = HostObserver(self, message.log_directory, self._collect_host_facts)
 

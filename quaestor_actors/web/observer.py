@@ -52,7 +52,7 @@ class HostObserver:
         """Begin to follow the supervision tree, and schedule the first measurement.
 
         Args:
-            owner: the actor, which has reported that it is ready. It calls `handle_message` and `handle_timer`.
+            owner: the actor, which has reported that it is ready. It calls `handle_message`.
             logs: the cluster's log directory.
             collect_host_facts: makes another thread collect the `HostFacts`, which then come as a message.
         """
@@ -69,7 +69,7 @@ class HostObserver:
         """The number of the last sampling interval for which usage samples were written to disk."""
         self._last_usage_file_write_error = ""
         owner.send(owner.parent, self._root_tree.request_next())
-        owner.wake_at("measure", self._now + MEASURE_INTERVAL_S)
+        owner.call_in(self._on_timer, MEASURE_INTERVAL_S)
 
     def handle_message(self, message: Any) -> bool:
         """Handle a message if it is meant for the observer, and return whether it was."""
@@ -90,7 +90,7 @@ class HostObserver:
         self._answer_subscribers()
         return True
 
-    def handle_timer(self) -> None:
+    def _on_timer(self) -> None:
         """Start a measurement, or finish one for which the balancer's loads have not arrived in time."""
         if self._is_waiting_for_balancer_loads:
             self._finish_usage_measurement((), ())
@@ -135,7 +135,7 @@ class HostObserver:
     def _begin_usage_measurement(self) -> None:
         self._is_waiting_for_balancer_loads = True
         self._api_actor.send(self._api_actor.parent, LoadsRequest(request_id=_REQUEST_ID_FOR_ROOT_QUERIES))
-        self._api_actor.wake_at("measure", self._now + BALANCER_LOADS_TIMEOUT_S)
+        self._api_actor.call_in(self._on_timer, BALANCER_LOADS_TIMEOUT_S)
         if self._has_recent_subscribers:
             self._start_collecting_host_facts()
 
@@ -164,8 +164,8 @@ class HostObserver:
         if at // SAMPLE_INTERVAL_S != self._last_written_usage_interval:
             self._last_written_usage_interval = at // SAMPLE_INTERVAL_S
             self._write_usage_samples(at, measurement)
-        self._api_actor.wake_at(
-            "measure",
+        self._api_actor.call_at(
+            self._on_timer,
             now + (MEASURE_INTERVAL_S if self._has_recent_subscribers else SAMPLE_INTERVAL_S - at % SAMPLE_INTERVAL_S),
         )
 

@@ -18,7 +18,6 @@ from typing import Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors import event_ring
 from quaestor_actors.actors.alerts import alert_conditions
 from quaestor_actors.actors.alerts.alert_conditions import LatestClusterViews
 from quaestor_actors.actors.base import ProcessActor
@@ -34,6 +33,7 @@ from quaestor_actors.actors.messages.status import (
 )
 from quaestor_actors.actors.messages.supervision import ActorReady, ActorStopped, StopActor
 from quaestor_actors.actors.tree_versions import TreeCopy, apply_hosts_reply, list_versions
+from quaestor_actors.actors.wakeups import CallWith
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.alerts.sender_process import DELIVERY_ATTEMPT_TIMEOUT_S, DeliveryAttempt
 from quaestor_actors.adapters.output.member_output import build_log_path, read_log_excerpt
@@ -70,7 +70,7 @@ FINAL_SEND_TIMEOUT_S = 10.0
 """The seconds for which the notifier keeps sending alerts after a failure has stopped the cluster."""
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True, eq=False)
 class ReceiverState:
     """The specification, incidents, outbox and running send process of one alert receiver."""
 
@@ -124,24 +124,6 @@ class NotifierActor(ProcessActor):
                 self._stop()
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
-
-    def on_wake(self, key: str) -> None:
-        """Handle a timer by checking alert conditions, sending due notifications or aborting a slow send."""
-        match key.split(maxsplit=1):
-            case ["check"]:
-                self._next_poll_at = math.inf
-                self._request_host_states()
-                self._check_alert_conditions()
-            case ["loads"]:
-                self._request_ejected_members()
-            case [event_ring.EVENT_WRITE_RETRY_WAKE_KEY]:
-                self._event_recorder.write(())
-            case ["send"]:
-                self._send_due_notifications()
-            case ["late", name]:
-                self._finish_send_process(self._receivers[name])
-            case _:
-                self._finish_stop()
 
     def _start_notifier(self, start: StartNotifier, sender: ActorAddress) -> None:
         self.begin(start.identity, sender)
@@ -202,6 +184,11 @@ class NotifierActor(ProcessActor):
             self._request_host_states()
             self._request_ejected_members()
 
+    def _poll(self) -> None:
+        self._next_poll_at = math.inf
+        self._request_host_states()
+        self._check_alert_conditions()
+
     def _request_host_states(self) -> None:
         if not self._start_message.host:
             return
@@ -223,7 +210,7 @@ class NotifierActor(ProcessActor):
         """
         if not self._is_cluster_ending:
             self.send(self.parent, LoadsRequest(request_id="", needs_only_ejected=True))
-            self.wake_at("loads", self.env.clock() + CONDITION_POLL_INTERVAL_S)
+            self.call_in(self._request_ejected_members, CONDITION_POLL_INTERVAL_S)
 
     def _check_alert_conditions(self) -> None:
         """Collect the current alert conditions, and notify the receivers of new and resolved incidents."""
@@ -260,7 +247,7 @@ class NotifierActor(ProcessActor):
         )
         interval_s = PENDING_ALERT_POLL_INTERVAL_S if is_soon else CONDITION_POLL_INTERVAL_S
         self._next_poll_at = min(self._next_poll_at, self.env.clock() + interval_s)
-        self.wake_at("check", self._next_poll_at)
+        self.call_at(self._poll, self._next_poll_at)
 
     def _find_cluster_conditions(self, at: float) -> alert_conditions.ConditionsOrUncertainSubjects:
         views = self._views
@@ -402,7 +389,7 @@ class NotifierActor(ProcessActor):
             if (notification := delivery.find_due_notification(receiver.outbox, now)) is not None:
                 self._start_send_process(receiver, notification)
         times = (delivery.find_next_due_time(receiver.outbox) for receiver in self._receivers.values())
-        self.wake_at("send", min((at for at in times if at is not None), default=None))
+        self.call_at(self._send_due_notifications, min((at for at in times if at is not None), default=None))
 
     def _start_send_process(self, receiver: ReceiverState, notification: PendingNotification) -> None:
         receiver.outbox = delivery.mark_in_flight(receiver.outbox, notification)
@@ -414,12 +401,12 @@ class NotifierActor(ProcessActor):
             self._apply_send_outcome(receiver, DeliveryOutcome(problem=f"no process can be started: {error.strerror}"))
         else:
             self.watch(receiver.send_process.pidfd, partial(self._finish_send_process, receiver))
-            self.wake_at(f"late {receiver.spec.name}", self.env.clock() + DELIVERY_ATTEMPT_TIMEOUT_S)
+            self.call_in(CallWith(self._finish_send_process, receiver), DELIVERY_ATTEMPT_TIMEOUT_S)
 
     def _finish_send_process(self, receiver: ReceiverState) -> None:
         if receiver.send_process is None:
             return
-        self.wake_at(f"late {receiver.spec.name}", None)
+        self.call_at(CallWith(self._finish_send_process, receiver), None)
         self.unwatch(receiver.send_process.pidfd)
         outcome, receiver.send_process = receiver.send_process.finish(), None
         self._apply_send_outcome(receiver, outcome)
@@ -476,7 +463,7 @@ class NotifierActor(ProcessActor):
         """
         if not self._is_stopping:
             self._is_stopping = self._is_cluster_ending = True
-            self.wake_at("end", self.env.clock() + FINAL_SEND_TIMEOUT_S)
+            self.call_in(self._finish_stop, FINAL_SEND_TIMEOUT_S)
         if self._has_cluster_failed:
             self._send_due_notifications()
         if all(receiver.send_process is None for receiver in self._receivers.values()):

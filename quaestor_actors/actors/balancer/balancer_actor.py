@@ -116,15 +116,9 @@ class BalancerActor(ProcessActor):
             )
             self.queue_message_for_batch(sender, reply)
 
-    def on_wake(self, key: str) -> None:
-        """Resume reporting changed locations to the root once the report interval has passed."""
-        if key != "news":
-            raise ValueError(f"unknown wake-up: {key}")
-        self.watch(self._server_notices.fd, self._report_location_changes)
-
     def _start(self, message: StartBalancer, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
-        self.watch(self._server_notices.fd, self._report_location_changes)
+        self._watch_notices()
         self._raise_file_limit()
         sys.setswitchinterval(THREAD_SWITCH_INTERVAL_S)
         self._is_first_balancer = message.frontend_number == 1
@@ -205,9 +199,12 @@ class BalancerActor(ProcessActor):
             gc.freeze()
         self._server_notices.post(notice)
 
+    def _watch_notices(self) -> None:
+        self.watch(self._server_notices.fd, self._report_location_changes)
+
     def _report_location_changes(self) -> None:
         self.unwatch(self._server_notices.fd)
-        self.wake_at("news", self.env.clock() + LOCATION_REPORT_INTERVAL_S)
+        self.call_in(self._watch_notices, LOCATION_REPORT_INTERVAL_S)
         updates: list[LocationUpdateView] = []
         rejected: list[XdsRejected] = []
         for notice in self._server_notices.drain():

@@ -96,10 +96,6 @@ class CoordinatorActor(ProcessActor):
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
-    def on_wake(self, _key: str) -> None:
-        """Finish stopping when etcd has not confirmed the host's departure in time."""
-        self._finish_stop()
-
     def _start(self, message: StartCoordinator, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self._rules = _build_coordination_rules(message)
@@ -299,7 +295,7 @@ class CoordinatorActor(ProcessActor):
 
     def _stop(self, message: StopActor) -> None:
         self._is_stopping = True
-        self.wake_at("leaving", self.env.clock() + LEAVE_TIMEOUT_S)
+        self.call_in(self._finish_stop, LEAVE_TIMEOUT_S)
         self._apply_event(HostLeaving() if message.is_removed_for_good else ClockAdvanced())
 
     def _can_finish_stop(self) -> bool:

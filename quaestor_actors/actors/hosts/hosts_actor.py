@@ -14,7 +14,6 @@ from typing import Any
 
 from thespian.actors import ActorAddress, ActorSystemConventionUpdate
 
-from quaestor_actors.actors import event_ring
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.event_ring import EventRecorder
 from quaestor_actors.actors.hosts import record_replies
@@ -34,11 +33,7 @@ from quaestor_actors.actors.messages.hosts import (
 from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest, merge_loads
 from quaestor_actors.actors.messages.observer import ObservationReply, UsageReply
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, merge_not_offered_reasons
-from quaestor_actors.actors.messages.operator import (
-    CommandReply,
-    ScaleReply,
-    XdsClientsReply,
-)
+from quaestor_actors.actors.messages.operator import CommandReply, ScaleReply, XdsClientsReply
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 from quaestor_actors.actors.messages.signals import SignalReply
 from quaestor_actors.actors.messages.silences import SilenceRequest
@@ -168,15 +163,6 @@ class HostsActor(ProcessActor):
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
-    def on_wake(self, key: str) -> None:
-        """Handle a timer by polling the hosts' status, retrying event writes or ending overdue requests."""
-        if key == "poll":
-            self._poll_hosts()
-        elif key == event_ring.EVENT_WRITE_RETRY_WAKE_KEY:
-            self._event_recorder.write(())
-        else:
-            self._reply_to_finished_requests()
-
     def _reply_with_events_or_output(self, request: EventsRequest | OutputRequest, reply_to: ActorAddress) -> None:
         if isinstance(request, OutputRequest) and request.is_selection:
             self._output_searches.start(request, reply_to)
@@ -201,7 +187,7 @@ class HostsActor(ProcessActor):
         self._output_searches = OutputSearches(self, message.directory, message.log_directory)
         self.send(sender, ActorReady(identity=self.identity, pid=os.getpid()))
         self._set_hosts(message.hosts)
-        self.wake_at("poll", self.env.clock() + POLL_INTERVAL_S)
+        self.call_in(self._poll_hosts, POLL_INTERVAL_S)
 
     def _set_hosts(self, hosts: tuple[HostSpec, ...]) -> None:
         administrators, before = (
@@ -264,7 +250,7 @@ class HostsActor(ProcessActor):
     # Requests to hosts
 
     def _poll_hosts(self) -> None:
-        self.wake_at("poll", self.env.clock() + POLL_INTERVAL_S)
+        self.call_in(self._poll_hosts, POLL_INTERVAL_S)
         for name in self._host_membership.list_reachable_roots():
             self._request_status(name)
 
@@ -386,8 +372,8 @@ class HostsActor(ProcessActor):
                 self.send(pending.reply_to, self._merge_loads(pending.request, pending.host_answers))
             else:
                 self.send(pending.reply_to, self._build_hosts_reply(pending.request, pending.host_answers.answers))
-        self.wake_at(
-            "questions",
+        self.call_at(
+            self._reply_to_finished_requests,
             min((pending.host_answers.deadline for pending in self._pending_requests.values()), default=None),
         )
 

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors import port_listener
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.hosts import HostsReply, HostsRequest
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
@@ -98,15 +97,6 @@ class MetricsActor(ProcessActor):
             case _:
                 self.log.warning("unexpected message %s", type(message).__name__)
 
-    def on_wake(self, key: str) -> None:
-        """Handle a timer by retrying to open the port, or by publishing the metrics that have arrived so far."""
-        if key == port_listener.LISTEN_RETRY_WAKE_KEY:
-            self._port_listener.listen()
-        elif StatusReply in self._replies_by_type:
-            self._publish_metrics_page()
-        else:
-            self.wake_at("publish", self.env.clock() + BALANCER_ANSWER_TIMEOUT_S)
-
     def _start(self, message: StartMetrics, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self._start_message = message
@@ -172,7 +162,7 @@ class MetricsActor(ProcessActor):
             self.send(self.parent, LoadsRequest(request_id=request_id))
             # The states of the hosts alone: each of them has metrics of its own.
             self.send(self.parent, HostsRequest(request_id=request_id, asks=()))
-            self.wake_at("publish", self.env.clock() + BALANCER_ANSWER_TIMEOUT_S)
+            self.call_in(self._publish_without_late_answers, BALANCER_ANSWER_TIMEOUT_S)
 
     def _handle_answer(self, answer: StatusReply | LoadsReply | HostsReply) -> None:
         if answer.request_id != str(self._last_request_number):
@@ -181,8 +171,14 @@ class MetricsActor(ProcessActor):
         if self._replies_by_type.keys() == {StatusReply, LoadsReply, HostsReply}:
             self._publish_metrics_page()
 
+    def _publish_without_late_answers(self) -> None:
+        if StatusReply in self._replies_by_type:
+            self._publish_metrics_page()
+        else:
+            self.call_in(self._publish_without_late_answers, BALANCER_ANSWER_TIMEOUT_S)
+
     def _publish_metrics_page(self) -> None:
-        self.wake_at("publish", None)
+        self.call_at(self._publish_without_late_answers, None)
         text = self._render_tree_metrics()
         self._event_loop_thread.post(lambda: self._deliver_page_to_waiting_clients(text))
 
