@@ -13,9 +13,7 @@ from quaestor_actors.actors.messages.view import (
     LoadView,
     MemberView,
     RegistryView,
-    RejectionView,
     TreeView,
-    XdsClientView,
 )
 from quaestor_actors.adapters.alerts.outcome import DeliveryOutcome
 from quaestor_actors.adapters.members.usage import Usage
@@ -33,6 +31,7 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry.owner_record import LeaseOwner
 from quaestor_actors.core.states import HealthCheckStatus
+from quaestor_actors.core.xds.clients import Rejection, XdsClient
 from quaestor_actors.operations.views.events import HostEvent, build_host_events_listing
 from quaestor_actors.operations.views.explain import MemberExplanation, build_explain_listing
 from quaestor_actors.operations.views.explain_service import ServiceExplanation
@@ -379,7 +378,7 @@ MEASURED = TopMeasurements(
 LOADS = (load_view(5161, 0.25), load_view(5161, 0.75, service="Report"), load_view(5163, None))
 
 
-def xds_client(address: str, **changes: Any) -> XdsClientView:
+def xds_client(address: str, **changes: Any) -> XdsClient:
     """Return a client that follows Worker and has everything."""
     values: dict[str, Any] = {
         "address": address,
@@ -393,10 +392,10 @@ def xds_client(address: str, **changes: Any) -> XdsClientView:
         "is_current": True,
         "rejections": (),
     }
-    return XdsClientView(**(values | changes))
+    return XdsClient(**(values | changes))
 
 
-XDS_REJECTION = RejectionView(
+XDS_REJECTION = Rejection(
     kind="cluster", resource="Worker", reason="errors validating Cluster resource: [field:lb_policy error:unknown]"
 )
 XDS_CLIENTS = tuple(

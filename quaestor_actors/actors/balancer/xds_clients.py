@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from quaestor_actors.actors.messages.balancer import ListXdsClients
-from quaestor_actors.actors.messages.view import LocationUpdateView, RejectionView, XdsClientView
+from quaestor_actors.actors.messages.view import LocationUpdateView
 from quaestor_actors.adapters.balancing.balancer import BalancerServer
 from quaestor_actors.adapters.connections.server_connection import to_printable_line
 from quaestor_actors.core.states import LocationEventState
@@ -67,33 +67,31 @@ class XdsClientReporter:
         )
 
 
-def _build_client_view(client: XdsClient) -> XdsClientView:
+def _build_client_view(client: XdsClient) -> XdsClient:
     # Envoy also names each service that it has found in this way.
     follows_all = WILDCARD in client.services
-    return XdsClientView(
-        address=client.address,
+    return replace(
+        client,
         node_id=_shorten_to_line(client.node_id),
         cluster=_shorten_to_line(client.cluster),
         user_agent=_shorten_to_line(client.user_agent),
         user_agent_version=_shorten_to_line(client.user_agent_version),
-        connected_s=client.connected_s,
         services=(WILDCARD,) if follows_all else tuple(map(_shorten_to_line, client.services)),
         unserved=() if follows_all else tuple(map(_shorten_to_line, client.unserved)),
-        is_current=client.is_current,
         rejections=tuple(map(_build_rejection_view, client.rejections)),
     )
 
 
-def _build_rejection_view(rejection: Rejection) -> RejectionView:
+def _build_rejection_view(rejection: Rejection) -> Rejection:
     reason = to_printable_line(rejection.reason, max_length=MAX_REJECTION_REASON_CHARS)
-    return RejectionView(kind=rejection.kind, resource=_shorten_to_line(rejection.resource), reason=reason)
+    return Rejection(kind=rejection.kind, resource=_shorten_to_line(rejection.resource), reason=reason)
 
 
 def _shorten_to_line(text: str) -> str:
     return to_printable_line(text) if text else ""
 
 
-def _select_clients_that_fit(clients: Iterable[XdsClientView]) -> Iterator[XdsClientView]:
+def _select_clients_that_fit(clients: Iterable[XdsClient]) -> Iterator[XdsClient]:
     """Yield as many xDS clients as fit into the size limit of a reply.
 
     A client whose entry is too large for the remaining space is skipped, and later ones may still fit.

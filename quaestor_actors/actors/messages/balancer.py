@@ -7,8 +7,9 @@ from pathlib import Path
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.supervision import ActorIdentity
-from quaestor_actors.actors.messages.view import LocationUpdateView, XdsClientView
+from quaestor_actors.actors.messages.view import LocationUpdateView
 from quaestor_actors.core.spec import BalancerSpec
+from quaestor_actors.core.xds.clients import XdsClient
 from quaestor_actors.util.data_classes import dataclass
 
 
@@ -59,5 +60,5 @@ class ListXdsClients:
     """The services or addresses whose clients are wanted, as in `XdsClientsRequest`."""
     remaining_frontends: tuple[ActorAddress, ...]
     """The addresses of the balancer processes that have not added their clients yet."""
-    clients: tuple[XdsClientView, ...] = ()
+    clients: tuple[XdsClient, ...] = ()
     omitted_client_count: int = 0

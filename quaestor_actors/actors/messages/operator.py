@@ -14,11 +14,12 @@ from quaestor_actors.util.data_classes import dataclass
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.agent import MemberCommand
-    from quaestor_actors.actors.messages.view import RegistrationView, XdsClientView
+    from quaestor_actors.actors.messages.view import RegistrationView
     from quaestor_actors.core.changes.plan import ChangePlan
     from quaestor_actors.core.changes.scaling import Unscalable
     from quaestor_actors.core.changes.verdict import Canary
     from quaestor_actors.core.spec import ClusterSpec
+    from quaestor_actors.core.xds.clients import XdsClient
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -179,7 +180,7 @@ class XdsClientsReply(WireMessage):
     """
 
     request_id: str
-    clients: tuple[XdsClientView, ...]
+    clients: tuple[XdsClient, ...]
     """The xDS clients, with those that rejected a resource first, and then the most recently connected."""
     left_out: int = 0
     """The number of further clients, which did not fit into the message."""

@@ -288,42 +288,6 @@ class LoadView(WireMessage):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RejectionView(WireMessage):
-    """A resource of the xDS control plane that a client rejects."""
-
-    kind: str
-    """The kind of the resource: `listener`, `cluster` or `endpoints`."""
-    resource: str
-    """The name of the rejected resource, which is the service name, or empty if the client did not say."""
-    reason: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class XdsClientView(WireMessage):
-    """A connected client of the xDS control plane, as operators see it.
-
-    Its texts are printable, and cut where they are long.
-    """
-
-    address: str
-    """The address from which the client has connected."""
-    node_id: str
-    cluster: str
-    """The cluster name that the client gives for itself in its xDS bootstrap."""
-    user_agent: str
-    user_agent_version: str
-    connected_s: float
-    services: tuple[str, ...]
-    """The services that the client subscribes to, where `*` means all."""
-    unserved: tuple[str, ...]
-    """The client's subscribed services for which no location is offered."""
-    is_current: bool
-    """Whether the client has accepted the newest version of every resource."""
-    rejections: tuple[RejectionView, ...]
-    """The resources that the client has rejected and not accepted since."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class RegistryView(WireMessage):
     """The status of the registry."""
 

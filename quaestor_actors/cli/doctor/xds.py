@@ -6,8 +6,8 @@ import shlex
 from collections.abc import Iterable, Iterator
 
 from quaestor_actors.actors.messages.operator import XdsClientsReply, XdsClientsRequest
-from quaestor_actors.actors.messages.view import XdsClientView
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
+from quaestor_actors.core.xds.clients import XdsClient
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import RunningCluster
 
@@ -32,7 +32,7 @@ def check_xds(cluster: RunningCluster) -> Iterator[Finding]:
         yield from check_xds_clients(reply.clients, cluster.name)
 
 
-def check_xds_clients(clients: Iterable[XdsClientView], cluster: str) -> Iterator[Finding]:
+def check_xds_clients(clients: Iterable[XdsClient], cluster: str) -> Iterator[Finding]:
     """Yield a finding for each resource that xDS clients reject, and each requested service without a location.
 
     A resource gets one finding for each reason of rejection.

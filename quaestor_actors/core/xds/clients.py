@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rejection:
+class Rejection(WireMessage):
     """An xDS resource that a client has rejected, with the reason.
 
     The client keeps the previous version, if there was one.
@@ -21,7 +22,7 @@ class Rejection:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class XdsClient:
+class XdsClient(WireMessage):
     """A client that is connected to the control plane over one xDS stream.
 
     A gRPC client has one stream for each process, however many channels that has.

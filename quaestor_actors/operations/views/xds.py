@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import Annotated, NotRequired, TypedDict
 
-from quaestor_actors.actors.messages.view import RejectionView, XdsClientView
+from quaestor_actors.core.xds.clients import Rejection, XdsClient
 from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.views.fields import (
     Amount,
@@ -55,7 +55,7 @@ class XdsClientRow:
 
     host: str
     """The name of the balancer's host; empty if the cluster has a single host."""
-    client: XdsClientView
+    client: XdsClient
 
     @property
     def state(self) -> XdsClientState:
@@ -133,7 +133,7 @@ def build_client_documents(rows: Iterable[XdsClientRow], now: float) -> list[Xds
     ]
 
 
-def describe_rejection(rejection: RejectionView) -> str:
+def describe_rejection(rejection: Rejection) -> str:
     """Describe a resource that an xDS client rejects, with the client's reason."""
     return f"the {rejection.kind} {rejection.resource or '(not named)'}: {rejection.reason}"
 

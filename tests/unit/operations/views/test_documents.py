@@ -13,6 +13,7 @@ from quaestor_actors.actors.messages import view
 from quaestor_actors.core.diagnosis.problems import Finding
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.registry.owner_record import LeaseOwner
+from quaestor_actors.core.xds.clients import Rejection
 from quaestor_actors.operations.views import (
     command_documents,
     events,
@@ -39,7 +40,7 @@ from quaestor_actors.web.api.schema_generator import build_schema
         (view.ConfigurationView, status_documents.ConfigurationDocument, {"digest"}),
         (view.CoordinationView, status_documents.CoordinationDocument, set()),
         (view.PlaceView, status_documents.PlaceDocument, set()),
-        (view.RejectionView, xds.RejectionDocument, set()),
+        (Rejection, xds.RejectionDocument, set()),
         (Event, events.EventDocument, set()),
         (Finding, command_documents.DoctorFindingDocument, {"is_advice"}),
         (LeaseOwner, registry.OwnerDocument, set()),
