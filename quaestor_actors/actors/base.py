@@ -38,7 +38,7 @@ from quaestor_actors.actors.messages.supervision import (
     MessageBatch,
     SetLogLevel,
 )
-from quaestor_actors.actors.wakeups import CallWith, WakeupQueue
+from quaestor_actors.actors.wakeups import WakeupQueue
 from quaestor_actors.adapters.machine.descriptors import DescriptorSet
 from quaestor_actors.adapters.machine.timer import Timer
 
@@ -88,10 +88,6 @@ class TreeActor:
         """Handle one message. An exception from this method ends the actor."""
         raise NotImplementedError
 
-    def on_wake(self, key: str) -> None:
-        """Handle a timer that was scheduled with `wake_at`."""
-        raise NotImplementedError
-
     def on_descriptors_handled(self) -> None:
         """Run after the handlers of all readable file descriptors have run.
 
@@ -119,10 +115,6 @@ class TreeActor:
     def call_in(self, callback: Callable[[], object], delay_s: float) -> None:
         """Like `call_at`, with the seconds from now."""
         self.call_at(callback, self.env.clock() + delay_s)
-
-    def wake_at(self, key: str, at: float | None) -> None:
-        """Like `call_at`, for a call of `on_wake(key)`."""
-        self.call_at(CallWith(self.on_wake, key), at)
 
     def flush_messages(self) -> None:
         """Send the queued messages now instead of at the end of the current handler."""

@@ -21,7 +21,6 @@ Older ones are dropped, and an event records how many.
 
 WRITE_RETRY_INTERVAL_S = 1.0
 _MIN_CLOCK_STEP_S = 1.0
-EVENT_WRITE_RETRY_WAKE_KEY = "events"
 
 
 class EventRecorder:
