@@ -32,6 +32,10 @@ def add_wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return no_wait(timeout(command))
 
 
+def _add_member_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    return selectors_argument(add_wait_options(cluster_option(command)))
+
+
 def _run_and_wait(
     command: MemberCommand, selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None
 ) -> None:
@@ -56,9 +60,7 @@ def _run_and_wait(
 
 
 @click.command()
-@selectors_argument
-@add_wait_options
-@cluster_option
+@_add_member_options
 def start(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Start members that were stopped or given up, and put drained members back into discovery.
 
@@ -79,9 +81,7 @@ def start(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
 
 
 @click.command()
-@selectors_argument
-@add_wait_options
-@cluster_option
+@_add_member_options
 def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Deregister members, let them finish their requests, and stop them.
 
@@ -96,12 +96,10 @@ def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout
 
 
 @click.command()
-@selectors_argument
 @click.option(
     "--rolling", is_flag=True, help="Restart at most maxUnavailable members of an agent at a time on each host."
 )
-@add_wait_options
-@cluster_option
+@_add_member_options
 def restart(
     selectors: tuple[str, ...], name: str | None, *, rolling: bool, no_wait: bool, timeout_s: float | None
 ) -> None:
@@ -123,9 +121,7 @@ def restart(
 
 
 @click.command()
-@selectors_argument
-@add_wait_options
-@cluster_option
+@_add_member_options
 def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Take members out of discovery. They keep running, finish their requests and get no new ones.
 
@@ -140,9 +136,7 @@ def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
 
 
 @click.command(name="run-now")
-@selectors_argument
-@add_wait_options
-@cluster_option
+@_add_member_options
 def run_now(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Run a job now, and wait for its result.
 

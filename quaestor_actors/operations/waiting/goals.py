@@ -410,7 +410,7 @@ def _find_blockers_on_host(tree: TreeView, still_open: Collection[str], now: flo
     others = [
         member
         for member in members
-        if MemberName.parse(member.member).agent in concerned
+        if member.agent in concerned
         and member.member not in still_open
         and member.state not in {*SERVING_OR_DRAINED_STATES, *STOPPED_STATES, UNKNOWN_MEMBER_STATE}
     ]
@@ -428,10 +428,7 @@ def _find_blockers_on_host(tree: TreeView, still_open: Collection[str], now: flo
         if name not in known
     ]
     return [
-        *(
-            _build_blocker_from_member(member, agents.get(MemberName.parse(member.member).agent), now, host)
-            for member in ordered
-        ),
+        *(_build_blocker_from_member(member, agents.get(member.agent), now, host) for member in ordered),
         *missing,
     ]
 
@@ -456,9 +453,7 @@ def find_shutdown_blockers(
     """
     going = [member for member in members if member.state in _STOPPING_STATES]
     going.sort(key=lambda one: one.deadline or now, reverse=True)
-    return [
-        _build_blocker_from_member(member, agents.get(MemberName.parse(member.member).agent), now) for member in going
-    ]
+    return [_build_blocker_from_member(member, agents.get(member.agent), now) for member in going]
 
 
 def format_blocker_line(found: Sequence[WaitBlocker]) -> str:
