@@ -249,7 +249,7 @@ def _build_columns(now: float) -> tuple[Column[PeerRow], ...]:
         Column(title="HOST", text=lambda one: one.peer.machine or None, min_detail_level=TableDetailLevel.CONDENSED),
         Column(title="ROLE", text=lambda one: one.peer.role, colour=lambda one: _ROLE_COLOURS.get(one.peer.role)),
         build_since_column(lambda one: one.peer.since, now, tier=TableDetailLevel.CONDENSED),
-        Column(title="PID", text=lambda one: str(one.peer.pid or None), min_detail_level=TableDetailLevel.FULL),
+        Column(title="PID", text=lambda one: one.peer.pid or None, min_detail_level=TableDetailLevel.FULL),
         Column(title="ADDRESS", text=lambda one: format_peer_address(one.peer), min_detail_level=TableDetailLevel.WIDE),
         Column(title="ETCD", text=lambda one: one.group.store.name, min_detail_level=TableDetailLevel.WIDE),
         Column(
