@@ -1,4 +1,4 @@
-"""The types of JSON values whose shape is unknown. A document of a known shape has a `TypedDict` of its own."""
+"""The types of JSON values whose shape is unknown. A document of a known shape has a declaration of its own."""
 
 from __future__ import annotations
 
