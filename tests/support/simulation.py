@@ -346,9 +346,13 @@ class Connection:
         self._machine.settle()
 
     def receive(self, timeout_s: float) -> object:
-        if not self._machine.replies:
-            self._machine.pass_time(timeout_s)
-        return self._machine.replies.popleft() if self._machine.replies else None
+        machine, clock = self._machine, self._machine.clock
+        end = clock.now() + timeout_s
+        machine.settle()
+        while not machine.replies and clock.now() < end:
+            due = clock.next_due
+            machine.pass_time((due if due is not None and clock.now() < due < end else end) - clock.now())
+        return machine.replies.popleft() if machine.replies else None
 
 
 def _is_member(name: str) -> bool:
