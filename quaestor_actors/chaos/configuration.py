@@ -24,6 +24,7 @@ from quaestor_actors.config.store import is_etcd_client_installed
 from quaestor_actors.config.yaml.document import read_document
 from quaestor_actors.config.yaml.lists import expand_port_ranges, to_env_file_list_node
 from quaestor_actors.config.yaml.loader import UNQUOTED_SCALAR_TAG, LimitedYamlLoader
+from quaestor_actors.config.yaml.nodes import find_value
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
@@ -188,15 +189,15 @@ class _ConfigurationEditor:
             _set_yaml_value(config, key, value)
         config.value = [pair for pair in config.value if pair[0].value.casefold() not in _OMITTED_CLUSTER_KEYS]
         self._make_paths_absolute(config)
-        for section in (_get_yaml_value(root, "loadBalancerConfig"), _get_yaml_value(root, "serverConfig")):
+        for section in (find_value(root, "loadBalancerConfig"), find_value(root, "serverConfig")):
             if isinstance(section, yaml.MappingNode):
                 self._edit_balancer_section(section)
-        if isinstance(defaults := _get_yaml_value(root, "agentDefaults"), yaml.MappingNode):
+        if isinstance(defaults := find_value(root, "agentDefaults"), yaml.MappingNode):
             self._make_paths_absolute(defaults)
-        agents = _get_yaml_value(root, "agents")
+        agents = find_value(root, "agents")
         if isinstance(agents, yaml.CollectionNode):
             # A copy of a job would do the real one's work a second time.
-            jobs = [agent for _, agent in _list_agent_nodes(agents) if _get_yaml_value(agent, "schedule") is not None]
+            jobs = [agent for _, agent in _list_agent_nodes(agents) if find_value(agent, "schedule") is not None]
             is_list = isinstance(agents, yaml.SequenceNode)
             agents.value = [each for each in agents.value if (each if is_list else each[1]) not in jobs]
         if isinstance(agents, yaml.SequenceNode):
@@ -208,7 +209,7 @@ class _ConfigurationEditor:
     def rewrite_balancer_file(self, root: yaml.MappingNode) -> str:
         """Return the balancer's configuration text adapted for the chaos run."""
         self._edit_balancer_section(_ensure_yaml_mapping(root, "loadBalancerConfig"))
-        for _, agent in _list_agent_nodes(_get_yaml_value(root, "agents")):
+        for _, agent in _list_agent_nodes(find_value(root, "agents")):
             self._remap_ports(agent)
             self._make_paths_absolute(agent)
         return _serialize_yaml(root)
@@ -217,7 +218,7 @@ class _ConfigurationEditor:
         self._make_paths_absolute(config)
         if self._balancer_port is not None:
             _set_yaml_value(config, "port", str(self._remap_port(self._balancer_port)))
-        for section in (_get_yaml_value(config, "xds"), _get_yaml_value(config, "dns")):
+        for section in (find_value(config, "xds"), find_value(config, "dns")):
             if isinstance(section, yaml.MappingNode):
                 _set_yaml_value(section, "port", str(next(self._unused_ports)))
 
@@ -225,24 +226,24 @@ class _ConfigurationEditor:
         spec = self._agents_by_type.get(agent_type, AgentSpec(agent_type=agent_type))
         self._make_paths_absolute(agent)
         if spec.is_builtin_balancer:
-            if _get_yaml_value(agent, "ports") is None and self._balancer_port is not None:
+            if find_value(agent, "ports") is None and self._balancer_port is not None:
                 _set_yaml_value(agent, "ports", f"[{self._balancer_port}]")
             self._remap_ports(agent)
             return
-        if (agent_type != KEY_VALUE_STORE or _get_yaml_value(agent, "executablePath")) and spec.executable is not None:
+        if (agent_type != KEY_VALUE_STORE or find_value(agent, "executablePath")) and spec.executable is not None:
             _set_yaml_value(agent, "executablePath", spec.executable)
         for key, value in _AGENT_CONFIG_OVERRIDES.items():
             _set_yaml_value(agent, key, value)
         if agent_type == KEY_VALUE_STORE:
-            if _get_yaml_value(agent, "ports") is None:
+            if find_value(agent, "ports") is None:
                 _set_yaml_value(agent, "ports", "[2379]")
             _set_yaml_value(agent, "dataDirectory", str(self._copy_directory / "etcd-data"))
-            if _get_yaml_value(agent, "executablePath") is None:
+            if find_value(agent, "executablePath") is None:
                 _set_yaml_value(agent, "peerPort", str(next(self._unused_ports)))
         self._remap_ports(agent)
 
     def _remap_ports(self, agent: yaml.MappingNode) -> None:
-        given = _get_yaml_value(agent, "ports")
+        given = find_value(agent, "ports")
         if given is not None and not is_null(given):
             ports = ", ".join(str(self._remap_port(int(each.value))) for each in expand_port_ranges(given).value)
             _set_yaml_value(agent, "ports", f"[{ports}]")
@@ -257,7 +258,7 @@ class _ConfigurationEditor:
         for key, value in section.value:
             if key.value.casefold() in _PATH_VALUED_KEYS and isinstance(value, yaml.ScalarNode) and value.value:
                 value.value = str(self._original_directory.resolve() / value.value)
-        given = _get_yaml_value(section, "envFile")
+        given = find_value(section, "envFile")
         if given is not None and isinstance(files := to_env_file_list_node(given), yaml.SequenceNode):
             items = [
                 {key.value.lower(): value.value for key, value in each.value if not is_null(value)}
@@ -302,9 +303,9 @@ def _inline_included_agents(
     root.value = [pair for pair in root.value if pair[0].value.casefold() != "include"]
     documents = (read_document(file, ConfigReport(file=str(file))) for file in included)
     others = [expand_variables(each, environ.get, ConfigReport(file="")) for each in documents if each is not None]
-    if others or _get_yaml_value(root, "agents") is None:
+    if others or find_value(root, "agents") is None:
         files = (each for each in (root, *others) if isinstance(each, yaml.MappingNode))
-        agents = [pair for each in files for pair in _list_agent_nodes(_get_yaml_value(each, "agents"))]
+        agents = [pair for each in files for pair in _list_agent_nodes(find_value(each, "agents"))]
         for agent_type, agent in agents:
             _set_yaml_value(agent, "agentType", json.dumps(agent_type))
         _set_yaml_value(root, "agents", "[]")
@@ -325,10 +326,6 @@ def _read_expanded_yaml(file: Path, environ: Mapping[str, str]) -> yaml.MappingN
     return root
 
 
-def _get_yaml_value(mapping: yaml.MappingNode, name: str) -> yaml.Node | None:
-    return next((value for key, value in mapping.value if key.value.casefold() == name.casefold()), None)
-
-
 def _set_yaml_value(mapping: yaml.MappingNode, name: str, text: str) -> None:
     value = yaml.compose(text, Loader=LimitedYamlLoader)
     kept = [(key, old) for key, old in mapping.value if key.value.casefold() != name.casefold()]
@@ -336,7 +333,7 @@ def _set_yaml_value(mapping: yaml.MappingNode, name: str, text: str) -> None:
 
 
 def _ensure_yaml_mapping(root: yaml.MappingNode, name: str) -> yaml.MappingNode:
-    found = _get_yaml_value(root, name)
+    found = find_value(root, name)
     if not isinstance(found, yaml.MappingNode):
         found = yaml.MappingNode("tag:yaml.org,2002:map", [])
         root.value = [*((key, old) for key, old in root.value if key.value.casefold() != name.casefold())]
@@ -357,6 +354,6 @@ def _list_agent_nodes(node: yaml.Node | None) -> list[tuple[str, yaml.MappingNod
     found = []
     for name, each in pairs:
         if isinstance(each, yaml.MappingNode):
-            given = _get_yaml_value(each, "agentType")
+            given = find_value(each, "agentType")
             found.append((str(given.value) if given is not None else name, each))
     return found

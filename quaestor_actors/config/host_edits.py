@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Final
 import yaml
 
 from quaestor_actors.config.own_etcd import MAX_ETCD_HOSTS
-from quaestor_actors.config.yaml.editing import EditableYaml, NewValue, find_key_index, find_value
+from quaestor_actors.config.yaml.editing import EditableYaml, NewValue, find_key_index
 from quaestor_actors.config.yaml.lists import to_list_node
+from quaestor_actors.config.yaml.nodes import find_value, get_text
 from quaestor_actors.config.yaml.values import is_null, parse_boolean
 from quaestor_actors.core.spec import ADMIN_PORT, KEY_VALUE_STORE
 from quaestor_actors.errors import OperationError
@@ -55,8 +56,7 @@ def _find_node(node: yaml.Node | None, *path: str) -> yaml.Node | None:
 
 
 def _get_text(node: yaml.Node | None, *path: str) -> str:
-    found = _find_node(node, *path)
-    return found.value if isinstance(found, yaml.ScalarNode) else ""
+    return get_text(_find_node(node, *path))
 
 
 def _add_host(main: EditableYaml, host: ListedHost) -> None:

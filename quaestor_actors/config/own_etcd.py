@@ -56,10 +56,8 @@ def add_agent_for_etcd_setting(
         values.pop("hosts", None)
     elif not given.keys.hosts and hosts.has_hosts_key:
         values["hosts"] = names = tuple(host.name for host in hosts.valid_host_specs)
-        nodes = [
-            yaml.ScalarNode(entry.value_node.tag, name, entry.value_node.start_mark, entry.value_node.end_mark)
-            for name in names
-        ]
+        node = entry.value_node
+        nodes = [yaml.ScalarNode(node.tag, name, node.start_mark, node.end_mark) for name in names]
         entries["hosts"] = _replace_value_with_yaml_list(entry, nodes)
         if len(names) > MAX_ETCD_HOSTS:
             report.add_error(
@@ -79,9 +77,5 @@ def add_agent_for_etcd_setting(
 
 
 def _replace_value_with_yaml_list(entry: KeyEntry, items: Sequence[yaml.Node]) -> KeyEntry:
-    return replace(
-        entry,
-        value_node=yaml.SequenceNode(
-            entry.value_node.tag, list(items), entry.value_node.start_mark, entry.value_node.end_mark
-        ),
-    )
+    node = entry.value_node
+    return replace(entry, value_node=yaml.SequenceNode(node.tag, list(items), node.start_mark, node.end_mark))

@@ -12,6 +12,7 @@ from quaestor_actors.config.keys.defaults import with_defaults
 from quaestor_actors.config.keys.entries import KeyEntry, join_key_path
 from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
 from quaestor_actors.config.keys.value_rules import find_name_error
+from quaestor_actors.config.yaml.nodes import find_pairs
 from quaestor_actors.config.yaml.values import describe_node, format_safe_excerpt, is_null
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.spec import LOAD_BALANCER, Floating
@@ -85,10 +86,7 @@ def _has_keys_of_single_agent(node: yaml.MappingNode) -> bool:
 
     A mapping from name to agent is expected there.
     """
-    return any(
-        isinstance(value, yaml.ScalarNode) and isinstance(key, yaml.ScalarNode) and key.value.lower() == "agenttype"
-        for key, value in node.value
-    )
+    return any(isinstance(value, yaml.ScalarNode) for _, value in find_pairs(node, "agentType"))
 
 
 def _read_list_item_agent(

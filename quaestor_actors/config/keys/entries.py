@@ -6,6 +6,7 @@ from functools import lru_cache
 
 import yaml
 
+from quaestor_actors.config.yaml.nodes import find_pairs
 from quaestor_actors.config.yaml.report import PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.util.data_classes import dataclass
@@ -38,17 +39,12 @@ class KeyEntry:
         Raises:
             KeyError: there is no such entry or item.
         """
-        if isinstance(self.value_node, yaml.MappingNode):
-            for key, value in self.value_node.value:
-                if isinstance(key, yaml.ScalarNode) and key.value.lower() == name.lower():
-                    path = join_key_path(self.value_place.key_path, key.value)
-                    return KeyEntry(
-                        key_place=locate_node(key, path), value_place=locate_node(value, path), value_node=value
-                    )
-        elif isinstance(self.value_node, yaml.SequenceNode):
+        for key, value in find_pairs(self.value_node, name):
+            path = join_key_path(self.value_place.key_path, key.value)
+            return KeyEntry(key_place=locate_node(key, path), value_place=locate_node(value, path), value_node=value)
+        if isinstance(self.value_node, yaml.SequenceNode):
             for index, item in enumerate(self.value_node.value):
                 if isinstance(item, yaml.ScalarNode) and item.value.lower() == name.lower():
-                    return KeyEntry(
-                        key_place=self.locate_item(index), value_place=self.locate_item(index), value_node=item
-                    )
+                    place = self.locate_item(index)
+                    return KeyEntry(key_place=place, value_place=place, value_node=item)
         raise KeyError(name)

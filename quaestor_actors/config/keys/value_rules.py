@@ -18,7 +18,7 @@ from contextlib import suppress
 from datetime import UTC
 from difflib import get_close_matches
 from enum import StrEnum
-from functools import cache
+from functools import cache, partial
 from types import GenericAlias, UnionType
 from typing import Annotated, Final, Union, get_args, get_origin
 from urllib.parse import urlsplit
@@ -71,14 +71,19 @@ _DOTTED_NAME_PATTERN = rf"{_IDENTIFIER_PATTERN}(?:\.{_IDENTIFIER_PATTERN})*"
 _CLASS_NAME_PATTERN = rf"{_DOTTED_NAME_PATTERN}:{_DOTTED_NAME_PATTERN}"
 
 
-def _build_custom_message_error(sentence: str) -> PydanticCustomError:
+def _error(sentence: str) -> PydanticCustomError:
     # The sentence is a field, because braces in a template would be fields.
     return PydanticCustomError("rule", "{sentence}", {"sentence": sentence})
 
 
-def _build_expected_value_error(what: str) -> PydanticCustomError:
+def _expected(what: str) -> PydanticCustomError:
     """Build a validation error that is reported as "expected `what`, found ..."."""
     return PydanticCustomError("expected", "{what}", {"what": what})
+
+
+def _expected_text(what: str, text: str, hint: str = "") -> PydanticCustomError:
+    """Build an error like `_expected`, for a value that counts as text even if it looks like a number."""
+    return _error(f"expected {what}, found text '{format_safe_excerpt(text)}'{hint}")
 
 
 def format_alternatives(words: tuple[str, ...]) -> str:
@@ -99,7 +104,7 @@ def find_name_error(text: str) -> str:
 
 def _validate_agent_or_cluster_name(text: str) -> str:
     if problem := find_name_error(text):
-        raise _build_custom_message_error(problem)
+        raise _error(problem)
     return text
 
 
@@ -122,27 +127,21 @@ def _to_optional_mapping(value: object) -> object:
     if isinstance(truth, bool):
         return {} if truth else None
     if value is not None and not isinstance(value, dict):
-        raise PydanticCustomError("expected", "{what}", {"what": "true, false or a mapping"})
+        raise _expected("true, false or a mapping")
     return value
 
 
 def _validate_port(number: int) -> int:
     if not 1 <= number <= MAX_PORT:
-        raise _build_custom_message_error(
-            f"expected a port from 1 to {MAX_PORT}, found {format_safe_excerpt(str(number))}"
-        )
+        raise _error(f"expected a port from 1 to {MAX_PORT}, found {format_safe_excerpt(str(number))}")
     return number
 
 
 def _validate_host_name(text: str) -> str:
     if not text or not text.isprintable() or re.search(r"[\s/\\]", text):
-        raise _build_custom_message_error(
-            f"expected a host name without spaces or slashes, found text '{format_safe_excerpt(text)}'"
-        )
+        raise _expected_text("a host name without spaces or slashes", text)
     if re.fullmatch(r"[^:]+:\d*", text):
-        raise _build_custom_message_error(
-            f"expected a host name without a port, found text '{format_safe_excerpt(text)}'; the port has its own key"
-        )
+        raise _expected_text("a host name without a port", text, "; the port has its own key")
     return text
 
 
@@ -151,49 +150,32 @@ def _validate_domain(text: str) -> str:
     if len(labels) > _MAX_DOMAIN_LENGTH or not re.fullmatch(
         rf"{_DNS_LABEL_PATTERN}(?:\.{_DNS_LABEL_PATTERN})*", labels, re.ASCII
     ):
-        raise _build_custom_message_error(
-            f"expected a domain such as quaestor or services.internal, found text '{format_safe_excerpt(text)}'"
-        )
+        raise _expected_text("a domain such as quaestor or services.internal", text)
     return labels
-
-
-def _validate_cluster_host_name(text: str) -> str:
-    return _validate_identifier("a host", text)
-
-
-def _validate_actor_name(text: str) -> str:
-    return _validate_identifier("an actor", text)
-
-
-def _validate_receiver_name(text: str) -> str:
-    return _validate_identifier("a receiver", text)
 
 
 def _validate_identifier(what: str, text: str) -> str:
     if not re.fullmatch(r"[A-Za-z][A-Za-z0-9._-]{0,59}", text, re.ASCII):
         rule = "a letter and then letters, digits, `.`, `-` or `_`, 60 at most"
-        raise _build_custom_message_error(
-            f"expected the name of {what}, {rule}, found text '{format_safe_excerpt(text)}'"
-        )
+        raise _expected_text(f"the name of {what}, {rule}", text)
     return text
 
 
 def _validate_capability(text: str) -> str:
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}", text, re.ASCII):
-        rule = "letters, digits, `.`, `-` or `_`, 60 at most"
-        raise _build_custom_message_error(f"expected a capability, {rule}, found text '{format_safe_excerpt(text)}'")
+        raise _expected_text("a capability, letters, digits, `.`, `-` or `_`, 60 at most", text)
     return text
 
 
 def _validate_class_name(text: str) -> str:
     if not re.fullmatch(_CLASS_NAME_PATTERN, text, re.ASCII):
-        raise _build_expected_value_error("package.module:Class")
+        raise _expected("package.module:Class")
     return text
 
 
 def _validate_ranking_name(text: str) -> str:
     if not re.fullmatch(rf"{_IDENTIFIER_PATTERN}(?:[.-]\w+)*|{_CLASS_NAME_PATTERN}", text, re.ASCII):
-        raise _build_expected_value_error("least_loaded, original, the name of an entry point or package.module:Class")
+        raise _expected("least_loaded, original, the name of an entry point or package.module:Class")
     return text
 
 
@@ -201,18 +183,16 @@ def _validate_host_address(text: str) -> str:
     try:
         address = ipaddress.IPv4Address(text)
     except ValueError:
-        raise _build_expected_value_error("an IPv4 address such as 10.0.0.7") from None
+        raise _expected("an IPv4 address such as 10.0.0.7") from None
     if address.is_unspecified or address.is_multicast or address == _BROADCAST_ADDRESS:
-        raise _build_custom_message_error(
-            f"{text} is not the address of a host; write the address by which other hosts reach it"
-        )
+        raise _error(f"{text} is not the address of a host; write the address by which other hosts reach it")
     return text
 
 
 def _validate_port_range(value: object) -> str:
     found = re.fullmatch(r"([0-9]{1,5}) ?- ?([0-9]{1,5})", value) if isinstance(value, str) else None
     if found is None or not 1024 <= int(found[1]) <= int(found[2]) <= MAX_PORT:  # noqa: PLR2004 - lower ones need root
-        raise _build_expected_value_error(f"a range of ports within 1024-{MAX_PORT}, such as 20000-20999")
+        raise _expected(f"a range of ports within 1024-{MAX_PORT}, such as 20000-20999")
     return f"{int(found[1])}-{int(found[2])}"
 
 
@@ -220,38 +200,34 @@ def _validate_network(text: str) -> str:
     try:
         loose = ipaddress.IPv4Network(text, strict=False)
     except ValueError:
-        raise _build_expected_value_error("a network such as 10.0.0.0/24") from None
+        raise _expected("a network such as 10.0.0.0/24") from None
     try:
         return str(ipaddress.IPv4Network(text))
     except ValueError:
-        raise _build_custom_message_error(
-            f"{format_safe_excerpt(text)} is an address within a network; did you mean {loose}?"
-        ) from None
+        raise _error(f"{format_safe_excerpt(text)} is an address within a network; did you mean {loose}?") from None
 
 
 def _parse_endpoint(value: object) -> tuple[str, int]:
     rule = "host:port such as 10.0.0.7:2379 or [::1]:2379, without a scheme"
     if not isinstance(value, str) or (parts := re.fullmatch(_ENDPOINT_PATTERN, value, re.ASCII)) is None:
-        raise _build_expected_value_error(rule)
+        raise _expected(rule)
     return _validate_host_name(parts["name"] or parts["ip6"]), _validate_port(int(parts["port"]))
 
 
 def _validate_user_name(text: str) -> str:
     if not text or not text.isprintable():
-        raise _build_custom_message_error(f"expected the name of a user, found text '{format_safe_excerpt(text)}'")
+        raise _expected_text("the name of a user", text)
     return text
 
 
 def _validate_file_name(text: str) -> str:
     if not text.strip():
-        raise _build_custom_message_error("expected the path of a file, found empty text")
+        raise _error("expected the path of a file, found empty text")
     if re.match(r"[A-Za-z]:[\\/]|\\\\", text):
-        raise _build_custom_message_error("a Windows path; write the path on this machine")
+        raise _error("a Windows path; write the path on this machine")
     if re.match(r"~[\w.-]*/|~$", text):
         home = os.path.expanduser(text)  # noqa: PTH111 - Path's raises for an unknown user
-        raise _build_custom_message_error(
-            f"~ only means the home directory in a shell; write {format_safe_excerpt(home)}"
-        )
+        raise _error(f"~ only means the home directory in a shell; write {format_safe_excerpt(home)}")
     return text
 
 
@@ -259,20 +235,16 @@ def _parse_env_file(value: object) -> value_types.EnvFileItem:
     if isinstance(value, str):
         return value_types.EnvFileItem(_validate_file_name(value))
     if not isinstance(value, dict):
-        raise _build_expected_value_error("the path of a file, or {path: FILE, format: FORMAT}")
+        raise _expected("the path of a file, or {path: FILE, format: FORMAT}")
     given = {key.lower(): each for key, each in value.items()}
     path, word = given.pop("path", None), given.pop("format", None)
     if given:
-        raise _build_custom_message_error(
-            f"unknown key {format_safe_excerpt(next(iter(given)))} (known are path, format)"
-        )
+        raise _error(f"unknown key {format_safe_excerpt(next(iter(given)))} (known are path, format)")
     if not isinstance(path, str):
-        raise _build_custom_message_error("names no file; write {path: FILE, format: FORMAT}")
+        raise _error("names no file; write {path: FILE, format: FORMAT}")
     formats = tuple(each.value for each in value_types.EnvFileFormat)
     if word is not None and str(word).lower() not in formats:
-        raise _build_custom_message_error(
-            f"expected the format {format_alternatives(formats)}, found '{format_safe_excerpt(str(word))}'"
-        )
+        raise _error(f"expected the format {format_alternatives(formats)}, found '{format_safe_excerpt(str(word))}'")
     return value_types.EnvFileItem(
         _validate_file_name(path), None if word is None else value_types.EnvFileFormat(word.lower())
     )
@@ -282,13 +254,9 @@ def _validate_arguments(text: str) -> str:
     try:
         shlex.split(text)
     except ValueError:
-        raise _build_custom_message_error(
-            "a quote is not closed, or a backslash ends the line; quote the arguments as in a shell"
-        ) from None
+        raise _error("a quote is not closed, or a backslash ends the line; quote the arguments as in a shell") from None
     if found := find_misspelt_placeholder(text):
-        raise _build_custom_message_error(
-            f"unknown placeholder {format_safe_excerpt(found[0])} (did you mean {found[1]}?)"
-        )
+        raise _error(f"unknown placeholder {format_safe_excerpt(found[0])} (did you mean {found[1]}?)")
     return text
 
 
@@ -298,29 +266,23 @@ def _validate_schedule(text: str) -> str:
     if word == MANUAL_SCHEDULE or word in _CRON_NICKNAMES:
         return _CRON_NICKNAMES.get(word, word)
     if word == "@reboot":
-        raise _build_custom_message_error(
-            "@reboot is no time; an agent without schedule and with restart: temporary runs at each start"
-        )
+        raise _error("@reboot is no time; an agent without schedule and with restart: temporary runs at each start")
     if len(fields) not in {CRON_FIELD_COUNT, CRON_FIELD_COUNT + 1}:
-        raise _build_expected_value_error('minute, hour, day, month and weekday as in "*/5 * * * *", @daily or manual')
+        raise _expected('minute, hour, day, month and weekday as in "*/5 * * * *", @daily or manual')
     try:
         first = find_next_scheduled_time(" ".join(fields), time.time(), UTC)
     except CronSimError as error:
         field = str(error).removeprefix("Bad ").replace("-", " ")
         has_weekday_range = field == "day of week" and "-" in fields[-1]
         hint = ", and a range ends on Sunday at the latest: fri-sun,mon" if has_weekday_range else ""
-        raise _build_custom_message_error(
+        raise _error(
             f"the {field} of '{format_safe_excerpt(text)}' is not valid; crontab(5) lists the values{hint}"
         ) from None
     except (ValueError, TypeError):
         # cronsim stumbles over endless numbers, and over steps of `#` and `L`.
-        raise _build_custom_message_error(
-            f"'{format_safe_excerpt(text)}' is no cron expression; crontab(5) lists the values"
-        ) from None
+        raise _error(f"'{format_safe_excerpt(text)}' is no cron expression; crontab(5) lists the values") from None
     if first is None:
-        raise _build_custom_message_error(
-            f"'{format_safe_excerpt(text)}' names a day that never comes; correct the day or the month"
-        )
+        raise _error(f"'{format_safe_excerpt(text)}' names a day that never comes; correct the day or the month")
     return " ".join(fields)
 
 
@@ -340,75 +302,67 @@ def _validate_time_zone(text: str) -> str:
     if text.lower() in known:
         return known[text.lower()]
     if not known:
-        raise _build_custom_message_error("this machine knows no time zones; install its package tzdata")
+        raise _error("this machine knows no time zones; install its package tzdata")
     close = get_close_matches(text.lower()[:100], known, n=1)
     hint = f" (did you mean {known[close[0]]}?)" if close else ""
-    raise _build_custom_message_error(
-        f"expected a time zone such as UTC or Europe/Berlin, found text '{format_safe_excerpt(text)}'{hint}"
-    )
+    raise _expected_text("a time zone such as UTC or Europe/Berlin", text, hint)
 
 
 def _validate_shutdown_action(text: str) -> str:
     if text.lower() not in {"none", "kill"}:
-        raise _build_custom_message_error(f"expected None or Kill, found text '{format_safe_excerpt(text)}'")
+        raise _expected_text("None or Kill", text)
     return text.lower()
 
 
 def _validate_service_name(text: str) -> str:
     if not text:
-        raise _build_custom_message_error("an empty name; leave out serviceNames to check the whole server")
+        raise _error("an empty name; leave out serviceNames to check the whole server")
     if not text.isprintable() or re.search(r"[\s/]", text):
-        raise _build_custom_message_error(
-            f"expected a service name without spaces or slashes, found text '{format_safe_excerpt(text)}'"
-        )
+        raise _expected_text("a service name without spaces or slashes", text)
     return text
 
 
 def _validate_scoped_service_name(text: str) -> str:
     # Only a service with a slash in its own name has an empty scope before it.
     if not text.isprintable() or text.startswith("xds:") or not re.fullmatch(r"[^\s/]+|(?:[^/]+|/[^/]+)/\S+", text):
-        raise _build_expected_value_error("a service such as Greeter, or prod/Greeter in the scope prod")
+        raise _expected("a service such as Greeter, or prod/Greeter in the scope prod")
     return text
 
 
 def _validate_metadata_key(text: str) -> str:
     if not re.fullmatch(r"[\w.-]+", text, re.ASCII):
-        raise _build_expected_value_error("a metadata key of letters, digits, `.`, `-` or `_`")
+        raise _expected("a metadata key of letters, digits, `.`, `-` or `_`")
     key = text.lower()
     if key.endswith("-bin"):
-        raise _build_custom_message_error(
-            "a key that ends with -bin has binary values, which xDS clients do not hash; use another one"
-        )
+        raise _error("a key that ends with -bin has binary values, which xDS clients do not hash; use another one")
     if key.startswith("grpc-"):
-        raise _build_custom_message_error("gRPC reserves the keys that begin with grpc-; use another one")
+        raise _error("gRPC reserves the keys that begin with grpc-; use another one")
     return key
 
 
 def _validate_variable_name(text: str) -> str:
     if not text or not text.isprintable() or re.search(r"[\s=]", text):
-        raise _build_custom_message_error(f"'{format_safe_excerpt(text)}' cannot name an environment variable")
+        raise _error(f"'{format_safe_excerpt(text)}' cannot name an environment variable")
     return text
 
 
 def _validate_command(text: str) -> str:
     if not text.strip():
-        raise _build_custom_message_error("expected a command, found empty text")
+        raise _error("expected a command, found empty text")
     return _validate_arguments(text)
 
 
 def _validate_url_path(text: str) -> str:
     if not re.fullmatch(r"/[!-~]*", text):
         rule = "a path that starts with / and has no spaces; other characters are written like %C3%A4"
-        raise _build_custom_message_error(f"expected {rule}, found text '{format_safe_excerpt(text)}'")
+        raise _expected_text(rule, text)
     return text
 
 
 def _validate_http_url(text: str) -> str:
     # The whole address may be a secret, so no message shows it.
     if not re.fullmatch(r"https?://[!-~]+|\{secret:[\w.-]+\}[!-~]*", text, re.ASCII | re.IGNORECASE):
-        raise _build_custom_message_error(
-            "expected an address that begins with https:// or http://, or {secret:NAME}, without spaces"
-        )
+        raise _error("expected an address that begins with https:// or http://, or {secret:NAME}, without spaces")
     return text
 
 
@@ -422,36 +376,30 @@ def _validate_page_address(text: str) -> str:
     with suppress(ValueError):
         if found is not None and urlsplit(text).port != 0:
             return text
-    raise _build_custom_message_error(
-        "expected an address such as https://ops.example.org/quaestor/, without a user, a password, ? or #"
-    )
+    raise _error("expected an address such as https://ops.example.org/quaestor/, without a user, a password, ? or #")
 
 
 def _validate_header_name(text: str) -> str:
     if not re.fullmatch(r"[\w!#$%&'*+.^`|~-]+", text, re.ASCII):
-        raise _build_custom_message_error(f"'{format_safe_excerpt(text)}' cannot name an HTTP header")
+        raise _error(f"'{format_safe_excerpt(text)}' cannot name an HTTP header")
     return text
 
 
 def _validate_header_value(text: str) -> str:
     if not re.fullmatch(r"[ -~]*", text):
-        raise _build_custom_message_error("expected printable ASCII characters, as HTTP allows no others in a header")
+        raise _error("expected printable ASCII characters, as HTTP allows no others in a header")
     return text
 
 
 def _validate_mail_address(text: str) -> str:
     if not re.fullmatch(r"[^\s<>@,;:\"()\\]+@[^\s<>@,;:\"()\\]+", text) or not text.isprintable():
-        raise _build_custom_message_error(
-            f"expected an address such as ops@example.org, without a name, found text '{format_safe_excerpt(text)}'"
-        )
+        raise _expected_text("an address such as ops@example.org, without a name", text)
     return text
 
 
 def _validate_password_placeholder(text: str) -> str:
     if not re.fullmatch(r"\{secret:[\w.-]+\}", text, re.ASCII):
-        raise _build_custom_message_error(
-            "expected {secret:NAME}; write the password into secretsFile, after NAME and a space"
-        )
+        raise _error("expected {secret:NAME}; write the password into secretsFile, after NAME and a space")
     return text
 
 
@@ -461,27 +409,25 @@ def _validate_signal_name(text: str) -> str:
     upper = text.upper()
     name = by_number.get(text) or next((known for known in (upper, f"SIG{upper}") if known in members), None)
     if name is None:
-        raise _build_custom_message_error(
-            f"expected a signal such as SIGTERM, found text '{format_safe_excerpt(text)}'"
-        )
+        raise _expected_text("a signal such as SIGTERM", text)
     # Some signals have two names.
     name = members[name].name
     if name == "SIGSTOP":
-        raise _build_custom_message_error("expected a signal that ends a process; SIGSTOP only pauses it")
+        raise _error("expected a signal that ends a process; SIGSTOP only pauses it")
     return name
 
 
 def _validate_cpu_count(value: float) -> float:
     if 0 < value < _MIN_CPU_LIMIT:
-        raise _build_expected_value_error(f"a number of CPUs not below {_MIN_CPU_LIMIT}, or 0 for no limit")
+        raise _expected(f"a number of CPUs not below {_MIN_CPU_LIMIT}, or 0 for no limit")
     return value
 
 
 def _parse_umask(value: object) -> int:
     if not isinstance(value, str):
-        raise _build_expected_value_error("an octal number with its leading zero")
+        raise _expected("an octal number with its leading zero")
     if not re.fullmatch(r"(?:0[oO])?[0-7]{1,5}", value, re.ASCII) or int(value, 8) > _MAX_UMASK:
-        raise _build_expected_value_error("an octal number from 000 to 777")
+        raise _expected("an octal number from 000 to 777")
     return int(value, 8)
 
 
@@ -490,7 +436,7 @@ def _validate_rlimit_name(text: str) -> str:
         return text.lower()
     close = get_close_matches(text.lower()[:100], RLIMIT_NAMES, n=1)
     hint = f"did you mean {close[0]}?" if close else f"known are {', '.join(RLIMIT_NAMES)}"
-    raise _build_custom_message_error(f"unknown limit ({hint})")
+    raise _error(f"unknown limit ({hint})")
 
 
 def _parse_rlimit_value(value: object) -> int:
@@ -498,7 +444,7 @@ def _parse_rlimit_value(value: object) -> int:
         return UNLIMITED
     value = _to_whole_number(value)
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= _MAX_RLIMIT:
-        raise _build_expected_value_error("a whole number not below 0, or unlimited")
+        raise _expected("a whole number not below 0, or unlimited")
     return value
 
 
@@ -506,7 +452,7 @@ def _parse_limit_of_failures(value: object, validate: Callable[[object], object]
     if isinstance(value, str) and value.lower() == "never":
         return NEVER
     if isinstance(_to_number(value), str):
-        raise _build_expected_value_error("a whole number, or never")
+        raise _expected("a whole number, or never")
     return validate(value)
 
 
@@ -515,7 +461,7 @@ def _parse_frontend_count(value: object) -> int:
         return min(len(os.sched_getaffinity(0)), MAX_FRONTENDS)
     value = _to_whole_number(value)
     if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= MAX_FRONTENDS:
-        raise _build_expected_value_error(f"a whole number from 1 to {MAX_FRONTENDS}, or auto")
+        raise _expected(f"a whole number from 1 to {MAX_FRONTENDS}, or auto")
     return value
 
 
@@ -524,25 +470,19 @@ def _to_depends_on_mapping(value: object) -> object:
     if not isinstance(value, tuple):
         return value
     if not all(isinstance(item, str) for item in value):
-        raise _build_custom_message_error(
-            "a list holds only agent types; write conditions in a mapping, {KeyValueStore: started}"
-        )
+        raise _error("a list holds only agent types; write conditions in a mapping, {KeyValueStore: started}")
     return dict.fromkeys(value, "serving")
 
 
-def _build_enum_parser(kind: type[StrEnum]) -> Callable[[object], StrEnum]:
+def _parse_enum(kind: type[StrEnum], value: object) -> StrEnum:
     words = tuple(member.value for member in kind)
-
-    def parse_enum_value(value: object) -> StrEnum:
-        if not isinstance(value, str) or value.lower() not in words:
-            raise _build_expected_value_error(format_alternatives(words))
-        return kind(value.lower())
-
-    return parse_enum_value
+    if not isinstance(value, str) or value.lower() not in words:
+        raise _expected(format_alternatives(words))
+    return kind(value.lower())
 
 
 _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
-    value_types.ActorName: (AfterValidator(_validate_actor_name),),
+    value_types.ActorName: (AfterValidator(partial(_validate_identifier, "an actor")),),
     value_types.Arguments: (AfterValidator(_validate_arguments),),
     value_types.Capability: (AfterValidator(_validate_capability),),
     value_types.ClassName: (AfterValidator(_validate_class_name),),
@@ -557,7 +497,7 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.HeaderName: (AfterValidator(_validate_header_name),),
     value_types.HeaderValue: (AfterValidator(_validate_header_value),),
     value_types.HostAddress: (AfterValidator(_validate_host_address),),
-    value_types.HostLabel: (AfterValidator(_validate_cluster_host_name),),
+    value_types.HostLabel: (AfterValidator(partial(_validate_identifier, "a host")),),
     value_types.HostName: (AfterValidator(_validate_host_name),),
     value_types.MailAddress: (AfterValidator(_validate_mail_address),),
     value_types.MetadataKey: (AfterValidator(_validate_metadata_key),),
@@ -567,7 +507,7 @@ _VALIDATORS_BY_TYPE: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.Port: (AfterValidator(_validate_port), BeforeValidator(_to_whole_number)),
     value_types.PortRange: (PlainValidator(_validate_port_range),),
     value_types.RankingName: (AfterValidator(_validate_ranking_name),),
-    value_types.ReceiverName: (AfterValidator(_validate_receiver_name),),
+    value_types.ReceiverName: (AfterValidator(partial(_validate_identifier, "a receiver")),),
     value_types.RlimitName: (AfterValidator(_validate_rlimit_name),),
     value_types.RlimitValue: (PlainValidator(_parse_rlimit_value),),
     value_types.Schedule: (AfterValidator(_validate_schedule),),
@@ -596,7 +536,7 @@ def add_validators(value_type: object) -> object:
     if origin in {tuple, Mapping}:
         return GenericAlias(tuple if origin is tuple else dict, tuple(map(add_validators, parts)))
     if isinstance(value_type, type) and issubclass(value_type, StrEnum):
-        return Annotated[value_type, PlainValidator(_build_enum_parser(value_type))]
+        return Annotated[value_type, PlainValidator(partial(_parse_enum, value_type))]
     return Annotated[bool, BeforeValidator(_to_boolean)] if value_type is bool else value_type
 
 

@@ -10,6 +10,7 @@ import yaml
 
 from quaestor_actors.config.keys.entries import join_key_path
 from quaestor_actors.config.yaml.loader import STANDARD_TAGS
+from quaestor_actors.config.yaml.nodes import get_text, with_value
 from quaestor_actors.config.yaml.report import locate_node
 from quaestor_actors.config.yaml.values import format_safe_excerpt, is_null
 from quaestor_actors.core.environment import COOKIE_VARIABLE, STORE_PASSWORD_VARIABLE
@@ -61,18 +62,12 @@ def expand_variables(root: yaml.Node, look_up_variable: Callable[[str], str | No
         node = _convert_env_mapping_to_string(node)
         if isinstance(node, yaml.MappingNode) and not _ACTOR_SETTINGS_PATH_PATTERN.fullmatch(path):
             pairs = [
-                (
-                    name,
-                    expand_node(
-                        value, join_key_path(path, _get_yaml_key_as_string(name)), _get_yaml_key_as_string(name)
-                    ),
-                )
+                (name, expand_node(value, join_key_path(path, get_text(name)), get_text(name)))
                 for name, value in node.value
             ]
-            return yaml.MappingNode(node.tag, pairs, node.start_mark, node.end_mark, node.flow_style)
+            return with_value(node, pairs)
         if isinstance(node, yaml.SequenceNode):
-            items = [expand_node(item, f"{path}[{at}]", "") for at, item in enumerate(node.value)]
-            return yaml.SequenceNode(node.tag, items, node.start_mark, node.end_mark, node.flow_style)
+            return with_value(node, [expand_node(item, f"{path}[{at}]", "") for at, item in enumerate(node.value)])
         if isinstance(node, yaml.ScalarNode) and "{env:" in node.value.lower():
             is_command = key.lower() in _COMMAND_KEYS and not path.lower().endswith(f"variables.{key.lower()}")
             return _build_text_node(
@@ -92,10 +87,6 @@ def find_variable_placeholder(text: str) -> str | None:
     return None if found is None else found[0]
 
 
-def _get_yaml_key_as_string(key: yaml.Node) -> str:
-    return key.value if isinstance(key, yaml.ScalarNode) else ""
-
-
 def _build_text_node(node: yaml.Node, text: str) -> yaml.Node:
     return yaml.ScalarNode(STANDARD_TAGS[yaml.ScalarNode], text, node.start_mark, node.end_mark)
 
@@ -107,9 +98,7 @@ def _convert_env_mapping_to_string(node: yaml.Node) -> yaml.Node:
     """
     if isinstance(node, yaml.MappingNode) and node.flow_style and len(node.value) == 1:
         key, value = node.value[0]
-        if is_null(value) and re.fullmatch(
-            _ENV_NAME_AND_DEFAULT_PATTERN, _get_yaml_key_as_string(key), re.ASCII | re.IGNORECASE
-        ):
+        if is_null(value) and re.fullmatch(_ENV_NAME_AND_DEFAULT_PATTERN, get_text(key), re.ASCII | re.IGNORECASE):
             return _build_text_node(node, f"{{{key.value}}}")
     return node
 

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 import yaml
 
 from quaestor_actors.config.yaml.document import parse_document
+from quaestor_actors.config.yaml.nodes import find_value
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.config.yaml.text import LINE_BREAK
 from quaestor_actors.config.yaml.values import to_plain_value
@@ -26,12 +27,6 @@ _ENCODINGS_BY_BOM: Final = {
     codecs.BOM_UTF8: "utf-8",
 }
 _COMMA_PATTERN: Final = re.compile(r"\s*,[ \t]*")
-
-
-def find_value(mapping: yaml.Node | None, key: str) -> yaml.Node | None:
-    """Return the value of a key in any case, or None if the node is no mapping with that key."""
-    index = find_key_index(mapping, key)
-    return None if mapping is None or index is None else mapping.value[index][1]
 
 
 def find_key_index(mapping: yaml.Node | None, key: str) -> int | None:

@@ -7,6 +7,7 @@ from typing import Final
 
 import yaml
 
+from quaestor_actors.config.yaml.nodes import with_value
 from quaestor_actors.config.yaml.values import is_null
 
 _PORT_RANGE_PATTERN: Final = re.compile(r"\s*([0-9]{1,5})\s*-\s*([0-9]{1,5})\s*", re.ASCII)
@@ -18,7 +19,7 @@ def to_list_node(node: yaml.Node) -> yaml.Node:
     """Convert a scalar such as `a, b` to a YAML list, and return other nodes unchanged."""
     if not isinstance(node, yaml.ScalarNode) or is_null(node):
         return node
-    items = [_build_item_node(node, part.strip()) for part in node.value.split(",")]
+    items = [with_value(node, part.strip()) for part in node.value.split(",")]
     return yaml.SequenceNode("tag:yaml.org,2002:seq", items, node.start_mark, node.end_mark, flow_style=True)
 
 
@@ -39,8 +40,8 @@ def expand_port_ranges(node: yaml.Node) -> yaml.Node:
         ports = _parse_port_range(item)
         # The limit keeps a file full of ranges from using all memory.
         is_short = 0 < len(ports) <= _MAX_PORT_COUNT - len(items)
-        items += (_build_item_node(item, str(port)) for port in ports) if is_short else [item]
-    return yaml.SequenceNode(node.tag, items, node.start_mark, node.end_mark, node.flow_style)
+        items += (with_value(item, str(port)) for port in ports) if is_short else [item]
+    return with_value(node, items)
 
 
 def _parse_port_range(node: yaml.Node) -> range:
@@ -49,7 +50,3 @@ def _parse_port_range(node: yaml.Node) -> range:
     if found is None or int(found[2]) > _MAX_PORT_COUNT:
         return range(0)
     return range(int(found[1]), int(found[2]) + 1)
-
-
-def _build_item_node(node: yaml.Node, text: str) -> yaml.Node:
-    return yaml.ScalarNode(node.tag, text, node.start_mark, node.end_mark)

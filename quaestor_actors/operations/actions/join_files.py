@@ -19,7 +19,7 @@ from quaestor_actors.adapters.records.runtime_directory import make_directories
 from quaestor_actors.config.keys.variables import expand_variables
 from quaestor_actors.config.locate import select_main_config_file
 from quaestor_actors.config.yaml.document import parse_document
-from quaestor_actors.config.yaml.editing import find_value
+from quaestor_actors.config.yaml.nodes import find_value
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.core.configuration import CLUSTER_FILE
 from quaestor_actors.core.environment import COOKIE_VARIABLE
