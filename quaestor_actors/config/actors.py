@@ -7,11 +7,12 @@ import subprocess
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.agent_hosts import resolve_host_names
+from quaestor_actors.config.agent_hosts import reject_keys_that_need_hosts, resolve_host_names
+from quaestor_actors.config.checks.supervision import check_restart_period
+from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
 from quaestor_actors.config.keys.plain_data import read_json_value
-from quaestor_actors.config.keys.sections import read_entries, read_section
 from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.core.keys.cluster import ActorKeys
 from quaestor_actors.core.restart import Intensity, RestartType
@@ -22,8 +23,7 @@ from quaestor_actors.util.directory_names import choose_release_or_symlinked_dir
 from quaestor_actors.util.json_types import JsonObject
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-    from pathlib import Path
+    from collections.abc import Iterable
 
     from quaestor_actors.config.hosts import ConfiguredHosts
     from quaestor_actors.config.keys.entries import KeyEntry
@@ -36,13 +36,7 @@ _CLASS_IMPORT_TIMEOUT_S: Final = 10.0
 
 
 def read_actors(
-    cluster: ConfigSection[ClusterKeys],
-    hosts: ConfiguredHosts,
-    *,
-    agent_types: Iterable[str],
-    directory: Path,
-    links: Mapping[str, str],
-    report: ConfigReport,
+    cluster: ConfigSection[ClusterKeys], hosts: ConfiguredHosts, agent_types: Iterable[str], context: LoadContext
 ) -> tuple[ActorSpec, ...]:
     """Return the specifications of the user's actors in `clusterConfig`, and report their errors.
 
@@ -53,50 +47,35 @@ def read_actors(
         cluster: the keys of `clusterConfig`.
         hosts: the hosts of the cluster.
         agent_types: names that are taken.
-        directory: the directory of the file, which may hold the modules of the classes.
-        links: the symbolic links in the path of the directory.
-        report: collects the errors and warnings.
+        context: its directory may hold the modules of the classes.
     """
-    entry = cluster.entries.get("actors")
-    if entry is None or "actors" in cluster.invalid_keys:
-        return ()
     taken = {agent_type.lower() for agent_type in agent_types}
     actors = []
-    for name, inner in read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path).items():
-        section = read_section(inner.value_node, ActorKeys, report=report, place=inner.value_place)
+    for name, place, section in cluster.read_named("actors", ActorKeys, context.report):
         if name.lower() in taken:
-            report.add_error(
-                inner.key_place, f"an agent already has the name {format_safe_excerpt(name)}; use another one"
-            )
-        actors.append(_read_actor(name, section, hosts, directory=directory, links=links, report=report))
+            message = f"an agent already has the name {format_safe_excerpt(name)}; use another one"
+            context.report.add_error(place, message)
+        actors.append(_read_actor(name, section, hosts, context))
     return tuple(actors)
 
 
 def _read_actor(
-    name: str,
-    section: ConfigSection[ActorKeys],
-    hosts: ConfiguredHosts,
-    *,
-    directory: Path,
-    links: Mapping[str, str],
-    report: ConfigReport,
+    name: str, section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, context: LoadContext
 ) -> ActorSpec:
-    keys, before = section.keys, len(report.errors)
-    if "class" not in section.entries.keys() | section.invalid_keys:
-        report.add_error(
-            section.place.with_key_path(section.format_key_path("class")), "missing; write package.module:Class"
-        )
-    _check_restart_keys(section, report)
+    keys, directory, report = section.keys, context.directory, context.report
+    before = len(report.errors)
+    section.require("class", "write package.module:Class", report)
+    check_restart_period(section, report)
+    if keys.restart is RestartType.TEMPORARY and "intensity" in section.entries:
+        report.warn(section.locate_key("intensity"), "has no effect; an actor with restart temporary is not restarted")
     spec = build_spec(
         ActorSpec,
         keys,
         name=name,
         class_name=keys.class_name or "",
         folder=str(directory.absolute()),
-        release=find_release_directory(directory, str(directory.absolute()), links=links),
-        settings=_read_actor_settings(section.entries.get("settings"), report)
-        if "settings" not in section.invalid_keys
-        else {},
+        release=find_release_directory(directory, str(directory.absolute()), links=context.links),
+        settings=_read_actor_settings(section.get_valid_entry("settings"), report),
         hosts=_read_actor_hosts(section, hosts, report),
         requires=tuple(dict.fromkeys(keys.requires)),
         intensity=None if keys.intensity is None else Intensity(limit=keys.intensity, period_s=keys.period_seconds),
@@ -107,15 +86,6 @@ def _read_actor(
     return _add_capabilities_required_by_class(spec, section, hosts, report)
 
 
-def _check_restart_keys(section: ConfigSection[ActorKeys], report: ConfigReport) -> None:
-    if "periodSeconds" in section.entries and "intensity" not in section.entries.keys() | section.invalid_keys:
-        report.add_error(
-            section.locate_key("periodSeconds"), "needs intensity, the number of restarts within the period"
-        )
-    if section.keys.restart is RestartType.TEMPORARY and "intensity" in section.entries:
-        report.warn(section.locate_key("intensity"), "has no effect; an actor with restart temporary is not restarted")
-
-
 # The hosts of an actor
 
 
@@ -123,17 +93,13 @@ def _read_actor_hosts(
     section: ConfigSection[ActorKeys], hosts: ConfiguredHosts, report: ConfigReport
 ) -> tuple[str, ...]:
     if not hosts.has_hosts_key:
-        for key in ("hosts", "requires"):
-            if key in section.entries:
-                report.add_error(
-                    section.entries[key].key_place, "clusterConfig has no hosts; add them there, or remove this"
-                )
+        reject_keys_that_need_hosts(section, ("hosts", "requires"), report)
         return ()
-    if "hosts" not in section.entries or "hosts" in section.invalid_keys:
+    if (entry := section.get_valid_entry("hosts")) is None:
         return ()
     if not section.keys.hosts:
         report.add_error(section.locate_key("hosts"), "names no host; remove it to allow all hosts")
-    return resolve_host_names(section.entries["hosts"], section.keys.hosts, hosts, report)
+    return resolve_host_names(entry, section.keys.hosts, hosts, report)
 
 
 def _check_required_capabilities(

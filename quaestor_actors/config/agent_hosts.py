@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from quaestor_actors.config.checks.registered_host import belongs_in_registry
 from quaestor_actors.config.keys.entries import KeyEntry
 from quaestor_actors.config.keys.filling import build_spec
-from quaestor_actors.config.keys.sections import read_section
+from quaestor_actors.config.keys.sections import ConfigSection, read_section
 from quaestor_actors.core.keys.agent import FloatingKeys
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, Floating, ShutdownAction
 
@@ -48,18 +48,20 @@ def _reject_multi_host_keys(agent: AgentSection, report: ConfigReport) -> None:
     is_nearly_etcd = agent.agent_type.lower() == KEY_VALUE_STORE.lower()
     # `keyvaluestore` is an error in the type. Its `hosts` are right.
     keys = ("floating",) if is_nearly_etcd or not agent.agent_type else ("floating", "hosts")
+    reject_keys_that_need_hosts(section, keys, report)
+
+
+def reject_keys_that_need_hosts(section: ConfigSection[Any], keys: Iterable[str], report: ConfigReport) -> None:
+    """Report each of these keys that a section has, in a cluster without `hosts`."""
     for key in keys:
-        if key in section.entries:
-            report.add_error(
-                section.entries[key].key_place, "clusterConfig has no hosts; add them there, or remove this"
-            )
+        if entry := section.entries.get(key):
+            report.add_error(entry.key_place, "clusterConfig has no hosts; add them there, or remove this")
 
 
 def _apply_pinned_hosts(agent: AgentSection, hosts: ConfiguredHosts, report: ConfigReport) -> AgentSection:
     section = agent.parsed_section
-    if "hosts" not in section.entries or "hosts" in section.invalid_keys:
+    if (entry := section.get_valid_entry("hosts")) is None:
         return replace(agent, runs_on_this_host=hosts.own_host is not None)
-    entry = section.entries["hosts"]
     if not section.keys.hosts:
         report.add_error(
             entry.value_place, "names no host; remove it to run on all hosts, or set processCount: 0 to run on none"
@@ -89,8 +91,7 @@ def _apply_floating_section(
     agent: AgentSection, hosts: ConfiguredHosts, *, has_etcd: bool, report: ConfigReport
 ) -> AgentSection:
     section = agent.parsed_section
-    entry = section.entries.get("floating")
-    if entry is None or "floating" in section.invalid_keys:
+    if (entry := section.get_valid_entry("floating")) is None:
         return agent
     if "hosts" in section.entries:
         report.add_error(
@@ -134,7 +135,7 @@ def _fill_in_missing_host_name(agent: AgentSection, hosts: ConfiguredHosts) -> A
     An agent needs one if other hosts must find it.
     """
     section = agent.parsed_section
-    is_own_given = "hostName" in section.entries.keys() | section.invalid_keys
+    is_own_given = not section.lacks("hostName")
     if hosts.own_host is None or is_own_given or not (belongs_in_registry(agent) or agent.is_builtin_balancer):
         return agent
     return replace(

@@ -15,6 +15,7 @@ from quaestor_actors.config.checks.ports import (
     list_port_claims,
     normalize_host_name,
 )
+from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.discovery import read_dns_section, read_xds_section
 from quaestor_actors.config.files import ArchivedConfigFiles, ConfigFiles
@@ -37,7 +38,7 @@ from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.configuration import LOAD_BALANCER_FILE
 from quaestor_actors.core.keys.balancer import LoadBalancerKeys
-from quaestor_actors.core.location import ClientTls, join_address
+from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import (
     KEY_VALUE_STORE,
     WORKER,
@@ -108,19 +109,14 @@ No import should take that long.
 class BalancerFile:
     """The parsed contents of the load balancer's configuration file."""
 
-    explicitly_set_keys: frozenset[str]
-    """The keys that the file sets in `loadBalancerConfig`."""
-    invalid_keys: frozenset[str]
-    """The keys of `loadBalancerConfig` whose values are invalid."""
+    section: ConfigSection[LoadBalancerKeys]
+    """Its `loadBalancerConfig`."""
     spec: BalancerSpec
     """The balancer's specification, with the default for every key that has an error."""
-    worker_port_claims: tuple[PortClaim, ...]
-    """The host names and ports that the file's `Worker` agents listen on."""
     stores: tuple[tuple[PlaceInFile, StoreSpec], ...]
     """The etcd clusters that may hold the registry, each with its position in the file, in file order."""
     metrics: MetricsSpec | None
     """The metrics settings. Only a balancer that runs alone uses them."""
-    metrics_place_in_file: PlaceInFile
     service_places_in_file: Mapping[str, PlaceInFile]
     """The position in the file of each service name under `services`."""
     agents: tuple[AgentSection, ...]
@@ -149,28 +145,23 @@ def read_balancer_file(
     place = locate_node(root, "loadBalancerConfig") if config is None else config.value_place
     node = None if config is None else config.value_node
     section = read_section(node, LoadBalancerKeys, report=report, place=place)
-    return read_balancer_section(
-        section, agents=agents, directory=files.absolute_config_directory, report=report, environ=environ
+    context = LoadContext(
+        directory=files.absolute_config_directory, links=files.symlink_targets, environ=environ, report=report
     )
+    return read_balancer_section(section, agents, context)
 
 
 def read_balancer_section(
-    section: ConfigSection[LoadBalancerKeys],
-    *,
-    agents: tuple[AgentSection, ...],
-    directory: Path,
-    report: ConfigReport,
-    environ: Mapping[str, str],
+    section: ConfigSection[LoadBalancerKeys], agents: tuple[AgentSection, ...], context: LoadContext
 ) -> BalancerFile:
     """Read the `loadBalancerConfig` section, and report its errors.
 
     Args:
         section: the keys of `loadBalancerConfig`.
         agents: the external services that the file names.
-        directory: the directory in which relative paths start.
-        report: collects the errors.
-        environ: the environment of this process.
+        context: the surroundings, and the report.
     """
+    directory, report = context.directory, context.report
     certificate, key = check_server_certificate(section, directory=directory, report=report)
     ca_file = check_ca_file(section, section.keys.ca_certificate_file, directory=directory, report=report)
     _check_mutual_tls(section, report)
@@ -189,50 +180,18 @@ def read_balancer_section(
         xds=xds,
         dns=dns,
         services=services,
-        agents=tuple(
-            _build_external_agent_spec(
-                agent,
-                tls=check_client_tls(agent, default_ca_file=ca_file, directory=directory, report=report),
-                environ=environ,
-            )
-            for agent in agents
-        ),
+        agents=tuple(_build_external_agent_spec(agent, ca_file, context) for agent in agents),
     )
-    return BalancerFile(
-        explicitly_set_keys=frozenset(section.entries),
-        invalid_keys=section.invalid_keys,
-        spec=spec,
-        worker_port_claims=tuple(list_port_claims(agent for agent in agents if agent.agent_type == WORKER)),
-        stores=_build_etcd_store_specs(agents, spec, directory=directory, environ=environ, report=report),
-        metrics=metrics,
-        metrics_place_in_file=section.locate_key("metrics"),
-        service_places_in_file=service_places,
-        agents=agents,
-    )
-
-
-def _build_etcd_store_specs(
-    agents: tuple[AgentSection, ...],
-    spec: BalancerSpec,
-    *,
-    directory: Path,
-    environ: Mapping[str, str],
-    report: ConfigReport,
-) -> tuple[tuple[PlaceInFile, StoreSpec], ...]:
-    return tuple(
+    stores = tuple(
         (
             agent.agent_name_position,
-            build_etcd_store_spec(
-                agent,
-                list_external_etcd_addresses(agent),
-                tls=read.tls,
-                directory=directory,
-                environ=environ,
-                report=report,
-            ),
+            build_etcd_store_spec(agent, list_external_etcd_addresses(agent), read.tls, context),
         )
         for agent, read in zip(agents, spec.agents, strict=True)
         if agent.agent_type == KEY_VALUE_STORE
+    )
+    return BalancerFile(
+        section=section, spec=spec, stores=stores, metrics=metrics, service_places_in_file=service_places, agents=agents
     )
 
 
@@ -241,7 +200,8 @@ def warn_of_unknown_workers(
 ) -> None:
     """Warn of each `Worker` address in the balancer's file at which the cluster runs no service."""
     known = {(own.port, normalize_host_name(own.host_name)) for own in managed_claims}
-    for worker in () if file is None else file.worker_port_claims:
+    workers = () if file is None else (agent for agent in file.agents if agent.agent_type == WORKER)
+    for worker in list_port_claims(workers):
         is_known = (worker.port, normalize_host_name(worker.host_name)) in known
         if not is_known and worker.place is not None:
             address = join_address(worker.host_name, worker.port)
@@ -341,9 +301,10 @@ def _check_balancer_port_conflicts(
     check_port_conflicts([*own, *others, *list_port_claims(here)], report=report, is_same_interface=is_same_host)
 
 
-def _build_external_agent_spec(agent: AgentSection, *, tls: ClientTls, environ: Mapping[str, str]) -> AgentSpec:
+def _build_external_agent_spec(agent: AgentSection, ca_file: str | None, context: LoadContext) -> AgentSpec:
     count = len(agent.parsed_section.keys.ports)
-    return build_agent_spec(agent, process_count=count, environ=environ, tls=tls)
+    tls = check_client_tls(agent, default_ca_file=ca_file, directory=context.directory, report=context.report)
+    return build_agent_spec(agent, process_count=count, environ=context.environ, tls=tls)
 
 
 def load_standalone_balancer(

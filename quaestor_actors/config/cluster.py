@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
@@ -52,6 +51,7 @@ from quaestor_actors.config.checks.supervision import (
     check_restart_keys,
     warn_of_drain_without_discovery,
 )
+from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.digest import compute_config_digest
 from quaestor_actors.config.env_files import EnvFileReader
 from quaestor_actors.config.etcd_data import EtcdDataLocator
@@ -126,7 +126,7 @@ Any other key that differs from its default gets a "has no effect" warning.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _ClusterLoadContext:
+class _ClusterLoadContext(LoadContext):
     """The cluster-wide values that are needed to load each agent's configuration."""
 
     cluster: str
@@ -134,15 +134,8 @@ class _ClusterLoadContext:
     hosts: ConfiguredHosts
     ca_file: str | None
     """The absolute path of the default CA certificate file, for agents that name none."""
-    directory: Path
-    """The directory against which relative paths in the configuration are resolved."""
     current_directory: Path
-    symlink_targets: Mapping[str, str]
-    """The target of each symbolic link in the path of the configuration directory."""
-    environ: Mapping[str, str]
-    """The environment of this process."""
     env_files: EnvFileReader
-    report: ConfigReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -209,7 +202,7 @@ def load_cluster(
         ca_file=check_ca_file(section, section.keys.ca_certificate_file, directory=config_directory, report=report),
         directory=config_directory,
         current_directory=find_current_directory(),
-        symlink_targets=files.symlink_targets,
+        links=files.symlink_targets,
         environ=environ,
         env_files=EnvFileReader(files, report),
         report=report,
@@ -218,27 +211,13 @@ def load_cluster(
     agents = add_agent_for_etcd_setting(_read_all_agents(entries, included, report), section, context.hosts, report)
     agents = assign_agents_to_hosts(agents, context.hosts, report)
     types = [agent.agent_type for agent in agents]
-    actors = read_actors(
-        section,
-        context.hosts,
-        agent_types=types,
-        directory=config_directory,
-        links=files.symlink_targets,
-        report=report,
-    )
+    actors = read_actors(section, context.hosts, types, context)
     etcd = _read_etcd_config(agents, context)
     balancer = _read_builtin_balancer(agents, entries.get("loadBalancerConfig"), files, context)
     metrics, claims_of_metrics = read_metrics_section(section, report)
     names = [*types, *(actor.name for actor in actors)]
     api, claims_of_api = read_api_section(section, names=names, directory=config_directory, report=report)
-    notify = read_notify_section(
-        section,
-        subjects=names,
-        directory=config_directory,
-        links=files.symlink_targets,
-        search_path=environ.get("PATH", os.defpath),
-        report=report,
-    )
+    notify = read_notify_section(section, names, context)
     claims = _list_cluster_port_claims(agents, etcd, balancer, context, (*claims_of_metrics, *claims_of_api))
     check_port_conflicts(claims, report=report, is_same_interface=may_be_same_interface)
     check_member_port_range(claims, section, report)
@@ -348,9 +327,7 @@ def _read_balancer_config(
     elif config is not None:
         report = context.report
         section = read_section(config.value_node, LoadBalancerKeys, report=report, place=config.value_place)
-        read = read_balancer_section(
-            section, agents=(), directory=context.directory, report=report, environ=context.environ
-        )
+        read = read_balancer_section(section, (), context)
     else:
         return None
     if read is None:
@@ -358,7 +335,9 @@ def _read_balancer_config(
     has_etcd = bool(read.stores) or any(agent.agent_type == KEY_VALUE_STORE for agent in agents)
     warn_of_unknown_services(read.service_places_in_file, agents, report, has_etcd=has_etcd)
     if read.metrics is not None:
-        report.warn(read.metrics_place_in_file, f"has no effect here; write it in clusterConfig of {CLUSTER_FILE}")
+        report.warn(
+            read.section.locate_key("metrics"), f"has no effect here; write it in clusterConfig of {CLUSTER_FILE}"
+        )
     return read
 
 
@@ -389,8 +368,7 @@ def _read_cluster_section(root: yaml.Node, entry: KeyEntry | None, report: Confi
     node = None if entry is None else entry.value_node
     section = read_section(node, ClusterKeys, report=report, place=place)
     is_readable = isinstance(root, yaml.MappingNode) and (node is None or isinstance(node, yaml.MappingNode))
-    is_known = "clusterConfig" not in report.misspelt_key_paths and "name" not in section.invalid_keys
-    if is_readable and is_known and "name" not in section.entries:
+    if is_readable and "clusterConfig" not in report.misspelt_key_paths and section.lacks("name"):
         report.add_error(place.with_key_path("clusterConfig.name"), "missing; give the cluster a name")
     return section
 
@@ -416,7 +394,7 @@ def _check_builtin_balancer(agent: AgentSection, file: BalancerFile | None, repo
 
 
 def _conflicts_with_balancer_port(port: int, file: BalancerFile) -> bool:
-    return "port" in file.explicitly_set_keys and "port" not in file.invalid_keys and port != file.spec.port
+    return file.section.get_valid_entry("port") is not None and port != file.spec.port
 
 
 def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file: str | None) -> BalancerSpec:
@@ -425,7 +403,7 @@ def _build_balancer_spec(agent: AgentSection, file: BalancerFile | None, ca_file
     Each value comes from the balancer's own file, or else from its agent, or else from the defaults.
     """
     keys = agent.parsed_section.keys
-    spec, given = (BalancerSpec(), frozenset[str]()) if file is None else (file.spec, file.explicitly_set_keys)
+    spec, given = (BalancerSpec(), {}) if file is None else (file.spec, file.section.entries)
     if "port" not in given and keys.ports:
         spec = replace(spec, port=keys.ports[0])
     if "hostName" not in given:
@@ -541,16 +519,8 @@ def _check_and_build_agent_spec(
         agent,
         process_count=count,
         environ=environ,
-        executable=check_executable(
-            agent,
-            directories=[directory, context.current_directory],
-            links=context.symlink_targets,
-            environ=environ,
-            report=report,
-        ),
-        working_directory=check_working_directory(
-            agent, directory=directory, links=context.symlink_targets, report=report
-        ),
+        executable=check_executable(agent, [directory, context.current_directory], context),
+        working_directory=check_working_directory(agent, context),
         depends_on=depends_on,
         tls=tls,
     )
@@ -562,9 +532,9 @@ def _check_and_build_agent_spec(
         missing_env_file=secrets.missing_file,
         limit_places=locate_memory_and_cpu_limit_keys(agent, report),
     )
-    warn_of_missing_interpreter(agent, spec, environ=environ, report=report)
-    warn_of_missing_probe_program(agent, spec, environ=environ, report=report)
-    spec = with_resolved_release_directory(spec, directory, context.symlink_targets, is_one_off=is_one_off)
+    warn_of_missing_interpreter(agent, spec, context)
+    warn_of_missing_probe_program(agent, spec, context)
+    spec = with_resolved_release_directory(spec, directory, context.links, is_one_off=is_one_off)
     if (risk := describe_second_process_risk(spec)) is not None:
         report.warn(agent.parsed_section.locate_key("executablePath"), "; ".join(risk))
     if etcd is not None and agent is etcd.agent:
@@ -586,9 +556,7 @@ def _build_etcd_store_specs(
     if etcd is None:
         return () if balancer is None else tuple(store for _, store in balancer.stores)
     tls = next(spec.tls for spec in specs if spec.agent_type == KEY_VALUE_STORE)
-    own = build_etcd_store_spec(
-        etcd.agent, etcd.addresses, tls=tls, directory=context.directory, environ=context.environ, report=context.report
-    )
+    own = build_etcd_store_spec(etcd.agent, etcd.addresses, tls, context)
     if balancer is not None:
         warn_of_ignored_balancer_etcds(
             balancer.stores, used_stores=[own], used_stores_file=CLUSTER_FILE, report=balancer.report
@@ -606,13 +574,7 @@ def _add_multi_host_settings(
     hosts = context.hosts
     if not hosts.has_hosts_key:
         return spec
-    cookie_file = check_cookie_file(
-        section,
-        is_needed=len(hosts.valid_host_specs) > 1,
-        directory=context.directory,
-        environ=context.environ,
-        report=context.report,
-    )
+    cookie_file = check_cookie_file(section, context, is_needed=len(hosts.valid_host_specs) > 1)
     return replace(
         spec,
         hosts=hosts.valid_host_specs,

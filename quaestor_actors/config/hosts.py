@@ -9,7 +9,7 @@ from quaestor_actors.config.checks.ports import PortClaim
 from quaestor_actors.config.checks.this_host import HostIdentificationError, identify_this_host, list_local_addresses
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
+from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.core.keys.cluster import ClusterKeys, HostKeys
 from quaestor_actors.core.spec import HostSpec
@@ -82,20 +82,12 @@ def read_hosts(
         return ConfiguredHosts(has_hosts_key="hosts" in section.invalid_keys)
     if "hosts" in section.invalid_keys:
         return ConfiguredHosts(has_hosts_key=True, are_all_valid=False)
-    named = read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path)
-    found = {
-        name: read_section(inner.value_node, HostKeys, report=report, place=inner.value_place)
-        for name, inner in named.items()
-    }
+    found = {name: host for name, _, host in section.read_named("hosts", HostKeys, report)}
     if not found:
         message = "expected at least one host, found none; write {NAME: {address: ADDRESS}}, or remove this"
         report.add_error(entry.value_place, message)
     for host in found.values():
-        if "address" not in host.entries.keys() | host.invalid_keys:
-            report.add_error(
-                host.place.with_key_path(host.format_key_path("address")),
-                "missing; write the IPv4 address by which the other hosts reach this one",
-            )
+        host.require("address", "write the IPv4 address by which the other hosts reach this one", report)
     valid_hosts = {name: host for name, host in found.items() if "address" in host.entries and not host.invalid_keys}
     specs = tuple(
         build_spec(

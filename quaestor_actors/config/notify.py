@@ -5,15 +5,14 @@ from __future__ import annotations
 import re
 import shlex
 from difflib import get_close_matches
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
 from quaestor_actors.config.checks.process import ProgramCannotStartError, find_executable
+from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
 from quaestor_actors.config.keys.plain_data import read_json_value
-from quaestor_actors.config.keys.sections import read_entries, read_section
 from quaestor_actors.core.alerts.placeholders import (
     PLACEHOLDER_NAMES,
     iter_template_strings,
@@ -28,7 +27,7 @@ from quaestor_actors.util.paths import make_absolute
 from quaestor_actors.util.secret_file import PRIVATE_FILE_RULES
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
     from quaestor_actors.config.keys.sections import ConfigSection
     from quaestor_actors.config.yaml.report import ConfigReport
@@ -41,30 +40,17 @@ _PLACEHOLDER_PATTERN: Final = re.compile(r"(?<![{$])\{([A-Za-z]+)\}", re.ASCII)
 
 
 def read_notify_section(
-    cluster: ConfigSection[ClusterKeys],
-    *,
-    subjects: Sequence[str],
-    directory: Path,
-    links: Mapping[str, str],
-    search_path: str,
-    report: ConfigReport,
+    cluster: ConfigSection[ClusterKeys], subjects: Sequence[str], context: LoadContext
 ) -> tuple[ReceiverSpec, ...]:
     """Read the alert receivers in `notify` of `clusterConfig`, and report their errors.
 
     Args:
         cluster: the keys of `clusterConfig`.
         subjects: the names of all agents and actors.
-        directory: the directory in which relative paths start.
-        links: the symbolic links in the path of that directory.
-        search_path: PATH.
-        report: collects the errors and warnings.
+        context: the surroundings, and the report.
     """
-    entry = cluster.entries.get("notify")
-    if entry is None or "notify" in cluster.invalid_keys:
-        return ()
-    receivers = []
-    for name, inner in read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path).items():
-        section = read_section(inner.value_node, NotifyKeys, report=report, place=inner.value_place)
+    report, receivers = context.report, []
+    for name, _, section in cluster.read_named("notify", NotifyKeys, report):
         ways = [way for way in _DELIVERY_METHOD_KEYS if way in section.entries]
         if len(ways) != 1 and not section.invalid_keys & set(_DELIVERY_METHOD_KEYS):
             found = f"found {' and '.join(ways)}; give each a receiver of its own" if ways else "found none"
@@ -74,10 +60,10 @@ def read_notify_section(
             ReceiverSpec,
             keys,
             name=name,
-            program=_read_receiver_command(section, directory, links, search_path, report),
+            program=_read_receiver_command(section, context),
             webhook=_read_webhook(section, report),
             mail=_read_mail(section, report),
-            secrets_file=None if keys.secrets_file is None else make_absolute(directory / keys.secrets_file),
+            secrets_file=None if keys.secrets_file is None else make_absolute(context.directory / keys.secrets_file),
             incidents=keys.incidents or tuple(IncidentKind),
             agents=_read_agent_filter(section, subjects, report),
         )
@@ -92,21 +78,17 @@ def _list_webhook_texts(webhook: WebhookSpec | None) -> list[str]:
     return [] if webhook is None else list(iter_template_strings((webhook.url, dict(webhook.headers), webhook.body)))
 
 
-def _read_receiver_command(
-    section: ConfigSection[NotifyKeys],
-    directory: Path,
-    links: Mapping[str, str],
-    search_path: str,
-    report: ConfigReport,
-) -> tuple[str, ...]:
+def _read_receiver_command(section: ConfigSection[NotifyKeys], context: LoadContext) -> tuple[str, ...]:
     """Return the command line of a receiver's `program`, and report if the program is missing."""
     if not section.keys.program:
         return ()
     name, *arguments = shlex.split(section.keys.program)
     try:
-        name = find_executable(name, directories=[directory], links=links, search_path=search_path)
+        name = find_executable(
+            name, directories=[context.directory], links=context.links, search_path=context.search_path
+        )
     except ProgramCannotStartError as error:
-        report.add_missing_prerequisite(section.locate_key("program"), str(error))
+        context.report.add_missing_prerequisite(section.locate_key("program"), str(error))
     return name, *arguments
 
 
@@ -123,14 +105,9 @@ def _read_agent_filter(
 
 
 def _read_webhook(section: ConfigSection[NotifyKeys], report: ConfigReport) -> WebhookSpec | None:
-    entry = section.entries.get("webhook")
-    if entry is None or "webhook" in section.invalid_keys:
+    if (inner := section.read_inner("webhook", WebhookKeys, report)) is None:
         return None
-    inner = read_section(entry.value_node, WebhookKeys, report=report, place=entry.value_place)
-    if "url" not in inner.entries.keys() | inner.invalid_keys:
-        report.add_error(
-            inner.place.with_key_path(inner.format_key_path("url")), "missing; write the address that gets the messages"
-        )
+    inner.require("url", "write the address that gets the messages", report)
     body = inner.entries.get("body")
     data = None if body is None else read_json_value(body.value_node, body.value_place.key_path, report)
     keys = inner.keys
@@ -155,13 +132,10 @@ def _find_misspelt_placeholder(text: str) -> str:
 
 
 def _read_mail(section: ConfigSection[NotifyKeys], report: ConfigReport) -> MailSpec | None:
-    entry = section.entries.get("mail")
-    if entry is None or "mail" in section.invalid_keys:
+    if (inner := section.read_inner("mail", MailKeys, report)) is None:
         return None
-    inner = read_section(entry.value_node, MailKeys, report=report, place=entry.value_place)
     for key, what in (("host", "the SMTP server"), ("from", "the sender's address"), ("to", "the addresses")):
-        if key not in inner.entries.keys() | inner.invalid_keys:
-            report.add_error(inner.place.with_key_path(inner.format_key_path(key)), f"missing; write {what}")
+        inner.require(key, f"write {what}", report)
     keys = inner.keys
     if bool(keys.user) != bool(keys.password) and not inner.invalid_keys & {"user", "password"}:
         report.add_error(
@@ -180,7 +154,7 @@ def _check_receiver_secrets_file(
     needed = list_secret_names((*_list_webhook_texts(receiver.webhook), password))
     if (path := receiver.secrets_file) is None:
         if needed:
-            place = section.place.with_key_path(section.format_key_path("secretsFile"))
+            place = section.locate_missing_key("secretsFile")
             report.add_error(place, f"missing; name the file with the secret {needed[0]}")
         return
     place = section.locate_key("secretsFile")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib.metadata import PackageNotFoundError, distribution
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from quaestor_actors.config.keys.sections import ConfigSection, read_section
+from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.core.keys.declaration import SectionKeys
 from quaestor_actors.util.installation import advise_missing_extra
 
@@ -36,15 +36,9 @@ def read_server_section(
         port: an example port for the error message.
         package: the optional package that the server needs, or None if it needs none.
     """
-    entry = section.entries.get(key)
-    if entry is None or key in section.invalid_keys:
+    if (inner := section.read_inner(key, kind, report)) is None:
         return None
-    inner = read_section(entry.value_node, kind, report=report, place=entry.value_place)
-    if "port" not in inner.entries.keys() | inner.invalid_keys:
-        report.add_error(
-            entry.value_place.with_key_path(inner.format_key_path("port")),
-            f"missing; write {{port: {port}}}, or another free port",
-        )
+    inner.require("port", f"write {{port: {port}}}, or another free port", report)
     if inner.invalid_keys:
         return None
     if package is None:
@@ -54,7 +48,7 @@ def read_server_section(
     except PackageNotFoundError:
         # A start that tolerates this continues without the key.
         report.add_missing_prerequisite(
-            entry.key_place, f"the package {package} is missing; {advise_missing_extra(key, package)}"
+            section.entries[key].key_place, f"the package {package} is missing; {advise_missing_extra(key, package)}"
         )
         return None
     return inner

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_known_name
-from quaestor_actors.config.keys.sections import ConfigSection, read_entries, read_section
+from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.core.keys.balancer import BalancingKeys, LoadBalancerKeys
 from quaestor_actors.core.spec import ServiceSpec
 
@@ -32,14 +32,8 @@ def read_services_section(
     Errors are reported. The settings are sorted by name, and services that have only default values are left out. Thus
     reordering the services, or writing out a default, does not count as a configuration change.
     """
-    entry = balancer.entries.get("services")
-    if entry is None or "services" in balancer.invalid_keys:
-        return (), {}
     services, places = [], {}
-    for name, inner in sorted(
-        read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path).items()
-    ):
-        section = read_section(inner.value_node, BalancingKeys, report=report, place=inner.value_place)
+    for name, place, section in sorted(balancer.read_named("services", BalancingKeys, report)):
         keys = section.keys
         if keys.affinity_key is not None and keys.same_host_first:
             message = "contradicts affinityKey, which chooses the same member from every host; remove one of them"
@@ -50,10 +44,10 @@ def read_services_section(
             report.add_error(section.locate_key("queue"), message)
         elif keys.queue and balancer.keys.frontends != 1:
             report.add_error(section.locate_key("queue"), "a queue is kept by one process; remove frontends")
-        if "xdsRetries" in section.entries and "xds" not in {*balancer.entries, *balancer.invalid_keys}:
+        if "xdsRetries" in section.entries and balancer.lacks("xds"):
             report.warn(section.entries["xdsRetries"].key_place, "has no effect without xds in loadBalancerConfig")
         service = build_spec(ServiceSpec, keys, name=name)
-        places[name] = inner.key_place
+        places[name] = place
         if service != ServiceSpec(name=name):
             services.append(service)
     return tuple(services), places

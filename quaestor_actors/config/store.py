@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import importlib.util
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import is_same_host, normalize_host_name
 from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
+from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
 from quaestor_actors.core.etcd.password_file import MAX_PASSWORD_FILE_BYTES, parse_password
@@ -18,7 +18,7 @@ from quaestor_actors.util.paths import make_absolute
 from quaestor_actors.util.secret_file import PASSWORD_FILE_RULES
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable
 
     from quaestor_actors.config.keys.agents import AgentSection
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
@@ -115,13 +115,7 @@ def is_etcd_client_installed() -> bool:
 
 
 def build_etcd_store_spec(
-    agent: AgentSection,
-    addresses: HostPortPairs,
-    *,
-    tls: ClientTls,
-    directory: Path,
-    environ: Mapping[str, str],
-    report: ConfigReport,
+    agent: AgentSection, addresses: HostPortPairs, tls: ClientTls, context: LoadContext
 ) -> StoreSpec:
     """Build the settings for connecting to the etcd that a `KeyValueStore` agent describes.
 
@@ -131,30 +125,27 @@ def build_etcd_store_spec(
         agent: the agent as the file gives it.
         addresses: the addresses of etcd's members, in the order of attempts.
         tls: the certificates for connections to them.
-        directory: the directory in which relative paths start.
-        environ: the environment of this process, which may hold the user and the password.
-        report: collects the errors.
+        context: its environment may hold the user and the password.
     """
     if not is_etcd_client_installed():
         message = f"the package etcd-sdk-python is missing; {advise_missing_extra('etcd', 'etcd-sdk-python')}"
-        report.add_error(agent.agent_name_position, message)
+        context.report.add_error(agent.agent_name_position, message)
     return build_spec(
         StoreSpec,
         agent.parsed_section.keys,
         endpoints=addresses,
         tls=tls,
-        password_file=_check_etcd_credentials(agent, directory=directory, environ=environ, report=report),
+        password_file=_check_etcd_credentials(agent, context),
     )
 
 
-def _check_etcd_credentials(
-    agent: AgentSection, *, directory: Path, environ: Mapping[str, str], report: ConfigReport
-) -> str | None:
+def _check_etcd_credentials(agent: AgentSection, context: LoadContext) -> str | None:
     """Validate etcd's user and password settings, and return the password file's path or None.
 
     The path is absolute.
     """
     section, keys = agent.parsed_section, agent.parsed_section.keys
+    environ, report = context.environ, context.report
     if section.invalid_keys & {"storeUser", "storePasswordFile"}:
         return None
     if keys.store_password_file is None:
@@ -165,7 +156,7 @@ def _check_etcd_credentials(
     place = section.locate_key("storePasswordFile")
     if keys.store_user is None and not environ.get(STORE_USER_VARIABLE):
         report.add_error(place, f"needs storeUser, or {STORE_USER_VARIABLE} in the environment")
-    path = make_absolute(directory / keys.store_password_file)
+    path = make_absolute(context.directory / keys.store_password_file)
     _check_password_file(path, place=place, report=report)
     return path
 

@@ -6,14 +6,12 @@ import shlex
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.private_file import SecretFileRequirement, read_private_file
+from quaestor_actors.config.context import LoadContext
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.util.paths import make_absolute
 from quaestor_actors.util.secret_file import PRIVATE_FILE_RULES
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from pathlib import Path
-
     from quaestor_actors.config.keys.sections import ConfigSection
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
     from quaestor_actors.core.keys.cluster import ClusterKeys
@@ -22,26 +20,17 @@ COOKIE_BYTES: Final = 32
 """The length of a cookie in bytes, which equals that of the key derived from it."""
 
 
-def check_cookie_file(
-    section: ConfigSection[ClusterKeys],
-    *,
-    is_needed: bool,
-    directory: Path,
-    environ: Mapping[str, str],
-    report: ConfigReport,
-) -> str | None:
+def check_cookie_file(section: ConfigSection[ClusterKeys], context: LoadContext, *, is_needed: bool) -> str | None:
     """Validate the cookie file and return its absolute path, or None if none is configured.
 
     An unusable file is reported.
 
     Args:
         section: the keys of `clusterConfig`.
+        context: with a cookie in its environment, the file is not checked.
         is_needed: whether there are other hosts, which need the same cookie.
-        directory: the directory in which relative paths start.
-        environ: the environment of this process. With a cookie in it, the file is not checked.
-        report: collects the errors.
     """
-    is_checked = COOKIE_VARIABLE not in environ and "cookieFile" not in section.invalid_keys
+    is_checked = COOKIE_VARIABLE not in context.environ and "cookieFile" not in section.invalid_keys
     if section.keys.cookie_file is None:
         if is_needed and is_checked:
             message = (
@@ -49,11 +38,11 @@ def check_cookie_file(
                 "and copy it to the others, "
                 f"or set {COOKIE_VARIABLE} in the environment"
             )
-            report.add_error(section.locate_key("hosts"), message)
+            context.report.add_error(section.locate_key("hosts"), message)
         return None
-    path = make_absolute(directory / section.keys.cookie_file)
+    path = make_absolute(context.directory / section.keys.cookie_file)
     if is_checked:
-        _check_cookie_size_and_access(path, place=section.locate_key("cookieFile"), report=report)
+        _check_cookie_size_and_access(path, place=section.locate_key("cookieFile"), report=context.report)
     return path
 
 

@@ -52,7 +52,7 @@ def check_probe_keys(agent: AgentSection, report: ConfigReport) -> None:
                 section.entries[key].key_place,
                 f"only probe {needed} has this key, {found}; set probe to {needed}, or remove this",
             )
-    if kind is ProbeKind.EXEC and "probeCommand" not in section.entries.keys() | section.invalid_keys:
+    if kind is ProbeKind.EXEC and section.lacks("probeCommand"):
         report.add_error(
             section.locate_key("probe"), "needs probeCommand, a command that exits with 0 if the member is healthy"
         )

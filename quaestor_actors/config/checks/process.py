@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.windows import find_windows_paths, to_linux_path
+from quaestor_actors.config.context import LoadContext
 from quaestor_actors.config.yaml.report import escape_unprintable
 from quaestor_actors.config.yaml.values import format_safe_excerpt
 from quaestor_actors.core.agent.program_needs import detect_program_needs
@@ -64,14 +65,7 @@ class MemberExecutable:
     """
 
 
-def check_executable(
-    agent: AgentSection,
-    *,
-    directories: list[Path],
-    links: Mapping[str, str],
-    environ: Mapping[str, str],
-    report: ConfigReport,
-) -> MemberExecutable | None:
+def check_executable(agent: AgentSection, directories: list[Path], context: LoadContext) -> MemberExecutable | None:
     """Find the executable of an agent's members, or return None if there is nothing to start.
 
     A missing executable is reported.
@@ -79,12 +73,10 @@ def check_executable(
     Args:
         agent: the agent as the file gives it.
         directories: where relative paths start: that of the configuration, and then the current one.
-        links: the symbolic links in the path of the first directory.
-        environ: the environment of this process.
-        report: collects the errors.
+        context: the surroundings, and the report.
     """
-    section = agent.parsed_section
-    name, search_path = section.keys.executable_path, environ.get("PATH", os.defpath)
+    section, report = agent.parsed_section, context.report
+    name, search_path = section.keys.executable_path, context.search_path
     if name is None:
         # An agent whose type has an error may not need an executable.
         if not agent.agent_type or "executablePath" in section.invalid_keys:
@@ -92,7 +84,7 @@ def check_executable(
         is_needed = agent.agent_type != KEY_VALUE_STORE or section.keys.process_count > 0
         if not is_needed:
             return None
-        place = section.place.with_key_path(section.format_key_path("executablePath"))
+        place = section.locate_missing_key("executablePath")
         if agent.agent_type != KEY_VALUE_STORE:
             report.add_error(place, _describe_missing_program(agent.agent_type))
             return None
@@ -102,28 +94,22 @@ def check_executable(
         return _build_missing_executable([], "etcd", search_path)
     place = section.locate_key("executablePath")
     try:
-        return MemberExecutable(
-            path=find_executable(name, directories=directories, links=links, search_path=search_path)
-        )
+        found = find_executable(name, directories=directories, links=context.links, search_path=search_path)
+        return MemberExecutable(path=found)
     except ProgramCannotStartError as error:
         if to_linux_path(name) != name:
-            return _find_linux_executable(name, directories, links, search_path, place, report)
+            return _find_linux_executable(name, directories, place, context)
         report.add_missing_prerequisite(place, str(error))
         return _build_missing_executable(_list_program_candidates_in_dirs(name, directories), name, search_path)
 
 
 def _find_linux_executable(
-    name: str,
-    directories: list[Path],
-    links: Mapping[str, str],
-    search_path: str,
-    place: PlaceInFile,
-    report: ConfigReport,
+    name: str, directories: list[Path], place: PlaceInFile, context: LoadContext
 ) -> MemberExecutable | None:
     """Return the Linux program that has the name of a Windows program; report an error if there is none."""
-    here = to_linux_path(name)
+    here, report = to_linux_path(name), context.report
     try:
-        found = find_executable(here, directories=directories, links=links, search_path=search_path)
+        found = find_executable(here, directories=directories, links=context.links, search_path=context.search_path)
     except ExecutableNotFoundError:
         message = f"a Windows program, and there is no {here} on this machine; name a program of this machine"
         report.add_error(place, message, may_be_temporary=True)
@@ -206,23 +192,19 @@ def _list_program_candidates_in_dirs(name: str, directories: Iterable[Path]) -> 
     return list(dict.fromkeys(make_absolute(candidate) for candidate in found))
 
 
-def warn_of_missing_interpreter(
-    agent: AgentSection, spec: AgentSpec, *, environ: Mapping[str, str], report: ConfigReport
-) -> None:
+def warn_of_missing_interpreter(agent: AgentSection, spec: AgentSpec, context: LoadContext) -> None:
     """Warn of a script that has no `#!` line, or whose line names a program that the members would not find."""
     if spec.executable is None or spec.places:
         return
-    if problem := _describe_script_problem(spec.executable, spec, _get_member_search_path(spec, environ)):
-        report.warn(agent.parsed_section.locate_key("executablePath"), escape_unprintable(problem))
+    if problem := _describe_script_problem(spec.executable, spec, _get_member_search_path(spec, context)):
+        context.report.warn(agent.parsed_section.locate_key("executablePath"), escape_unprintable(problem))
 
 
-def warn_of_missing_probe_program(
-    agent: AgentSection, spec: AgentSpec, *, environ: Mapping[str, str], report: ConfigReport
-) -> None:
+def warn_of_missing_probe_program(agent: AgentSection, spec: AgentSpec, context: LoadContext) -> None:
     """Warn of a `probeCommand` whose program cannot be started. A member may still create it, so it is no error."""
     if spec.executable is None or not spec.probe.command:
         return
-    search_path = _get_member_search_path(spec, environ)
+    search_path = _get_member_search_path(spec, context)
     # An unclosed quote is reported elsewhere, and a file system that does not answer shows nothing.
     with suppress(ValueError, OSError):
         name, *_ = shlex.split(spec.probe.command)
@@ -239,11 +221,11 @@ def warn_of_missing_probe_program(
         else:
             problem = _describe_script_problem(found, spec, search_path)
         if problem:
-            report.warn(agent.parsed_section.locate_key("probeCommand"), escape_unprintable(problem))
+            context.report.warn(agent.parsed_section.locate_key("probeCommand"), escape_unprintable(problem))
 
 
-def _get_member_search_path(spec: AgentSpec, environ: Mapping[str, str]) -> str:
-    return {**dict(spec.secrets), **dict(spec.environment)}.get("PATH", environ.get("PATH", os.defpath))
+def _get_member_search_path(spec: AgentSpec, context: LoadContext) -> str:
+    return {**dict(spec.secrets), **dict(spec.environment)}.get("PATH", context.search_path)
 
 
 def _describe_script_problem(path: str, spec: AgentSpec, search_path: str) -> str:
@@ -283,25 +265,21 @@ def warn_of_windows_paths(agent: AgentSection, report: ConfigReport) -> None:
             )
 
 
-def check_working_directory(
-    agent: AgentSection, *, directory: Path, links: Mapping[str, str], report: ConfigReport
-) -> str | None:
+def check_working_directory(agent: AgentSection, context: LoadContext) -> str | None:
     """Validate an agent's working directory and return its absolute path, or None if it has none.
 
     An unusable directory is reported.
 
     Args:
         agent: the agent as the file gives it.
-        directory: the directory in which relative paths start.
-        links: the symbolic links in the path of that directory.
-        report: collects the errors.
+        context: the surroundings, and the report.
     """
-    section = agent.parsed_section
+    section, report = agent.parsed_section, context.report
     if section.keys.working_directory is None:
         return None
     place = section.locate_key("workingDirectory")
-    path = make_absolute(directory / section.keys.working_directory)
-    real = replace_symlinks_with_targets(path, links)
+    path = make_absolute(context.directory / section.keys.working_directory)
+    real = replace_symlinks_with_targets(path, context.links)
     try:
         require_responsive_file_system(real)
     except UnresponsiveError as error:

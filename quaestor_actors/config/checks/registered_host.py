@@ -28,8 +28,7 @@ def choose_registered_host(agent: AgentSection, own_host: str | None) -> str:
         agent: the agent as the file gives it.
         own_host: the name of this machine in the list of etcd's hosts, or None if there is no such list.
     """
-    is_own_given = {"hostName"} & (agent.parsed_section.entries.keys() | agent.parsed_section.invalid_keys)
-    if own_host is None or is_own_given or not belongs_in_registry(agent):
+    if own_host is None or not agent.parsed_section.lacks("hostName") or not belongs_in_registry(agent):
         return agent.parsed_section.keys.host_name
     return own_host
 

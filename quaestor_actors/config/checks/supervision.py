@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.keys.filling import build_spec
+from quaestor_actors.core.keys.cluster import ActorKeys
 from quaestor_actors.core.restart import AutoShutdown, Backoff, RestartType
 
 if TYPE_CHECKING:
@@ -23,10 +24,7 @@ _RANDOM_VALUE_FOR_SHORTEST_BACKOFF: Final = 0.0
 def check_restart_keys(agent: AgentSection, report: ConfigReport) -> None:
     """Report restart keys of an agent that contradict each other."""
     section, keys = agent.parsed_section, agent.parsed_section.keys
-    if "periodSeconds" in section.entries and "intensity" not in section.entries.keys() | section.invalid_keys:
-        report.add_error(
-            section.locate_key("periodSeconds"), "needs intensity, the number of restarts within the period"
-        )
+    check_restart_period(section, report)
     if keys.never_run_twice:
         _reject_keys_starting_second_process(agent, report)
     if keys.restart is RestartType.PERMANENT and "restart" not in section.invalid_keys:
@@ -41,6 +39,13 @@ def check_restart_keys(agent: AgentSection, report: ConfigReport) -> None:
         report.add_error(section.locate_key(given), message)
         return
     _warn_if_restart_limit_unreachable(section, report)
+
+
+def check_restart_period(section: ConfigSection[AgentKeys] | ConfigSection[ActorKeys], report: ConfigReport) -> None:
+    """Report a `periodSeconds` without `intensity`."""
+    if "periodSeconds" in section.entries and section.lacks("intensity"):
+        message = "needs intensity, the number of restarts within the period"
+        report.add_error(section.locate_key("periodSeconds"), message)
 
 
 def warn_of_drain_without_discovery(agent: AgentSection, report: ConfigReport) -> None:

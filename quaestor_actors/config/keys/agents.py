@@ -105,8 +105,7 @@ def _read_list_item_agent(
         )
     add_defaults = partial(with_defaults, defaults=defaults, name="")
     section = read_section(node, AgentKeys, report=report, place=place, add_defaults=add_defaults)
-    is_missing = "agentType" not in section.entries and "agentType" not in section.invalid_keys
-    if isinstance(node, yaml.MappingNode) and is_missing:
+    if isinstance(node, yaml.MappingNode) and section.lacks("agentType"):
         report.add_error(place, "agentType is missing")
     agent_type = section.keys.agent_type or ""
     return AgentSection(

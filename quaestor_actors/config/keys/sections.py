@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from pydantic_core import ErrorDetails
 
 KeysT = TypeVar("KeysT", bound=SectionKeys)
+InnerT = TypeVar("InnerT", bound=SectionKeys)
 
 _KEYS_CHECKED_FOR_DUPLICATE_ITEMS: Final = frozenset({"environmentVariables", "rlimits", "dependsOn"})
 """The configuration keys whose value is a list or mapping in which no name may appear twice."""
@@ -61,9 +62,36 @@ class ConfigSection(Generic[KeysT]):
         """Return the position of a key's value in the file, or that of the section if the key is missing."""
         return self.entries[key].value_place if key in self.entries else self.place
 
-    def format_key_path(self, key: str) -> str:
-        """Return a key's full dotted path for error messages, such as `clusterConfig.name`."""
-        return join_key_path(self.place.key_path, key)
+    def locate_missing_key(self, key: str) -> PlaceInFile:
+        """Return the position of this section, with the full path of a key that it lacks."""
+        return self.place.with_key_path(join_key_path(self.place.key_path, key))
+
+    def lacks(self, key: str) -> bool:
+        """Return whether a key is neither set nor probably misspelt."""
+        return key not in self.entries and key not in self.invalid_keys
+
+    def require(self, key: str, remedy: str, report: ConfigReport) -> None:
+        """Report an error if this section lacks a key."""
+        if self.lacks(key):
+            report.add_error(self.locate_missing_key(key), f"missing; {remedy}")
+
+    def get_valid_entry(self, key: str) -> KeyEntry | None:
+        """Return a key's entry, or None if it is missing or invalid."""
+        return None if key in self.invalid_keys else self.entries.get(key)
+
+    def read_inner(self, key: str, kind: type[InnerT], report: ConfigReport) -> ConfigSection[InnerT] | None:
+        """Read the section under a key, or return None if the key is missing or invalid."""
+        entry = self.get_valid_entry(key)
+        return None if entry is None else read_section(entry.value_node, kind, report=report, place=entry.value_place)
+
+    def read_named(
+        self, key: str, kind: type[InnerT], report: ConfigReport
+    ) -> Iterator[tuple[str, PlaceInFile, ConfigSection[InnerT]]]:
+        """Read the sections under a key such as `hosts`, and yield each after its name and the name's position."""
+        if (entry := self.get_valid_entry(key)) is None:
+            return
+        for name, each in read_entries(entry.value_node, None, report=report, path=entry.value_place.key_path).items():
+            yield name, each.key_place, read_section(each.value_node, kind, report=report, place=each.value_place)
 
 
 def read_entries(
