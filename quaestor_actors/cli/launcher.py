@@ -14,7 +14,6 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli import handover
 from quaestor_actors.cli.loaded_code import LoadedCodeSnapshot
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.console import Console, TextConsole
@@ -50,14 +49,8 @@ def run_launcher(
     launcher_loop = LauncherLoop(
         spec,
         environ=environ,
-        callbacks=LauncherProgressCallbacks(
-            on_tree_changed=narrator.changed,
-            print_line=narrator.say,
-            on_start_spec_chosen=narrator.expect_members,
-            on_reload=narrator.reloaded,
-            on_shutdown_wait=narrator.waiting,
-            on_ready=ready,
-        ),
+        narrator=narrator,
+        on_ready=ready,
         source=source,
         command_socket=_create_command_socket(environ, spec.name, load_runner),
     )

@@ -21,7 +21,6 @@ from quaestor_actors.cli.commands.launch import _ConfigurationReloadReader
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.daemon.launcher import change_queue, configuration_source, scale_file, start_configuration
-from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.configuration_source import ConfigurationSource
 from quaestor_actors.daemon.launcher.file_polls import POLL_INTERVAL_S
 from quaestor_actors.daemon.launcher.loop import LauncherLoop
@@ -71,12 +70,8 @@ class SimpleLauncher:
         self._ports = ports
         self._clock = clock
         self._tree: Any = SimpleNamespace(send=send)
-        self._report = LauncherProgressCallbacks(
-            on_tree_changed=lambda _: None,
-            print_line=say,
-            on_start_spec_chosen=lambda _: None,
-            on_reload=lambda _spec, _plan: None,
-            on_shutdown_wait=lambda _: None,
+        self._narrator: Any = SimpleNamespace(
+            say=say, **dict.fromkeys(("changed", "expect_members", "reloaded", "waiting"), lambda *_: None)
         )
         self._readings: dict[frozenset[tuple[str, bytes]], ConfigurationReadResult] = {}
         self._writers = FileWriteDetector()
@@ -116,7 +111,7 @@ class SimpleLauncher:
             directory=self._files,
             runs_only_a_balancer=False,
             writers=self._writers,
-            print_warning=self._report.print_line,
+            print_warning=self._narrator.say,
         )
         start = launch.choose_start_configuration(ConfigurationReader(self._read, self._files))
         source = ConfigurationSource(
@@ -129,7 +124,7 @@ class SimpleLauncher:
         )
         self._close_loop()
         self._loop = loop = LauncherLoop(
-            _spec_of(start.loaded_configuration), environ=self._environ, callbacks=self._report, source=source
+            _spec_of(start.loaded_configuration), environ=self._environ, narrator=self._narrator, source=source
         )
         self._setup = loop._host_setup
         self._setup.directories.create()

@@ -11,7 +11,7 @@ from __future__ import annotations
 import select
 import signal
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from enum import StrEnum
 
 from quaestor_actors.actors.messages.hosts import ForwardedReply, ForwardedRequest, LauncherRequest, MaintenanceReply
@@ -30,7 +30,6 @@ from quaestor_actors.adapters.records.history import HISTORY_DIRECTORY_NAME, Con
 from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree.readiness import RootMessageReceived, TreeLost
-from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.changes import ConfigurationTracker
 from quaestor_actors.daemon.launcher.command_socket import CommandSocket
 from quaestor_actors.daemon.launcher.configuration_source import NO_SOURCE, ConfigurationSource
@@ -38,6 +37,7 @@ from quaestor_actors.daemon.launcher.deploys import DeployManager, DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
 from quaestor_actors.daemon.launcher.file_polls import FilePolls
 from quaestor_actors.daemon.launcher.host_setup import HostSetup
+from quaestor_actors.daemon.launcher.narrator import Narrator
 from quaestor_actors.daemon.launcher.root_watch import TreeWatch
 from quaestor_actors.daemon.launcher.saved_secrets import SavedSecrets
 from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
@@ -70,7 +70,8 @@ class LauncherLoop:
         spec: ClusterSpec,
         *,
         environ: Mapping[str, str],
-        callbacks: LauncherProgressCallbacks,
+        narrator: Narrator,
+        on_ready: Callable[[str], None] | None = None,
         source: ConfigurationSource | None = None,
         command_socket: CommandSocket | None = None,
     ) -> None:
@@ -79,25 +80,26 @@ class LauncherLoop:
         Args:
             spec: the specification of the cluster.
             environ: the environment that the members inherit.
-            callbacks: the functions that report what happens.
+            narrator: reports what happens.
+            on_ready: called once with the status, when the start is complete.
             source: the configuration files from which changes come.
             command_socket: the socket through which commands come; None: each command runs in its own process.
         """
-        self._callbacks = callbacks
+        self._narrator = narrator
         self._command_socket = command_socket or CommandSocket()
-        self._host_setup = host = HostSetup(spec, environ, callbacks.print_line)
-        self._tree_runner = trees = TreeRunner(host, callbacks.print_line)
+        self._host_setup = host = HostSetup(spec, environ, narrator.say)
+        self._tree_runner = trees = TreeRunner(host, narrator.say)
         self._service_manager = manager = ServiceManagerNotifier(
-            environ, spec, lambda: trees.send_to_root(Ping()), on_ready=callbacks.on_ready
+            environ, spec, lambda: trees.send_to_root(Ping()), on_ready=on_ready
         )
         host.remove_systemd_notify_variables()
         places = host.directories
         history = ConfigurationHistoryStore(places.logs / HISTORY_DIRECTORY_NAME, runtime=places.runtime)
-        secrets = SavedSecrets(places.runtime, places.persistent_secrets, callbacks.print_line)
-        changes = ConfigurationTracker(history, secrets, callbacks.print_line)
+        secrets = SavedSecrets(places.runtime, places.persistent_secrets, narrator.say)
+        changes = ConfigurationTracker(history, secrets, narrator.say)
         deploy_callbacks = DeployManagerCallbacks(
             send_to_root=self._send_deploy_message,
-            print_line=callbacks.print_line,
+            print_line=narrator.say,
             prepare_host_for_new_config=self._prepare_for_new_spec,
             record_refusal=host.record_config_refusal,
             on_reload_begun=manager.notify_reloading,
@@ -105,7 +107,7 @@ class LauncherLoop:
         )
         deploys: DeployManager = DeployManager(spec, source or NO_SOURCE, changes, deploy_callbacks)
         self._deploys = deploys
-        self._stop_state = ClusterShutdownState(deploys, manager, callbacks, trees.send_to_root)
+        self._stop_state = ClusterShutdownState(deploys, manager, narrator, trees.send_to_root)
         self._terminal = LauncherTerminal()
         self._move_tree_at: float | None = None
         self._has_host_services = False
@@ -134,7 +136,7 @@ class LauncherLoop:
             with SignalPipe() as pipe:
                 self._host_setup.prepare_launch(self._deploys)
                 self._service_manager.begin_startup(self._deploys.spec)
-                self._callbacks.on_start_spec_chosen(self._deploys.spec)
+                self._narrator.expect_members(self._deploys.spec)
                 self._handle_signals(pipe)
                 while self._run_tree(pipe) is TreeEndReason.LOST and not self._stop_state.is_overdue:
                     select.select([pipe.fd], [], [], self._tree_runner.record_tree_failure())
@@ -152,7 +154,7 @@ class LauncherLoop:
             watch = self._tree_runner.start(self._deploys, is_stopping=self._stop_state.is_stopping)
             return self._handle_events(watch, pipe)
         except (OperationError, NotRunningError) as error:
-            self._callbacks.print_line(f"the tree did not start: {error}")
+            self._narrator.say(f"the tree did not start: {error}")
             return TreeEndReason.LOST
         finally:
             self._tree_runner.end(graceful=self._stop_state.is_stopping)
@@ -162,9 +164,7 @@ class LauncherLoop:
         while self._move_tree_at is None or time.monotonic() < self._move_tree_at:
             match watch.wait_for_event(self._event_sources, signal_fd=pipe.fd):
                 case TreeLost() as loss:
-                    self._callbacks.print_line(
-                        f"the {loss.component_name} {loss.end_description}: starting the tree again"
-                    )
+                    self._narrator.say(f"the {loss.component_name} {loss.end_description}: starting the tree again")
                     self._service_manager.handle_event(loss)
                     return TreeEndReason.LOST
                 case ActorStopped():
@@ -177,13 +177,13 @@ class LauncherLoop:
                 case ReadableDescriptors(fds=ready):
                     self._handle_readable(ready, pipe)
                 case None if self._stop_state.is_overdue:
-                    self._callbacks.print_line("the tree did not stop in time and is killed")
+                    self._narrator.say("the tree did not stop in time and is killed")
                     return TreeEndReason.LOST
                 case None:
                     self._tick()
                 case message:
                     self._handle_message(message)
-        self._callbacks.print_line("the list of hosts gives the actors another address: starting the tree again")
+        self._narrator.say("the list of hosts gives the actors another address: starting the tree again")
         self._service_manager.notify_reloaded(self._deploys.spec)
         return TreeEndReason.LOST
 
@@ -199,7 +199,7 @@ class LauncherLoop:
 
         self._has_host_services = True
         self._event_sources += create_host_services(
-            self._host_setup, self._deploys, self._tree_runner.send_to_root, self._callbacks.print_line
+            self._host_setup, self._deploys, self._tree_runner.send_to_root, self._narrator.say
         )
 
     def _send_deploy_message(self, message: object) -> None:
@@ -207,7 +207,7 @@ class LauncherLoop:
         if isinstance(message, ApplyClusterSpec) and self._host_setup.needs_other_endpoint(self._deploys.running_spec):
             self._move_tree_at = time.monotonic() + LAST_REPLY_DELAY_S
             if message.plan is not None:
-                self._callbacks.on_reload(message.spec, message.plan)
+                self._narrator.reloaded(message.spec, message.plan)
         else:
             self._tree_runner.send_to_root(message)
 
@@ -244,16 +244,16 @@ class LauncherLoop:
                 self._deploys.forget_removed_agents(
                     {name for name in ended if not self._host_setup.has_state_file(name)}
                 )
-                self._callbacks.on_tree_changed(message)
+                self._narrator.changed(message)
                 self._service_manager.handle_tree_change(message)
             case ClusterEnding():
                 self._stop_state.handle_cluster_ending(message)
             case SpecReloaded():
-                self._callbacks.on_reload(self._deploys.spec, message.plan)
+                self._narrator.reloaded(self._deploys.spec, message.plan)
                 self._service_manager.notify_reloaded(self._deploys.spec)
             case AgentScaled():
-                self._callbacks.print_line(f"scaled by {message.scaled_by or 'hand'}")
-                self._callbacks.on_reload(self._deploys.spec, message.plan)
+                self._narrator.say(f"scaled by {message.scaled_by or 'hand'}")
+                self._narrator.reloaded(self._deploys.spec, message.plan)
                 self._service_manager.notify_reloaded(self._deploys.spec)
             case ForwardedRequest(request=LauncherRequest()):
                 self._dispatch_request(message)

@@ -9,9 +9,9 @@ from quaestor_actors.actors.messages.launcher import ClusterEnding
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.core.changes import plan
 from quaestor_actors.core.tree import readiness
-from quaestor_actors.daemon.launcher.callbacks import LauncherProgressCallbacks
 from quaestor_actors.daemon.launcher.deploys import DeployManager
 from quaestor_actors.daemon.launcher.event_source import EventSource
+from quaestor_actors.daemon.launcher.narrator import Narrator
 from quaestor_actors.daemon.launcher.service_manager import ServiceManagerNotifier
 
 SHUTDOWN_MARGIN_S = 15.0
@@ -28,7 +28,7 @@ class ClusterShutdownState(EventSource):
         self,
         deploys: DeployManager,
         service_manager: ServiceManagerNotifier,
-        callbacks: LauncherProgressCallbacks,
+        narrator: Narrator,
         send_to_root: Callable[[object], None],
     ) -> None:
         """Create the state of a cluster that is not stopping."""
@@ -36,7 +36,7 @@ class ClusterShutdownState(EventSource):
         """Whether the cluster is stopping because its root has given up."""
         self._deploy_manager = deploys
         self._service_manager = service_manager
-        self._callbacks = callbacks
+        self._narrator = narrator
         self._send_to_root = send_to_root
         self._shutdown_deadline: float | None = None
         """The monotonic time at which the actor tree is killed, or None if the cluster is not stopping."""
@@ -66,17 +66,17 @@ class ClusterShutdownState(EventSource):
     def tick(self) -> None:
         """Report the seconds left until the shutdown deadline, if the cluster is stopping."""
         if self._shutdown_deadline is not None:
-            self._callbacks.on_shutdown_wait(self._shutdown_deadline - time.monotonic())
+            self._narrator.waiting(self._shutdown_deadline - time.monotonic())
 
     def handle_stop_signal(self, name: str) -> None:
         """Stop the cluster gracefully at the first stop signal, and kill its members at the second."""
         is_repeated, self._has_received_signal = self._has_received_signal, True
         if is_repeated:
             self._shorten_deadline()
-            self._callbacks.print_line(f"{name} again: killing members at once")
+            self._narrator.say(f"{name} again: killing members at once")
         elif self.is_stopping:
             # One signal means an orderly stop. Its sender may not know that `quaestor down` has begun one.
-            self._callbacks.print_line(f"{name}: stopping already; the next signal kills members at once")
+            self._narrator.say(f"{name}: stopping already; the next signal kills members at once")
             return
         else:
             self._begin_shutdown(f"{name}: stopping")
@@ -92,7 +92,7 @@ class ClusterShutdownState(EventSource):
             self._shorten_deadline()
 
     def _begin_shutdown(self, reason: str) -> None:
-        self._callbacks.print_line(reason)
+        self._narrator.say(reason)
         self._shutdown_deadline = (
             time.monotonic() + SHUTDOWN_MARGIN_S + readiness.compute_max_shutdown_s(self._deploy_manager.running_spec)
         )
