@@ -15,7 +15,7 @@ from thespian.system.messages.admin import QueryAck, QueryExists
 from thespian.system.transport import ReceiveEnvelope, SendStatus
 
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.core.hosts.membership import Capabilities
+from quaestor_actors.core.hosts.capabilities import Capabilities
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.transport import convention, settings
 from quaestor_actors.transport.transport import SealedTCPTransport

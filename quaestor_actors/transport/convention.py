@@ -23,7 +23,7 @@ from thespian.system.transport.TCPTransport import TCPTransport
 
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.core import wire_message
-from quaestor_actors.core.hosts.membership import (
+from quaestor_actors.core.hosts.capabilities import (
     CLEAN_SHUTDOWN_CAPABILITY,
     CONNECTION_REFUSED_CAPABILITY,
     HOST_NAME_CAPABILITY,

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.agent.context import AgentContext
 from quaestor_actors.actors.agent.member_orphans import ORPHAN_SIGKILL_DELAY_S, OrphanCleaner
 from quaestor_actors.actors.agent.member_processes import MemberExit, MemberProcesses
 from quaestor_actors.actors.agent.member_sockets import MemberSockets
-from quaestor_actors.core.agent.launch import build_launch_spec, compute_launch_fingerprints
+from quaestor_actors.core.agent.launch import compute_launch_fingerprints
 from quaestor_actors.core.agent.replacement import predict_immediate_restarts
-from quaestor_actors.core.agent.state import AgentState, Event, MemberEventReported
-from quaestor_actors.core.hosts import floating_step
-from quaestor_actors.core.hosts.floating_step import FloatingOneOffStepState
+from quaestor_actors.core.agent.state import AgentState, MemberEventReported
 from quaestor_actors.core.member.state import (
     MemberEvent,
     PortHeldByMember,
@@ -22,8 +20,10 @@ from quaestor_actors.core.member.state import (
     StartDeferred,
     strip_successor_suffix,
 )
-from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import AgentSpec
+
+if TYPE_CHECKING:
+    from quaestor_actors.actors.agent.floating_step import FloatingStep
 
 PORT_POLL_INTERVAL_S = 0.05
 """The seconds between two checks of whether the port that a waiting member needs has become free.
@@ -46,11 +46,17 @@ class MemberStarter:
         self._agent, self._processes, self._orphans = agent, processes, orphans
         self.sockets = MemberSockets(agent.env.processes)
         self._deferred_spawns: dict[SpawnProcess, StartDeferred | PortHeldByMember] = {}
-        self.floating_one_off_state = FloatingOneOffStepState()
+        self._floating_step: FloatingStep | None = None
 
     @property
-    def _floating_one_off_member_id(self) -> str:
-        return str(MemberName.build(self._agent.plan.spec.agent_type, 1))
+    def floating_step(self) -> FloatingStep | None:
+        """The part for a floating one-off step, or None if the agent has never been one."""
+        plan = self._agent.plan
+        if self._floating_step is None and (plan.spec.step_digest or plan.one_off_step_permission.token is not None):
+            from quaestor_actors.actors.agent.floating_step import FloatingStep  # noqa: PLC0415 - seldom needed
+
+            self._floating_step = FloatingStep(self._agent)
+        return self._floating_step
 
     def start(self, effect: SpawnProcess, group: AgentState) -> MemberEventReported:
         """Start a member's process, unless it has to wait or is not needed."""
@@ -60,10 +66,8 @@ class MemberStarter:
             or self._defer_start_for_value(effect, spec, group)
             or self.sockets.check_start(effect, spec, group)
         )
-        if fact is None and self._agent.plan.spec.step_digest:
-            fact = self._decide_floating_one_off_start(effect, spec)
-            if (token := self.floating_one_off_state.token) is not None:
-                spec = replace(spec, numbers=(1,), tokens=(token,))
+        if fact is None and self._agent.plan.spec.step_digest and self.floating_step is not None:
+            fact, spec = self.floating_step.decide_start(effect, spec)
         fact = fact or self._processes.spawn(effect, spec)
         if isinstance(fact, StartDeferred | PortHeldByMember):
             self._deferred_spawns[effect] = fact
@@ -103,29 +107,6 @@ class MemberStarter:
             outdated_holder="" if goal in {None, holder.fingerprint} else holder.member_id,
         )
 
-    def _decide_floating_one_off_start(self, effect: SpawnProcess, spec: AgentSpec) -> MemberEvent | None:
-        plan = self._agent.plan
-        self.floating_one_off_state, fact = floating_step.decide_one_off_step_start(
-            self.floating_one_off_state,
-            plan.one_off_step_permission,
-            incarnation=effect.incarnation,
-            # The last good specification may be one in which the step did not float.
-            digest=spec.step_digest or build_launch_spec(spec, 1).fingerprint,
-            previous_digest="" if plan.previous_spec is None else plan.previous_spec.step_digest,
-        )
-        return fact
-
-    def update_floating_one_off_state(self, group: AgentState, events: Iterable[Event], now: float) -> None:
-        """If the agent is a floating one-off step, update the state of that step with new events.
-
-        Call this before the same events are passed to the agent's state machine.
-        """
-        is_step = self._agent.plan.spec.step_digest or self.floating_one_off_state.token is not None
-        if is_step and (member := group.members.get(self._floating_one_off_member_id)) is not None:
-            self.floating_one_off_state = floating_step.apply_agent_events_to_one_off_step(
-                self.floating_one_off_state, member, events, now, self._agent.plan.member_rules
-            )
-
     def retry_deferred_starts(self, group: AgentState) -> list[MemberEventReported]:
         """Retry the member starts that had to wait, and return the results that differ from the last attempt.
 
@@ -141,11 +122,8 @@ class MemberStarter:
             elif (found := self.start(effect, group)).fact != before:
                 facts.append(found)
         if not facts:
-            self.floating_one_off_state = floating_step.drop_unneeded_run_request_or_claim(
-                self.floating_one_off_state,
-                self._agent.plan.one_off_step_permission,
-                group.members.get(self._floating_one_off_member_id),
-            )
+            if self.floating_step is not None:
+                self.floating_step.drop_unneeded_claim(group)
             if any(isinstance(each, PortHeldByMember) or each.needs_polling for each in self._deferred_spawns.values()):
                 self._agent.call_in(self._poll_ports, PORT_POLL_INTERVAL_S)
         return facts

@@ -20,7 +20,6 @@ from quaestor_actors.actors.agent.process_scan import ProcessScan
 from quaestor_actors.actors.agent.tagged_members import TaggedMemberScan
 from quaestor_actors.adapters.members.launching import look_up_account
 from quaestor_actors.adapters.members.processes import ProcessExit, WatchedProcess
-from quaestor_actors.adapters.records.term_file import LeaseTermFile
 from quaestor_actors.core.agent.adoption import TaggedMemberProcess
 from quaestor_actors.core.agent.launch import LaunchSpec, are_all_members_launched_alike, build_launch_spec
 from quaestor_actors.core.agent.member_map import get_deadline, is_starting
@@ -85,7 +84,6 @@ class MemberProcesses:
         self._oom_kill_detector = agent.get_shared_part(SharedHostMonitor).oom_kill_detector
         self._control_groups = agent.get_shared_part(SharedHostMonitor).get_control_groups(agent.state_path.parent)
         self._port_pool = agent.get_shared_part(MemberPortPool)
-        self._floating_permission_file = LeaseTermFile(agent.state_path.parent)
         self._pending_exits: list[MemberExit] = []
         """The process exits that `pop_pending_exits` has not returned yet."""
         self._processes: dict[str, WatchedProcess] = {}
@@ -217,7 +215,9 @@ class MemberProcesses:
         """
         if token is None:
             return "it must not run on this host"
-        return self._floating_permission_file.explain_why_member_may_not_start(
+        from quaestor_actors.adapters.records.term_file import LeaseTermFile  # noqa: PLC0415 - seldom needed
+
+        return LeaseTermFile(self._agent.state_path.parent).explain_why_member_may_not_start(
             Slot(self._spec.agent_type, number), token, now=self._env.boot_clock()
         )
 

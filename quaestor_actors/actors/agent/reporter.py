@@ -84,6 +84,7 @@ class AgentReporter:
             report = replace(report, has_processes=True)
         if undecided := self._starter.sockets.list_undecided(group):
             report = replace(report, to_replace=tuple(dict.fromkeys((*report.to_replace, *undecided))))
+        step = self._starter.floating_step
         return AgentChanged(
             agent=self._agent.identity.name,
             incarnation=self._agent.identity.incarnation,
@@ -91,8 +92,8 @@ class AgentReporter:
             grant_number=self._agent.plan.grant_number,
             last_command_number=self.last_command_number,
             job_history_for_etcd=None if runs is None else runs.history_for_etcd,
-            one_off_step_run_request=self._starter.floating_one_off_state.pending_run_request,
-            one_off_step_result=self._starter.floating_one_off_state.last_local_run_result,
+            one_off_step_run_request=None if step is None else step.state.pending_run_request,
+            one_off_step_result=None if step is None else step.state.last_local_run_result,
         )
 
     def _should_resend_all_member_views(self, summary: AgentChanged, objections: Mapping[str, str]) -> bool:

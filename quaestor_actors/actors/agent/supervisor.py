@@ -243,7 +243,8 @@ class AgentSupervisor(AgentParts):
         if self.job is not None:
             self.state, effects = self.job.run_job_state_machine(self.state, events, now, draw)
         else:
-            self.starter.update_floating_one_off_state(self.state, events, now)
+            if self.starter.floating_step is not None:
+                self.starter.floating_step.apply_events(self.state, events, now)
             rules = self.specs.choose_member_rules(self.state)
             free = None if limiter is None else limiter.free_start_slot_count
             self.state, effects = apply_agent_events(self.state, events, now, rules, draw, free_starts=free)

@@ -24,7 +24,7 @@ from dataclasses import fields, replace
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import file_limit, spawning
-from quaestor_actors.adapters.members import etcd_start, member_groups
+from quaestor_actors.adapters.members import member_groups
 from quaestor_actors.adapters.members.environment_tags import MEMBER_TAG_VARIABLE, set_rlimit_tag_for_child
 from quaestor_actors.adapters.output.output_file import open_output
 from quaestor_actors.core.agent.launch import LaunchSpec
@@ -86,9 +86,7 @@ def start_process(
         )
         command = build_command_line(spec, port)
         if spec.agent_type == KEY_VALUE_STORE and has_generated_arguments(command[1:]):
-            command, variables = etcd_start.build_etcd_start_command(
-                command, variables, _build_etcd_options(spec, account, environment_tag)
-            )
+            command, variables = _wrap_etcd_start(command, variables, spec, account, environment_tag)
             # The start changes the user itself.
             account = None
         log = _open_log(log_path)
@@ -109,16 +107,19 @@ def start_process(
         file_limit.take_spare_descriptors()
 
 
-def _build_etcd_options(
-    spec: LaunchSpec, account: UserAccount | None, environment_tag: str
-) -> etcd_start.EtcdStartOptions:
+def _wrap_etcd_start(
+    command: list[str], variables: dict[str, str], spec: LaunchSpec, account: UserAccount | None, environment_tag: str
+) -> tuple[list[str], dict[str, str]]:
+    from quaestor_actors.adapters.members import etcd_start  # noqa: PLC0415 - only where the cluster runs an etcd
+
     other = None if account is None or account.is_current_user else account
-    return etcd_start.EtcdStartOptions(
+    options = etcd_start.EtcdStartOptions(
         directory=environment_tag.partition("/agents/")[0],
         host_name=spec.host_name,
         is_program_found=spec.is_program_found,
         account=None if other is None else etcd_start.EtcdUserAccount(other.uid, other.gid, other.groups),
     )
+    return etcd_start.build_etcd_start_command(command, variables, options)
 
 
 def pin_paths_to_original_link_targets(spec: LaunchSpec) -> LaunchSpec:

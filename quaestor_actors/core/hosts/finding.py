@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
+from typing import TYPE_CHECKING
 
-from quaestor_actors.core.hosts.membership import KnownHost
 from quaestor_actors.core.states import ActorState, HostConnectionState
 from quaestor_actors.core.tree.child_actors import ChildActor
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
+
+if TYPE_CHECKING:
+    from quaestor_actors.core.hosts.membership import KnownHost
 
 _MAX_LISTED_NAMES = 8
 """The maximum number of actor names that a message lists."""

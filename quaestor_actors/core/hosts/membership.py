@@ -5,38 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field, replace
 from types import MappingProxyType
-from typing import Any, TypeAlias
 
 from quaestor_actors.core import wire_message
+from quaestor_actors.core.hosts.capabilities import (
+    CLEAN_SHUTDOWN_CAPABILITY,
+    CONNECTION_REFUSED_CAPABILITY,
+    HOST_NAME_CAPABILITY,
+    ROOT_ADDRESS_CAPABILITY,
+    Capabilities,
+)
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.util.data_classes import dataclass
 
-Capabilities: TypeAlias = dict[str, Any]
-"""The capabilities of an actor system, by name.
-
-They are no JSON, and no `TypedDict` fits: Thespian adds its own, and pickles values of any type, such as addresses.
-"""
-
-HOST_NAME_CAPABILITY = "Quaestor Host"
-"""The Thespian capability that holds the name of an actor system's host."""
-
-ROOT_ADDRESS_CAPABILITY = "Quaestor Root"
-"""The Thespian capability that holds the address of a host's root actor, once the root works."""
-
-CLEAN_SHUTDOWN_CAPABILITY = "Quaestor Farewell"
-"""The Thespian capability by which a host announces that it shuts down in an orderly way.
-
-The host adds it to the last announcement that it sends to the other hosts.
-"""
-
 HOST_LEFT_REASON = "it was shut down"
 """The reason that is reported for a host that has shut down in an orderly way."""
-
-CONNECTION_REFUSED_CAPABILITY = "Quaestor Refusal"
-"""The key of a flag that says whether an unreachable host closes our connections without an answer.
-
-The flag is passed among that host's Thespian capabilities, although it is not a real one.
-"""
 
 _CONNECTION_REFUSED_REASON = (
     "it closes this host's connections without an answer: either the cookies differ, or this host is in neither its "

@@ -49,8 +49,8 @@ from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorReady, ListenStatusReported, SetLogLevel, StopActor
 from quaestor_actors.actors.messages.user_actor import FindActor, FindActorOnThisHost
 from quaestor_actors.adapters.records.counter_file import remove_counter_files
+from quaestor_actors.core.hosts.capabilities import ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.core.hosts.grants import FloatingMemberGrant, JobHistoriesReadFromEtcd, OneOffRunAnswersReceived
-from quaestor_actors.core.hosts.membership import ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.core.spec import LOAD_BALANCER, Condition
 from quaestor_actors.core.states import AgentPhase, StoreConnectionState
 from quaestor_actors.core.tree.cluster_agents import AgentReport, AgentReported, StoreReported, create_cluster_agents

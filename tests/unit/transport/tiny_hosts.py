@@ -15,7 +15,7 @@ from thespian.actors import Actor, ActorAddress, ActorSystemConventionUpdate
 from unit.transport.tiny_system import COOKIE
 
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
-from quaestor_actors.core.hosts.membership import CONNECTION_REFUSED_CAPABILITY
+from quaestor_actors.core.hosts.capabilities import CONNECTION_REFUSED_CAPABILITY
 from quaestor_actors.transport import actor_system, settings
 from quaestor_actors.transport.actor_system import ActorSystemConnection, format_address
 from quaestor_actors.transport.settings import NetworkInterface

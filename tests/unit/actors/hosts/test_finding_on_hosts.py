@@ -17,8 +17,8 @@ from quaestor_actors.actors.hosts.hosts_actor import HOST_REPLY_TIMEOUT_S, Hosts
 from quaestor_actors.actors.messages.hosts import ForwardedRequest, StartHosts
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply
+from quaestor_actors.core.hosts.capabilities import HOST_NAME_CAPABILITY, ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.core.hosts.finding import ActorAvailability, ActorUnavailableReason
-from quaestor_actors.core.hosts.membership import HOST_NAME_CAPABILITY, ROOT_ADDRESS_CAPABILITY
 from quaestor_actors.core.spec import HostSpec
 from quaestor_actors.core.wire_message import PROTOCOL_VERSIONS_CAPABILITY, SUPPORTED_PROTOCOL_VERSIONS
 

@@ -35,7 +35,7 @@ from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import ActorIdentity
 from quaestor_actors.actors.messages.view import HostView, LoadView, TreeView
 from quaestor_actors.actors.tree_versions import VersionedTree, apply_hosts_reply, list_versions
-from quaestor_actors.core.hosts.membership import (
+from quaestor_actors.core.hosts.capabilities import (
     CLEAN_SHUTDOWN_CAPABILITY,
     HOST_NAME_CAPABILITY,
     ROOT_ADDRESS_CAPABILITY,

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from quaestor_actors.core.hosts import membership
-from quaestor_actors.core.hosts.membership import (
+from quaestor_actors.core.hosts.capabilities import (
     CLEAN_SHUTDOWN_CAPABILITY,
     CONNECTION_REFUSED_CAPABILITY,
     HOST_NAME_CAPABILITY,
     ROOT_ADDRESS_CAPABILITY,
-    HostMembership,
-    KnownHost,
 )
+from quaestor_actors.core.hosts.membership import HostMembership, KnownHost
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.core.wire_message import PROTOCOL_VERSIONS_CAPABILITY, SUPPORTED_PROTOCOL_VERSIONS
 
