@@ -5,14 +5,13 @@
 
 from __future__ import annotations
 
-import json
 import os
 import platform
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypedDict
+from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.adapters.etcd.database import read_database_version
 from quaestor_actors.adapters.etcd.wal import read_log_version
@@ -27,6 +26,7 @@ from quaestor_actors.core.etcd.choice import (
     choose_installed_etcd,
 )
 from quaestor_actors.core.etcd.known_bugs import Version, parse_version
+from quaestor_actors.util import records
 from quaestor_actors.util.atomic_file import write_atomically
 from quaestor_actors.util.etcd_program import detect_etcd_version, find_etcds_in_path, find_packaged_etcd
 
@@ -55,7 +55,7 @@ def select_and_record_etcd_program(
     data = inspect_data_directory(directory, joins=joins, log=log)
     program = select_etcd_program(data, search_path=search_path, named=named)
     if (start := build_start_record(program, data, configured_path=named)) != data.last_start:
-        write_atomically(directory / _LAST_START_FILE, json.dumps(_serialize_last_start(start)), is_synced=True)
+        write_atomically(directory / _LAST_START_FILE, records.dumps(start), is_synced=True)
     return program
 
 
@@ -144,34 +144,10 @@ def inspect_data_directory(directory: Path, *, joins: Version = (), log: Path | 
 if TYPE_CHECKING:
     from quaestor_actors.core.etcd.known_bugs import Version
 
-    class _LastEtcdStartJson(TypedDict):
-        named: str | None
-        minor: Version
-        program: _EtcdProgramJson
-
-    class _EtcdProgramJson(TypedDict):
-        path: str
-        version: Version
-        is_packaged: bool
-
-
-def _serialize_last_start(start: LastEtcdStart) -> _LastEtcdStartJson:
-    program = start.program
-    return {
-        "named": start.configured_path,
-        "minor": start.version_allowed_without_consent,
-        "program": {"path": program.path, "version": program.version, "is_packaged": program.is_packaged},
-    }
-
 
 def _read_last_start(file: Path) -> LastEtcdStart | None:
     try:
-        found: _LastEtcdStartJson = json.loads(file.read_bytes())
-        found["program"]["version"] = tuple(found["program"]["version"])
-        program = EtcdProgram(**found["program"])
-        return LastEtcdStart(
-            configured_path=found["named"], version_allowed_without_consent=tuple(found["minor"]), program=program
-        )
-    except (FileNotFoundError, ValueError, LookupError, TypeError):
+        return records.loads(LastEtcdStart, file.read_bytes())
+    except (FileNotFoundError, *records.DAMAGED):
         # The next start writes it anew.
         return None

@@ -122,7 +122,7 @@ def copy_secrets_to_disk(files: SecretFiles, persistent_directory: Path) -> None
         OSError: they cannot be written.
         OperationError: the directory is not private.
     """
-    before = bounded.read_with_timeout(persistent_directory, _read_persistent_secret_files, persistent_directory)
+    before = _read_from_disk(persistent_directory)
     copies = {
         file.name: before.get(file.name) or _keep_only_secrets_from_disk_files(text) for file, text in files.items()
     }
@@ -137,14 +137,8 @@ def copy_secrets_from_disk(persistent_directory: Path, directory: Path) -> None:
         OSError: they cannot be read or written.
         OperationError: one of the directories is not private.
     """
-    rewrite_missing_secret_files(
-        {
-            directory / SECRETS_DIRECTORY_NAME / name: text
-            for name, text in bounded.read_with_timeout(
-                persistent_directory, _read_persistent_secret_files, persistent_directory
-            ).items()
-        }
-    )
+    texts = _read_from_disk(persistent_directory)
+    rewrite_missing_secret_files({directory / SECRETS_DIRECTORY_NAME / name: text for name, text in texts.items()})
 
 
 def _keep_only_secrets_from_disk_files(text: str) -> str:
@@ -176,6 +170,10 @@ def _is_secret_on_disk(name: str, content: str) -> bool:
         )
     except OSError:
         return False
+
+
+def _read_from_disk(persistent_directory: Path) -> dict[str, str]:
+    return bounded.read_with_timeout(persistent_directory, _read_persistent_secret_files, persistent_directory)
 
 
 def _read_persistent_secret_files(persistent_directory: Path) -> dict[str, str]:
@@ -217,11 +215,7 @@ def fill_in_saved_secrets(
     if not document and persistent_directory is not None:
         # `copy_secrets_from_disk` reports that later.
         with suppress(OSError, OperationError):
-            document = _parse_secrets_json(
-                bounded.read_with_timeout(
-                    persistent_directory, _read_persistent_secret_files, persistent_directory
-                ).get(name, "")
-            )
+            document = _parse_secrets_json(_read_from_disk(persistent_directory).get(name, ""))
     texts = document.get("secrets", {})
     return replace(configuration, secrets={name: text.encode(errors="surrogateescape") for name, text in texts.items()})
 

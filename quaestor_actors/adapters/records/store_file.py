@@ -6,11 +6,10 @@ cookie from another file.
 
 from __future__ import annotations
 
-import json
-from collections.abc import Mapping, Sequence
-from dataclasses import asdict, field
+from collections.abc import Mapping
+from dataclasses import asdict, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, NotRequired, TypedDict
+from typing import NamedTuple
 
 from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_FILE_NAME
 from quaestor_actors.core.environment import STORE_USER_VARIABLE
@@ -18,6 +17,7 @@ from quaestor_actors.core.etcd.agent import manages_etcd
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.port_numbers import derive_peers_port, parse_port_range
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 STORES_FILE_NAME = "stores.json"
@@ -28,28 +28,18 @@ That daemon does not get the cookie, and uses this file in its place.
 """
 
 
-if TYPE_CHECKING:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _StoresFile:
+    """The content of `stores.json`. Earlier versions do not write the keys that have a default."""
 
-    class _StoresFileJson(TypedDict):
-        """The content of `stores.json`. Earlier versions do not write the optional keys."""
-
-        stores: list[_StoreJson]
-        has_other_hosts: bool
-        keeps_etcd: NotRequired[bool]
-        services: NotRequired[Mapping[str, Sequence[str]]]
-        host: NotRequired[tuple[str, str] | None]
-        """The name and the address of this host."""
-        peers_port: NotRequired[int]
-        member_ports: NotRequired[str | None]
-
-    class _StoreJson(TypedDict):
-        endpoints: Sequence[tuple[str, int]]
-        use_tls: bool
-        tls: dict[str, str | None]
-        """The paths of the TLS files, keyed by the field names of `ClientTls`."""
-        user: str | None
-        password_file: str | None
-        lease_ttl_s: float
+    stores: tuple[StoreSpec, ...]
+    has_other_hosts: bool
+    keeps_etcd: bool = False
+    services: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    host: tuple[str, str] | None = None
+    """The name and the address of this host."""
+    peers_port: int = 0
+    member_ports: str | None = None
 
 
 class ClusterHost(NamedTuple):
@@ -93,27 +83,16 @@ def serialize_cluster_etcd_settings(spec: ClusterSpec, environ: Mapping[str, str
     user = environ.get(STORE_USER_VARIABLE)
     services = {each.agent_type: each.service_names for each in spec.agents if not each.exclude_from_registry}
     own = next(((host.name, host.address) for host in spec.hosts if host.name == spec.host), None)
-    document: _StoresFileJson = {
-        "stores": [_serialize_store(each, default_user=user) for each in spec.stores],
-        "has_other_hosts": spec.has_other_hosts,
-        "keeps_etcd": manages_etcd(spec),
-        "services": services,
-        "host": own if spec.has_other_hosts else None,
-        "peers_port": derive_peers_port(spec, spec.host),
-        "member_ports": spec.member_ports,
-    }
-    return json.dumps(document).encode()
-
-
-def _serialize_store(store: StoreSpec, *, default_user: str | None) -> _StoreJson:
-    return {
-        "endpoints": store.endpoints,
-        "use_tls": store.use_tls,
-        "tls": asdict(store.tls),
-        "user": store.user or default_user,
-        "password_file": store.password_file,
-        "lease_ttl_s": store.lease_ttl_s,
-    }
+    stored = _StoresFile(
+        stores=tuple(replace(each, user=each.user or user) for each in spec.stores),
+        has_other_hosts=spec.has_other_hosts,
+        keeps_etcd=manages_etcd(spec),
+        services=services,
+        host=own if spec.has_other_hosts else None,
+        peers_port=derive_peers_port(spec, spec.host),
+        member_ports=spec.member_ports,
+    )
+    return records.dumps(stored).encode()
 
 
 def read_cluster_etcd_settings(
@@ -130,33 +109,23 @@ def read_cluster_etcd_settings(
     Raises:
         OSError: it cannot be read, for example because the directory belongs to another user.
     """
+    try:
+        stored = records.loads(_StoresFile, (directory / STORES_FILE_NAME).read_bytes())
+        ports = stored.peers_port, parse_port_range(stored.member_ports)
+    except (FileNotFoundError, NotADirectoryError, *records.DAMAGED):
+        return None
+    return ClusterEtcdSettings(
+        stores=tuple(_resolve_paths(each, directory) for each in stored.stores),
+        has_other_hosts=stored.has_other_hosts,
+        has_managed_etcd=stored.keeps_etcd,
+        services={agent: frozenset(names) for agent, names in stored.services.items()},
+        this_host=None if stored.host is None else ClusterHost(*stored.host, str(directory / cookie_name), *ports),
+    )
 
-    def resolve_path(path: str | None) -> str | None:
+
+def _resolve_paths(store: StoreSpec, directory: Path) -> StoreSpec:
+    def resolve(path: str | None) -> str | None:
         return None if path is None else str(directory / path)
 
-    try:
-        document: _StoresFileJson = json.loads((directory / STORES_FILE_NAME).read_text(encoding="utf-8"))
-        stores = tuple(
-            StoreSpec(
-                endpoints=tuple((str(host), int(port)) for host, port in each["endpoints"]),
-                use_tls=bool(each["use_tls"]),
-                tls=ClientTls(**{name: resolve_path(path) for name, path in each["tls"].items()}),
-                user=each["user"],
-                password_file=resolve_path(each["password_file"]),
-            )
-            for each in document["stores"]
-        )
-        services = {str(agent): frozenset(map(str, names)) for agent, names in document.get("services", {}).items()}
-        own = document.get("host")
-        ports = int(document.get("peers_port", 0)), parse_port_range(document.get("member_ports"))
-        return ClusterEtcdSettings(
-            stores=stores,
-            has_other_hosts=bool(document["has_other_hosts"]),
-            has_managed_etcd=bool(document.get("keeps_etcd")),
-            services=services,
-            this_host=None
-            if own is None
-            else ClusterHost(str(own[0]), str(own[1]), str(directory / cookie_name), *ports),
-        )
-    except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError, AttributeError):
-        return None
+    tls = ClientTls(**{name: resolve(path) for name, path in asdict(store.tls).items()})
+    return replace(store, tls=tls, password_file=resolve(store.password_file))

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from typing import Final
+from typing import Annotated, Final
 
 from quaestor_actors.core.etcd.known_bugs import Version
 from quaestor_actors.errors import OperationError
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.records import Key
 
 MIN_ETCD_VERSION: Final = (3, 4)
 """The oldest supported version. Earlier ones lack arguments and requests that are used here."""
@@ -60,9 +61,9 @@ class EtcdProgram:
 class LastEtcdStart:
     """How etcd was last started in a data directory."""
 
-    configured_path: str | None
+    configured_path: Annotated[str | None, Key("named")]
     """The path of the etcd program that the user had configured, or None if it was found by a search."""
-    version_allowed_without_consent: Version
+    version_allowed_without_consent: Annotated[Version, Key("minor")]
     """The minor etcd version that may open the data directory again without the user's consent."""
     program: EtcdProgram
 
