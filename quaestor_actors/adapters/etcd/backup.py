@@ -7,8 +7,7 @@ import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
-from functools import partial
-from typing import TypeVar
+from typing import ParamSpec, TypeVar
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.core.backup.elections import list_groups
@@ -29,6 +28,7 @@ from quaestor_actors.core.store import (
 )
 from quaestor_actors.util.data_classes import dataclass
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 RETRY_TIMEOUT_S = 10.0
@@ -65,7 +65,7 @@ class EtcdSnapshot:
     """
 
 
-async def call_with_retries(call: Callable[[], Awaitable[T]]) -> T:
+async def call_with_retries(call: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs) -> T:
     """Call etcd, and retry until it answers.
 
     The call must do no harm if it takes effect twice.
@@ -76,7 +76,7 @@ async def call_with_retries(call: Callable[[], Awaitable[T]]) -> T:
     give_up_at = None
     while True:
         try:
-            return await call()
+            return await call(*args, **kwargs)
         except StoreUnavailableError as error:
             give_up_at = give_up_at or time.monotonic() + RETRY_TIMEOUT_S
             if isinstance(error, StoreFullError) or time.monotonic() > give_up_at:
@@ -92,11 +92,11 @@ async def ensure_backup_source_id(etcd: EtcdStore, key: str) -> str:
     Raises:
         StoreError: etcd does not answer.
     """
-    if (await call_with_retries(partial(etcd.get, key))).entries:
+    if (await call_with_retries(etcd.get, key)).entries:
         return ""
     put, is_missing = Put(key=key, value=os.urandom(16).hex()), HasRevision(key=key, mod_revision=0)
     try:
-        await call_with_retries(partial(etcd.transact, [put], conditions=[is_missing]))
+        await call_with_retries(etcd.transact, [put], conditions=[is_missing])
     except (StoreFullError, StoreDeniedError) as error:
         return str(error)
     return ""
@@ -109,7 +109,7 @@ async def read_snapshot(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
         StoreError: etcd refuses, or does not answer.
     """
     # If etcd forgets the revision meanwhile, everything is read again.
-    return await call_with_retries(partial(_read_snapshot_once, etcd, cluster))
+    return await call_with_retries(_read_snapshot_once, etcd, cluster)
 
 
 async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
@@ -130,6 +130,10 @@ async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
     )
     slots = {key: slot for key in entries if (slot := cluster_keys.parse_member_from_key(key))}
     agreement = entries.get(cluster_keys.build_agreement_key(cluster))
+
+    def select(build_key: Callable[[str, Slot], str]) -> dict[Slot, str]:
+        return {slot: entries[key].value for key, slot in slots.items() if key == build_key(cluster, slot)}
+
     return EtcdSnapshot(
         highest_revision=revision + max(offsets),
         groups=list_groups(entries.values()),
@@ -138,20 +142,10 @@ async def _read_snapshot_once(etcd: EtcdStore, cluster: str) -> EtcdSnapshot:
             async for each in read(keys.GROUP_DATA_PREFIX)
             if (name := keys.parse_group_data_key(each.key))
         },
-        job_records={
-            s.agent: entries[key].value
-            for key, s in slots.items()
-            if key == cluster_keys.build_job_record_key(cluster, s)
-        },
-        steps={
-            s.agent: entries[key].value
-            for key, s in slots.items()
-            if key == cluster_keys.build_one_off_step_key(cluster, s)
-        },
+        job_records={slot.agent: value for slot, value in select(cluster_keys.build_job_record_key).items()},
+        steps={slot.agent: value for slot, value in select(cluster_keys.build_one_off_step_key).items()},
         running_one_off_steps=frozenset(s.agent for s in slots.values() if _is_step_running(entries, cluster, s)),
-        floating_members_held_by_hosts=frozenset(
-            s for key, s in slots.items() if key == cluster_keys.build_claim_key(cluster, s)
-        ),
+        floating_members_held_by_hosts=frozenset(select(cluster_keys.build_claim_key)),
         hosts=frozenset() if agreement is None else parse_agreement(agreement.value).hosts,
         data_set_ids_by_key={each.key: each.value async for each in read(keys.BACKUP_SOURCES_PREFIX)},
     )

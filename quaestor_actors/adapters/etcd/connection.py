@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from dataclasses import field
+from dataclasses import asdict, field
 from functools import partial
 from typing import Any, TypeVar
 
@@ -251,7 +251,21 @@ def _consume_exception(answer: asyncio.Future[Any]) -> None:
         answer.exception()
 
 
-def open_channel(spec: StoreSpec, address: str) -> grpc.aio.Channel:
+def open_connection(
+    spec: StoreSpec, address: str, environ: Mapping[str, str], *, timeout_s: float, log: logging.Logger
+) -> EtcdConnection:
+    """Return a new connection to one etcd endpoint, with the login of the configuration or else the environment.
+
+    Raises:
+        StoreDeniedError: A TLS file is missing or unusable.
+    """
+    user = spec.user or environ.get(STORE_USER_VARIABLE)
+    login = EtcdLogin(user=user, password_file=spec.password_file, environ=environ) if user else None
+    channel = _open_channel(spec, address)
+    return EtcdConnection(address=address, channel=channel, login=login, timeout_s=timeout_s, log=log)
+
+
+def _open_channel(spec: StoreSpec, address: str) -> grpc.aio.Channel:
     """Return a new gRPC channel to one etcd endpoint.
 
     It reads the TLS files now, and connects at the first call.
@@ -265,11 +279,7 @@ def open_channel(spec: StoreSpec, address: str) -> grpc.aio.Channel:
     from quaestor_actors.adapters.connections.tls import load_channel_credentials  # noqa: PLC0415
 
     try:
-        credentials = load_channel_credentials(
-            ca_certificate_file=spec.tls.ca_certificate_file,
-            client_certificate=spec.tls.client_certificate,
-            client_private_key_file=spec.tls.client_private_key_file,
-        )
+        credentials = load_channel_credentials(**asdict(spec.tls))
     except OperationError as error:
         raise StoreDeniedError(str(error)) from error
     return grpc.aio.secure_channel(address, credentials, options=_CHANNEL_OPTIONS)
@@ -319,12 +329,6 @@ class EtcdLogin:
         if not password:
             raise StoreDeniedError(f"the first line of the password file {file} is empty")
         return password
-
-
-def find_login(spec: StoreSpec, environ: Mapping[str, str]) -> EtcdLogin | None:
-    """Return the etcd login from the configuration or else the environment, or None if there is none."""
-    user = spec.user or environ.get(STORE_USER_VARIABLE)
-    return EtcdLogin(user=user, password_file=spec.password_file, environ=environ) if user else None
 
 
 # The meaning of errors. The texts are those of etcd's `api/v3rpc/rpctypes/error.go`; most cases differ only in

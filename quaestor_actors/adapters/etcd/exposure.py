@@ -15,7 +15,7 @@ from typing import Any
 
 import grpc
 
-from quaestor_actors.adapters.etcd.connection import EtcdConnection, find_login, open_channel
+from quaestor_actors.adapters.etcd.connection import open_connection
 from quaestor_actors.adapters.etcd.pages import fetch_page
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
 from quaestor_actors.adapters.machine.tcp_sockets import list_listening_sockets
@@ -52,9 +52,7 @@ async def probe_unprotected_addresses(spec: StoreSpec, environ: Mapping[str, str
 
 
 async def _list_members(spec: StoreSpec, address: str, environ: Mapping[str, str]) -> Any:
-    return await _call_etcd_on_temporary_connection(
-        spec, address, environ, lambda each: each.cluster.MemberList, etcdrpc.MemberListRequest()
-    )
+    return await _call_once(spec, address, environ, lambda each: each.cluster.MemberList, etcdrpc.MemberListRequest())
 
 
 def _parse_urls(texts: list[str], host: str | None) -> list[EtcdUrl]:
@@ -73,12 +71,8 @@ async def _probe_client_port(spec: StoreSpec, url: EtcdUrl) -> str | None:
     ca_only_tls = ClientTls(ca_certificate_file=spec.tls.ca_certificate_file)
     anonymous = replace(spec, use_tls=url.use_tls, tls=ca_only_tls, user=None, password_file=None)
     request = etcdrpc.RangeRequest(key=b"quaestor/", count_only=True, serializable=True)
-    return (
-        None
-        if await _call_etcd_on_temporary_connection(anonymous, url.address, {}, lambda each: each.kv.Range, request)
-        is None
-        else address
-    )
+    answer = await _call_once(anonymous, url.address, {}, lambda each: each.kv.Range, request)
+    return None if answer is None else address
 
 
 async def _probe_peer_port(url: EtcdUrl) -> str | None:
@@ -108,18 +102,10 @@ def _find_external_address(url: EtcdUrl) -> str | None:
     return join_address(wide[0], url.port) if wide else None
 
 
-async def _call_etcd_on_temporary_connection(
-    spec: StoreSpec, address: str, environ: Mapping[str, str], find_rpc: Any, request: Any
-) -> Any:
+async def _call_once(spec: StoreSpec, address: str, environ: Mapping[str, str], find_rpc: Any, request: Any) -> Any:
     """Make one etcd call on a new connection, and return the answer, or None if it is refused or missing."""
     try:
-        connection = EtcdConnection(
-            address=address,
-            channel=open_channel(spec, address),
-            login=find_login(spec, environ),
-            timeout_s=PROBE_TIMEOUT_S,
-            log=logging.getLogger("etcd"),
-        )
+        connection = open_connection(spec, address, environ, timeout_s=PROBE_TIMEOUT_S, log=logging.getLogger("etcd"))
         try:
             return await connection.call_unary(find_rpc(connection), request)
         finally:

@@ -50,43 +50,37 @@ class EtcdAdminClient(EtcdStore):
 
     async def remove_member(self, member_id: str) -> None:
         """Remove a member from the etcd cluster."""
-        await self._change_members("MemberRemove", etcdrpc.MemberRemoveRequest(ID=int(member_id, 16)))
+        request = etcdrpc.MemberRemoveRequest(ID=int(member_id, 16))
+        await self._call(lambda each: each.cluster.MemberRemove, request, ADMIN_CHANGE_TIMEOUT_S)
 
     async def add_member(self, url: str) -> None:
         """Add a member that is about to start to the etcd cluster."""
-        await self._change_members("MemberAdd", etcdrpc.MemberAddRequest(peerURLs=[url]))
+        request = etcdrpc.MemberAddRequest(peerURLs=[url])
+        await self._call(lambda each: each.cluster.MemberAdd, request, ADMIN_CHANGE_TIMEOUT_S)
 
     async def update_peer_url(self, member_id: str, url: str) -> None:
         """Change the URL at which the other members reach an etcd member."""
-        await self._change_members("MemberUpdate", etcdrpc.MemberUpdateRequest(ID=int(member_id, 16), peerURLs=[url]))
+        request = etcdrpc.MemberUpdateRequest(ID=int(member_id, 16), peerURLs=[url])
+        await self._call(lambda each: each.cluster.MemberUpdate, request, ADMIN_CHANGE_TIMEOUT_S)
 
     async def move_leader(self, member_id: str) -> None:
         """Transfer etcd's leadership to another member.
 
         Only the leader accepts this request.
         """
-        async with self._use_connection(ADMIN_CHANGE_TIMEOUT_S) as connection:
-            request = etcdrpc.MoveLeaderRequest(targetID=int(member_id, 16))
-            await connection.call_unary(connection.maintenance.MoveLeader, request, timeout_s=ADMIN_CHANGE_TIMEOUT_S)
-
-    async def _change_members(self, method: str, request: Any) -> None:
-        async with self._use_connection(ADMIN_CHANGE_TIMEOUT_S) as connection:
-            await connection.call_unary(getattr(connection.cluster, method), request, timeout_s=ADMIN_CHANGE_TIMEOUT_S)
+        request = etcdrpc.MoveLeaderRequest(targetID=int(member_id, 16))
+        await self._call(lambda each: each.maintenance.MoveLeader, request, ADMIN_CHANGE_TIMEOUT_S)
 
     async def read_status(self) -> EtcdStatus:
         """Return the status of the etcd server."""
-        async with self._use_connection() as connection:
-            return parse_status(await connection.call_unary(connection.maintenance.Status, etcdrpc.StatusRequest()))
+        return parse_status(await self._call(lambda each: each.maintenance.Status, etcdrpc.StatusRequest()))
 
     async def read_compacted_revision(self) -> int:
         """Return the revision up to which the etcd server's history has been compacted.
 
         The server reads its whole database for this.
         """
-        async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
-            answer = await connection.call_unary(
-                connection.maintenance.HashKV, etcdrpc.HashKVRequest(), timeout_s=DEFRAGMENT_TIMEOUT_S
-            )
+        answer = await self._call(lambda each: each.maintenance.HashKV, etcdrpc.HashKVRequest(), DEFRAGMENT_TIMEOUT_S)
         return max(0, int(answer.compact_revision))
 
     async def compact(self, revision: int) -> None:
@@ -106,19 +100,15 @@ class EtcdAdminClient(EtcdStore):
 
     async def wait_for_defragmentation(self) -> None:
         """Wait until the etcd server has finished any running defragmentation, by sending it a read."""
-        async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
-            request = etcdrpc.RangeRequest(key=_NONEXISTENT_ETCD_KEY, serializable=True)
-            await connection.call_unary(connection.kv.Range, request, timeout_s=DEFRAGMENT_TIMEOUT_S)
+        request = etcdrpc.RangeRequest(key=_NONEXISTENT_ETCD_KEY, serializable=True)
+        await self._call(lambda each: each.kv.Range, request, DEFRAGMENT_TIMEOUT_S)
 
     async def defragment(self) -> None:
         """Have the etcd server rewrite its database file without the free pages.
 
         It answers no read or write meanwhile.
         """
-        async with self._use_connection(DEFRAGMENT_TIMEOUT_S) as connection:
-            await connection.call_unary(
-                connection.maintenance.Defragment, etcdrpc.DefragmentRequest(), timeout_s=DEFRAGMENT_TIMEOUT_S
-            )
+        await self._call(lambda each: each.maintenance.Defragment, etcdrpc.DefragmentRequest(), DEFRAGMENT_TIMEOUT_S)
 
     async def append_no_op_raft_log_entries(self, count: int) -> None:
         """Lengthen etcd's Raft log by `count` entries that change no data, by deleting a key that does not exist."""
@@ -126,8 +116,7 @@ class EtcdAdminClient(EtcdStore):
 
         async def write() -> None:
             for _ in left:
-                async with self._use_connection(ADMIN_CHANGE_TIMEOUT_S) as connection:
-                    await connection.call_unary(connection.kv.DeleteRange, request, timeout_s=ADMIN_CHANGE_TIMEOUT_S)
+                await self._call(lambda each: each.kv.DeleteRange, request, ADMIN_CHANGE_TIMEOUT_S)
 
         for result in await asyncio.gather(
             *(write() for _ in range(MAX_CONCURRENT_NO_OP_WRITES)), return_exceptions=True

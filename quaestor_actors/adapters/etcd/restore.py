@@ -12,7 +12,6 @@ import asyncio
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 
 from quaestor_actors.adapters.etcd.backup import call_with_retries, read_snapshot
 from quaestor_actors.adapters.etcd.store import EtcdStore
@@ -65,7 +64,7 @@ class BackupRestorer:
             StoreError: etcd refuses, or does not answer.
         """
         self._etcd = etcd
-        self._lease = (await call_with_retries(partial(self._etcd.grant, RESTORE_LEASE_TTL_S))).lease
+        self._lease = (await call_with_retries(self._etcd.grant, RESTORE_LEASE_TTL_S)).lease
         renewing = asyncio.create_task(self._keep_lease_alive())
         try:
             await self._acquire_leadership()
@@ -100,7 +99,7 @@ class BackupRestorer:
         """
         give_up_at = time.monotonic() + LEADERSHIP_TAKEOVER_TIMEOUT_S
         while True:
-            listing = await call_with_retries(partial(self._etcd.range, keys.GROUP_KEYS_PREFIX))
+            listing = await call_with_retries(self._etcd.range, keys.GROUP_KEYS_PREFIX)
             entries = {entry.key: entry for entry in listing.entries}
             restoring, groups = entries.get(keys.RESTORING_KEY), elections.list_groups(listing.entries)
             if restoring is not None and restoring.lease == self._lease:
@@ -110,7 +109,7 @@ class BackupRestorer:
                 elections.plan_leadership_takeover(groups, self._backup.groups, self._lease, self._requester)
             ):
                 for batch in changes.split_into_batches(operations):
-                    await call_with_retries(partial(self._etcd.transact, batch))
+                    await call_with_retries(self._etcd.transact, batch)
             elif restoring is None and not leaders:
                 self.has_begun_writing = True
                 own = Put(key=keys.RESTORING_KEY, value=self._requester, lease=self._lease)
@@ -152,21 +151,16 @@ class BackupRestorer:
 
         Return whether the transaction is known to have succeeded.
         """
-        listing = await call_with_retries(partial(self._etcd.get, key))
+        listing = await call_with_retries(self._etcd.get, key)
         entries = {entry.key: entry for entry in listing.entries}
         highest = max(self._backup.highest_revision, listing.revision + parse_revision_offset(entries.get(key)))
         put = Put(key=key, value=str(choose_revision_offset(time.time(), highest)))
         conditions = [condition, cluster_keys.build_unchanged_condition(entries, key)]
-        return (
-            await call_with_retries(partial(self._etcd.transact, [*operations, put], conditions=conditions))
-        ).succeeded
+        return (await call_with_retries(self._etcd.transact, [*operations, put], conditions=conditions)).succeeded
 
     async def _write_under_restore_lock(self, operations: Sequence[Operation]) -> None:
-        if not (
-            await call_with_retries(
-                partial(self._etcd.transact, operations, conditions=[self._holds_restore_lock_condition])
-            )
-        ).succeeded:
+        conditions = [self._holds_restore_lock_condition]
+        if not (await call_with_retries(self._etcd.transact, operations, conditions=conditions)).succeeded:
             raise OperationError("the restore has lost its lease in etcd")
 
     @property
@@ -174,10 +168,10 @@ class BackupRestorer:
         return HasLease(key=keys.RESTORING_KEY, lease=self._lease)
 
     async def _release_leadership(self) -> None:
-        await call_with_retries(partial(self._etcd.delete, keys.RESTORING_KEY))
-        listing = await call_with_retries(partial(self._etcd.range, keys.GROUP_KEYS_PREFIX))
+        await call_with_retries(self._etcd.delete, keys.RESTORING_KEY)
+        listing = await call_with_retries(self._etcd.range, keys.GROUP_KEYS_PREFIX)
         for name, group in elections.list_groups(listing.entries).items():
             if group.members and group.leader is not None and group.leader.lease == self._lease:
                 await call_with_retries(
-                    partial(self._etcd.transact, elections.build_operations_to_resign_as_leader(name, self._lease))
+                    self._etcd.transact, elections.build_operations_to_resign_as_leader(name, self._lease)
                 )

@@ -13,7 +13,11 @@ from typing import Any
 
 import grpc
 
-from quaestor_actors.adapters.etcd.connection import EtcdConnection, find_login, open_channel, should_fail_over
+from quaestor_actors.adapters.etcd.connection import (
+    EtcdConnection,
+    open_connection,
+    should_fail_over,
+)
 from quaestor_actors.adapters.etcd.pages import fetch_page
 from quaestor_actors.adapters.etcd.status import parse_status
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
@@ -131,12 +135,8 @@ class _ServerDatabaseSizeReader:
         In some versions only root may.
         """
         if self._connection is None:
-            self._connection = EtcdConnection(
-                address=self._address,
-                channel=open_channel(self._spec, self._address),
-                login=find_login(self._spec, self._environ),
-                timeout_s=SIZE_REQUEST_TIMEOUT_S,
-                log=self._log,
+            self._connection = open_connection(
+                self._spec, self._address, self._environ, timeout_s=SIZE_REQUEST_TIMEOUT_S, log=self._log
             )
         try:
             return await self._connection.call_unary(self._connection.maintenance.Status, etcdrpc.StatusRequest())
@@ -158,10 +158,8 @@ class _ServerDatabaseSizeReader:
         # A restart often brings a new term. After a warning, somebody is likely to raise the quota.
         is_short = describe_space_warning(space, is_managed=self._quota_settings.is_managed) is not None
         if is_short or status.raftTerm != self._raft_term_at_last_quota_read or time.monotonic() >= self._quota_due_at:
-            self._raft_term_at_last_quota_read, self._quota_due_at = (
-                status.raftTerm,
-                time.monotonic() + QUOTA_READ_INTERVAL_S,
-            )
+            self._raft_term_at_last_quota_read = status.raftTerm
+            self._quota_due_at = time.monotonic() + QUOTA_READ_INTERVAL_S
             await self._read_metrics()
         return replace(space, quota_bytes=self._quota_bytes)
 
@@ -171,12 +169,8 @@ class _ServerDatabaseSizeReader:
         The quota is remembered.
         """
         try:
-            page = (
-                await fetch_page(
-                    self._address, "/metrics", tls=self._make_tls_context(), timeout_s=SIZE_REQUEST_TIMEOUT_S
-                )
-                or b""
-            )
+            tls = self._make_tls_context()
+            page = await fetch_page(self._address, "/metrics", tls=tls, timeout_s=SIZE_REQUEST_TIMEOUT_S) or b""
         except (OSError, OperationError) as error:
             self._log.debug("%s does not tell its quota: %r", self._address, error)
             return None

@@ -26,10 +26,9 @@ from quaestor_actors.adapters.etcd.connection import (
     EtcdConnection,
     StreamReadFunction,
     build_timeout_error,
-    find_login,
     has_leader_changed,
     is_connection_lost,
-    open_channel,
+    open_connection,
     should_fail_over,
     to_store_error,
 )
@@ -184,8 +183,7 @@ class EtcdStore:
 
     async def get(self, key: str) -> Listing:
         """Read one key at the newest revision (linearizable), as a listing that is empty if the key is missing."""
-        async with self._use_connection() as connection:
-            answer = await connection.call_unary(connection.kv.Range, etcdrpc.RangeRequest(key=key.encode()))
+        answer = await self._call(lambda each: each.kv.Range, etcdrpc.RangeRequest(key=key.encode()))
         return Listing(revision=answer.header.revision, entries=tuple(map(_to_key_value, answer.kvs)))
 
     async def put(self, key: str, value: str, *, lease: int = NO_LEASE) -> int:
@@ -195,15 +193,13 @@ class EtcdStore:
             LeaseNotFoundError: the lease has ended; nothing was written.
         """
         answer = await self._send_write(
-            lambda connection: connection.kv.Put, _build_put_request(Put(key=key, value=value, lease=lease))
+            lambda each: each.kv.Put, _build_put_request(Put(key=key, value=value, lease=lease))
         )
         return int(answer.header.revision)
 
     async def delete(self, key: str) -> bool:
         """Delete a key, and return whether it existed."""
-        answer = await self._send_write(
-            lambda connection: connection.kv.DeleteRange, _build_delete_request(Delete(key=key))
-        )
+        answer = await self._send_write(lambda each: each.kv.DeleteRange, _build_delete_request(Delete(key=key)))
         return bool(answer.deleted)
 
     async def transact(self, operations: Sequence[Operation], *, conditions: Sequence[Condition] = ()) -> Outcome:
@@ -215,9 +211,7 @@ class EtcdStore:
         """
         if len(operations) > MAX_OPERATIONS:
             raise StoreDeniedError(f"too many operations in a transaction: {len(operations)}, not {MAX_OPERATIONS}")
-        answer = await self._send_write(
-            lambda connection: connection.kv.Txn, _build_transaction_request(operations, conditions)
-        )
+        answer = await self._send_write(lambda each: each.kv.Txn, _build_transaction_request(operations, conditions))
         return Outcome(succeeded=answer.succeeded, revision=answer.header.revision)
 
     async def watch(self, prefix: str, *, from_revision: int) -> AsyncGenerator[WatchBatch, None]:
@@ -257,7 +251,7 @@ class EtcdStore:
         etcd counts in whole seconds, and grants at least a little more than its election timeout.
         """
         request = etcdrpc.LeaseGrantRequest(TTL=max(1, math.ceil(ttl_s)))
-        answer = await self._send_write(lambda connection: connection.lease.LeaseGrant, request)
+        answer = await self._send_write(lambda each: each.lease.LeaseGrant, request)
         return LeaseState(lease=answer.ID, ttl_s=float(answer.TTL), remaining_s=float(answer.TTL))
 
     async def keep_alive(self, lease: int) -> float:
@@ -292,7 +286,7 @@ class EtcdStore:
                 connection.lease.LeaseTimeToLive, etcdrpc.LeaseTimeToLiveRequest(ID=lease)
             )
             if answer.TTL < 0:
-                raise _build_missing_lease_error(connection, lease)
+                raise LeaseNotFoundError(f"{connection.address} has no lease {lease:x}")
             return LeaseState(lease=lease, ttl_s=float(answer.grantedTTL), remaining_s=float(answer.TTL))
 
     async def revoke(self, lease: int) -> None:
@@ -301,7 +295,7 @@ class EtcdStore:
         Raises:
             LeaseNotFoundError: the lease has ended.
         """
-        await self._send_write(lambda connection: connection.lease.LeaseRevoke, etcdrpc.LeaseRevokeRequest(ID=lease))
+        await self._send_write(lambda each: each.lease.LeaseRevoke, etcdrpc.LeaseRevokeRequest(ID=lease))
 
     async def close(self) -> None:
         """Close the store. Its watches end."""
@@ -425,6 +419,10 @@ class EtcdStore:
         self._has_other_members = [each.ID for each in found.members] != [found.header.member_id or None]
         return None if self._has_other_members else int(found.header.raft_term)
 
+    async def _call(self, rpc: Callable[[EtcdConnection], Any], request: Any, timeout_s: float | None = None) -> Any:
+        async with self._use_connection(timeout_s) as connection:
+            return await connection.call_unary(rpc(connection), request, timeout_s=timeout_s)
+
     async def _send_write(self, rpc: Callable[[EtcdConnection], Any], request: Any) -> Any:
         timeout_s = self._write_timeout_s
         async with self._use_connection(timeout_s) as connection:
@@ -444,8 +442,7 @@ class EtcdStore:
 
     async def _read_page(self, first: bytes, end: bytes, revision: int, key_limit: int) -> Any:
         request = etcdrpc.RangeRequest(key=first, range_end=end, limit=key_limit, revision=revision)
-        async with self._use_connection() as connection:
-            return await connection.call_unary(connection.kv.Range, request)
+        return await self._call(lambda each: each.kv.Range, request)
 
     async def _read_watch_response(self, connection: EtcdConnection, read: StreamReadFunction) -> Any:
         answer = await read()
@@ -490,13 +487,7 @@ class EtcdStore:
         return self._connection
 
     def _connect(self, address: str) -> EtcdConnection:
-        return EtcdConnection(
-            address=address,
-            channel=open_channel(self._spec, address),
-            login=find_login(self._spec, self._environ),
-            timeout_s=self._timeout_s,
-            log=self._log,
-        )
+        return open_connection(self._spec, address, self._environ, timeout_s=self._timeout_s, log=self._log)
 
     async def _fail_over(self, connection: EtcdConnection, failure: StoreError) -> None:
         # If several calls fail together, only the first one changes the endpoint.
@@ -505,10 +496,6 @@ class EtcdStore:
             self._failover_count += 1
             self._log.debug("%s; the next call goes to %s", failure, self.address)
         await connection.close(str(failure))
-
-
-def _build_missing_lease_error(connection: EtcdConnection, lease: int) -> LeaseNotFoundError:
-    return LeaseNotFoundError(f"{connection.address} has no lease {lease:x}")
 
 
 # The messages of etcd's API
