@@ -24,6 +24,7 @@ from quaestor_actors.peers.daemon_directory import (
     has_control_socket,
     remove_control_socket,
 )
+from quaestor_actors.peers.group_session import DaemonContext
 from quaestor_actors.peers.own_etcd import DaemonManagedEtcd
 from quaestor_actors.peers.parts import LazyDaemonComponents
 from quaestor_actors.peers.records import GroupEventLog
@@ -85,19 +86,19 @@ class PeersDaemon:
         self._managed_etcd = DaemonManagedEtcd(etcd)
         self._process_lock = ProcessLock(ProcessRole.PEERS_DAEMON, directory.path)
         self._event_log = GroupEventLog()
-        self._sessions = SessionPool(
+        context = DaemonContext(
             loop=self,
             connections=self._connections,
-            records=self._event_log,
+            events=self._event_log,
             on_members_changed=self._notify_service_subscribers,
-            get_etcd_error=lambda store: (
+            explain_outage=lambda store: (
                 self._managed_etcd.recent_exit_reason
                 if store.is_own
                 else self._lazily_started_components.get_etcd_error(store)
             ),
-            idle_s=idle_s,
         )
-        self._lazily_started_components = LazyDaemonComponents(self._sessions, self._connections, self._event_log, self)
+        self._sessions = SessionPool(context, idle_s=idle_s)
+        self._lazily_started_components = LazyDaemonComponents(self._sessions, context)
         self._request_dispatcher = RequestDispatcher(
             self._sessions, self._managed_etcd, self._lazily_started_components, self
         )

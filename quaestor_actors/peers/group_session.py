@@ -58,6 +58,7 @@ from quaestor_actors.peers.change_queue import EtcdWriteQueue
 from quaestor_actors.peers.connection import ControlConnection
 from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenEtcd
+from quaestor_actors.util.data_classes import dataclass
 
 if TYPE_CHECKING:
     from quaestor_actors.cluster.protocol import (
@@ -121,47 +122,44 @@ class _PendingGroupUpdate:
         self.timer: asyncio.TimerHandle | None = None
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DaemonContext:
+    """What the peers daemon provides to all its sessions."""
+
+    loop: TaskSpawner
+    """Runs tasks, and ends the daemon when one crashes."""
+    connections: Mapping[int, ControlConnection]
+    """All connections of the daemon by number."""
+    events: GroupEventLog
+    on_members_changed: Callable[[], None]
+    """Called after members have joined, or left."""
+    explain_outage: Callable[[ChosenEtcd], str]
+    """Returns why an etcd does not run, or an empty string if that is unknown."""
+
+
 class DaemonEtcdSession:
     """The peers daemon's session with one etcd, which serves all groups in that etcd.
 
     All methods belong on the daemon's event loop.
     """
 
-    def __init__(
-        self,
-        store: ChosenEtcd,
-        *,
-        loop: TaskSpawner,
-        connections: Mapping[int, ControlConnection],
-        lease: int,
-        save_lease: Callable[[int], None],
-        records: GroupEventLog,
-        members_changed: Callable[[], None],
-        explain_etcd_outage: Callable[[], str],
-    ) -> None:
+    def __init__(self, store: ChosenEtcd, daemon: DaemonContext, lease: int, save_lease: Callable[[int], None]) -> None:
         """Create the session, and start its state machine.
 
         Args:
             store: the etcd.
-            loop: runs tasks, and ends the daemon when one crashes.
-            connections: all connections of the daemon by number.
+            daemon: what all sessions share.
             lease: the lease of the daemon before; 0: there is none.
             save_lease: keeps the lease for the next daemon.
-            records: the events on disk.
-            members_changed: called after members have joined, or left.
-            explain_etcd_outage: returns why etcd does not run; empty: that is unknown.
         """
         self.store = store
         self.session_settings = SessionSettings(boot=read_boot_id(), ttl_s=store.connection_spec.lease_ttl_s)
         self.last_lease_renewal_duration_s = 0.0
         """The seconds that the last renewal of the lease took."""
-        self._loop = loop
-        self._client_connections_by_id = connections
+        self._daemon = daemon
         self._lease = lease
         self._save_lease_for_next_daemon = save_lease
-        self._event_log = records
-        self._on_members_changed = members_changed
-        self._explain_etcd_outage = explain_etcd_outage
+        self._explain_etcd_outage = partial(daemon.explain_outage, store)
         self._watched_processes: dict[int, WatchedProcess] = {}
         self._connections_getting_group_updates: set[int] = set()
         """The connections that know the current state of their group, and get the changes."""
@@ -191,7 +189,7 @@ class DaemonEtcdSession:
         self._etcd_request_executor = StoreRequestExecutor(
             [self._etcd_client], prefix=keys.GROUP_KEYS_PREFIX, owner=None, on_event=self.apply_event
         )
-        self._change_queue = EtcdWriteQueue(partial(self._etcd_request_executor.start_request, loop))
+        self._change_queue = EtcdWriteQueue(partial(self._etcd_request_executor.start_request, daemon.loop))
         self.session_state: PeersSession = session.create_session(now=read_boot_clock(), lease=lease)
         self.apply_event(ClockAdvanced())
 
@@ -213,7 +211,7 @@ class DaemonEtcdSession:
         before, self.store = self.store, store
         if store.connection_spec != before.connection_spec:
             self._log.info("the cluster has changed its settings for etcd, which is at %s", store.name)
-            self._loop.spawn(
+            self._daemon.loop.spawn(
                 self._etcd_client.switch_endpoints(
                     store.connection_spec, keep_alive_timeout_s=self._keep_alive_timeout_s
                 )
@@ -250,7 +248,7 @@ class DaemonEtcdSession:
             else GroupChanged | ForgetMemberEffect
         )
         if any(isinstance(effect, of_members) for effect in effects):
-            self._on_members_changed()
+            self._daemon.on_members_changed()
         self._schedule_next_deadline()
 
     def _resend_shared_states_after_restore(self, before: PeersSession, effects: Iterable[Effect]) -> None:
@@ -281,7 +279,7 @@ class DaemonEtcdSession:
             case ChangeStore():
                 self._change_queue.add(effect)
             case _:
-                self._etcd_request_executor.start_request(self._loop, effect)
+                self._etcd_request_executor.start_request(self._daemon.loop, effect)
 
     async def close(self, *, is_over: bool) -> None:
         """Close the connection to etcd.
@@ -321,7 +319,10 @@ class DaemonEtcdSession:
             from quaestor_actors.peers.states import SharedStateServer  # noqa: PLC0415
 
             self._shared_state_server = SharedStateServer(
-                self.store, self._loop, get_session=lambda: self.session_state, get_last_error=lambda: self.etcd_error
+                self.store,
+                self._daemon.loop,
+                get_session=lambda: self.session_state,
+                get_last_error=lambda: self.etcd_error,
             )
         return self._shared_state_server
 
@@ -345,26 +346,26 @@ class DaemonEtcdSession:
         answer = self._write_value_if_still_leader(
             self.session_state.local_members[connection.connection_id], request, key, value, token
         )
-        self._loop.spawn(self._send_answer(connection, request, answer))
+        self._daemon.loop.spawn(self._send_answer(connection, request, answer))
 
     def read_value(self, connection: ControlConnection, request: Json, key: str) -> None:
         """Read one of a group's values from etcd, and send it to the member that has asked."""
         answer = self._fetch_value(self.session_state.local_members[connection.connection_id], request, key)
-        self._loop.spawn(self._send_answer(connection, request, answer))
+        self._daemon.loop.spawn(self._send_answer(connection, request, answer))
 
     def write_shared_state(self, connection: ControlConnection, request: Json, fields: SetStateFields) -> None:
         """Change keys of a shared state for a member, and send it the outcome."""
         answer = self.shared_state_server.write(
             connection, self.session_state.local_members[connection.connection_id], fields
         )
-        self._loop.spawn(self._send_answer(connection, request, _build_write_outcome(answer, request)))
+        self._daemon.loop.spawn(self._send_answer(connection, request, _build_write_outcome(answer, request)))
 
     def read_shared_state_key(self, connection: ControlConnection, request: Json, fields: GetStateFields) -> None:
         """Read a key of a shared state, and send its value to the member that has asked."""
         answer = self.shared_state_server.read(
             self.session_state.local_members[connection.connection_id].group, fields["state"], fields["key"]
         )
-        self._loop.spawn(self._send_answer(connection, request, _build_value_message(answer, request)))
+        self._daemon.loop.spawn(self._send_answer(connection, request, _build_value_message(answer, request)))
 
     async def _send_answer(
         self, connection: ControlConnection, request: Json, answer: Awaitable[MessageFromDaemon]
@@ -440,7 +441,7 @@ class DaemonEtcdSession:
         self,
         effect: JoinAccepted | JoinRefused | LeadershipStatus | StopLeading | ForgetMemberEffect | AnswerHandOverEffect,
     ) -> None:
-        connection = self._client_connections_by_id.get(effect.number)
+        connection = self._daemon.connections.get(effect.number)
         if isinstance(effect, ForgetMemberEffect):
             self._forget_process(effect.number)
             self._connections_getting_group_updates.discard(effect.number)
@@ -486,7 +487,7 @@ class DaemonEtcdSession:
             self._delayed_leadership_messages[connection.connection_id].append(message)
         elif has_term and self._is_member_missing_restored_state(connection):
             self._delayed_leadership_messages[connection.connection_id] = [message]
-            self._loop.spawn(self._send_delayed_leadership_messages(connection))
+            self._daemon.loop.spawn(self._send_delayed_leadership_messages(connection))
         else:
             connection.send(message)
 
@@ -544,7 +545,7 @@ class DaemonEtcdSession:
         }
         line = encode_line({"group": fields})
         for number, local in self.session_state.local_members.items():
-            connection = self._client_connections_by_id.get(number)
+            connection = self._daemon.connections.get(number)
             if connection is not None and local.group == name and number in self._connections_getting_group_updates:
                 connection.send_line(line)
 
@@ -556,7 +557,7 @@ class DaemonEtcdSession:
         Their keys are deleted as soon as etcd answers again.
         """
         for number, local in self.session_state.local_members.items():
-            if local.membership_end_reason and (connection := self._client_connections_by_id.get(number)) is not None:
+            if local.membership_end_reason and (connection := self._daemon.connections.get(number)) is not None:
                 connection.send({"left": {}})
                 connection.close()
 
@@ -592,7 +593,7 @@ class DaemonEtcdSession:
             self._send_etcd_error(number)
 
     def _send_etcd_error(self, number: int) -> None:
-        if (connection := self._client_connections_by_id.get(number)) is not None:
+        if (connection := self._daemon.connections.get(number)) is not None:
             connection.send({"trouble": {"reason": self.etcd_error or None}})
 
     # Events for people
@@ -603,7 +604,7 @@ class DaemonEtcdSession:
         before = self.terms.get(name)
         leader = NO_LEADER_LABEL if group.leader is None else group.leader.value
         if change.has_new_leader and effect.is_initial_snapshot:
-            begun = self._event_log.find_term_start_event(name, leader)
+            begun = self._daemon.events.find_term_start_event(name, leader)
             self.terms[name] = LeaderTerm(leader, *((None, "") if begun is None else (begun.at, begun.reason)))
         elif change.has_new_leader:
             self.terms[name] = LeaderTerm(leader, time.time(), change.leader_change_reason)
@@ -639,7 +640,7 @@ class DaemonEtcdSession:
             events.append(
                 _build_event(name, None if before is None else before.leader, leader, change.leader_change_reason)
             )
-        self._event_log.append(events)
+        self._daemon.events.append(events)
 
 
 def build_leader_document(group: GroupState, offset: int) -> GroupLeaderJson | None:

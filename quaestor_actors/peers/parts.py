@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.peers.connection import ControlConnection
-from quaestor_actors.peers.records import GroupEventLog
+from quaestor_actors.peers.group_session import DaemonContext
 from quaestor_actors.peers.sessions import SessionPool
 from quaestor_actors.peers.spaces import EtcdDatabaseSizeMonitor
 from quaestor_actors.peers.stores import ChosenEtcd
@@ -25,19 +23,11 @@ class LazyDaemonComponents:
     Their modules are imported only then, which saves a fifth of the daemon's start time.
     """
 
-    def __init__(
-        self,
-        sessions: SessionPool,
-        connections: Mapping[int, ControlConnection],
-        records: GroupEventLog,
-        loop: TaskSpawner,
-    ) -> None:
+    def __init__(self, sessions: SessionPool, daemon: DaemonContext) -> None:
         """Store the dependencies of the components, which are created later."""
         self._sessions = sessions
-        self._control_connections = connections
-        self._event_log = records
-        self._loop = loop
-        self.etcd_space_monitor = EtcdDatabaseSizeMonitor(sessions, loop)
+        self._daemon = daemon
+        self.etcd_space_monitor = EtcdDatabaseSizeMonitor(sessions, daemon.loop)
         self._message_router: MessageRouter | None = None
         self._host_link_manager: HostLinkManager | None = None
         self._etcd_host_monitor: EtcdHostMonitor | None = None
@@ -48,7 +38,7 @@ class LazyDaemonComponents:
         if self._message_router is None:
             from quaestor_actors.peers.messages import MessageRouter  # noqa: PLC0415
 
-            self._message_router = MessageRouter(self._sessions, self._control_connections, self._loop)
+            self._message_router = MessageRouter(self._sessions, self._daemon.connections, self._daemon.loop)
         return self._message_router
 
     @property
@@ -58,8 +48,8 @@ class LazyDaemonComponents:
             from quaestor_actors.peers.host_watch import EtcdHostMonitor  # noqa: PLC0415
             from quaestor_actors.peers.neighbours import HostLinkManager  # noqa: PLC0415
 
-            self._host_link_manager = HostLinkManager(self._sessions, self.message_router.deliver, self._loop)
-            self._etcd_host_monitor = EtcdHostMonitor(self._sessions, self._event_log, self._loop)
+            self._host_link_manager = HostLinkManager(self._sessions, self.message_router.deliver, self._daemon.loop)
+            self._etcd_host_monitor = EtcdHostMonitor(self._sessions, self._daemon.events, self._daemon.loop)
         return self._host_link_manager
 
     def poll_hosts_and_etcd_space(self) -> None:
@@ -84,14 +74,9 @@ class LazyDaemonComponents:
 
     def count_messages(self, group: str) -> tuple[int, int]:
         """Return the numbers of delivered and of failed messages that local members have sent to a group."""
-        return (
-            (0, 0)
-            if self._message_router is None
-            else (
-                self._message_router.delivered_count_by_group[group],
-                self._message_router.failed_count_by_group[group],
-            )
-        )
+        if (router := self._message_router) is None:
+            return 0, 0
+        return router.delivered_count_by_group[group], router.failed_count_by_group[group]
 
     def get_etcd_error(self, store: ChosenEtcd) -> str:
         """Return why a multi-host etcd does not answer, or an empty string if the reason is unknown."""
@@ -101,11 +86,8 @@ class LazyDaemonComponents:
 
     def describe_hosts(self, store: ChosenEtcd, *, is_serving: bool) -> list[EtcdHostSnapshot]:
         """Return the state of each host of a multi-host etcd. See `EtcdHostMonitor.describe_hosts`."""
-        return (
-            []
-            if self._etcd_host_monitor is None
-            else self._etcd_host_monitor.describe_hosts(store, is_serving=is_serving)
-        )
+        monitor = self._etcd_host_monitor
+        return [] if monitor is None else monitor.describe_hosts(store, is_serving=is_serving)
 
     async def close(self) -> None:
         """Close the connections to other hosts, and stop this host's processes of multi-host etcds."""

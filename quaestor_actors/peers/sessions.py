@@ -5,19 +5,15 @@ from __future__ import annotations
 import json
 import logging
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.store_thread import TaskSpawner
 from quaestor_actors.adapters.machine.boot_clock import read_boot_clock
 from quaestor_actors.adapters.records.takeovers import may_reuse_lease_after_restart
 from quaestor_actors.core.peers.join_request import UnusableMessageError
-from quaestor_actors.peers.connection import ControlConnection
-from quaestor_actors.peers.group_session import DaemonEtcdSession
+from quaestor_actors.peers.group_session import DaemonContext, DaemonEtcdSession
 from quaestor_actors.peers.kept_hosts import EtcdsToResumeFile
-from quaestor_actors.peers.records import GroupEventLog
 from quaestor_actors.peers.stores import ChosenEtcd
 from quaestor_actors.util.atomic_file import write_atomically
 
@@ -32,25 +28,9 @@ The other hosts may need this one to regain the quorum. The time is limited beca
 class SessionPool:
     """Creates the peers daemon's etcd sessions on demand, and saves their lease ids for a restart."""
 
-    def __init__(
-        self,
-        *,
-        loop: TaskSpawner,
-        connections: Mapping[int, ControlConnection],
-        records: GroupEventLog,
-        on_members_changed: Callable[[], None],
-        get_etcd_error: Callable[[ChosenEtcd], str],
-        idle_s: float,
-    ) -> None:
-        """Store the sessions' dependencies, and how long a session stays open after its last member.
-
-        `DaemonEtcdSession` explains the dependencies.
-        """
-        self._loop = loop
-        self._control_connections = connections
-        self._event_log = records
-        self._on_members_changed = on_members_changed
-        self._get_etcd_error = get_etcd_error
+    def __init__(self, daemon: DaemonContext, *, idle_s: float) -> None:
+        """Store the sessions' dependencies, and how long a session stays open after its last member."""
+        self._daemon = daemon
         self._idle_timeout_s = idle_s
         self._sessions: dict[ChosenEtcd, DaemonEtcdSession] = {}
         self._unused_since: dict[ChosenEtcd, float] = {}
@@ -158,24 +138,13 @@ class SessionPool:
                 # Only if this daemon is killed now, its members lose their places for a moment.
                 self._log.error("cannot write %s: %s", SAVED_LEASES_FILE_NAME, error.strerror)
 
-        lease, takeovers = (
-            self._saved_lease_ids.get(key, 0),
-            Path(f"takeovers-{zlib.crc32(ascii(key).encode()):08x}.json"),
-        )
+        lease = self._saved_lease_ids.get(key, 0)
+        takeovers = Path(f"takeovers-{zlib.crc32(ascii(key).encode()):08x}.json")
         if lease and not may_reuse_lease_after_restart(
             takeovers, now=read_boot_clock(), ttl_s=store.connection_spec.lease_ttl_s
         ):
             lease = 0
-        return DaemonEtcdSession(
-            store,
-            loop=self._loop,
-            connections=self._control_connections,
-            lease=lease,
-            save_lease=save_lease,
-            records=self._event_log,
-            members_changed=self._on_members_changed,
-            explain_etcd_outage=partial(self._get_etcd_error, store),
-        )
+        return DaemonEtcdSession(store, self._daemon, lease, save_lease)
 
     def close_unused_sessions(self) -> None:
         """Close sessions that have had no member for some time."""
@@ -185,7 +154,7 @@ class SessionPool:
                 self._unused_since.pop(store, None)
             elif now > self._unused_since.setdefault(store, now) + self._idle_timeout_s:
                 del self._sessions[store], self._unused_since[store], self._last_etcd_response_at[store]
-                self._loop.spawn(session.close(is_over=True))
+                self._daemon.loop.spawn(session.close(is_over=True))
         self._etcds_to_resume_file.save_etcds(
             session.store
             for session in self

@@ -15,8 +15,8 @@ def test__group_without_members__its_counts_are_forgotten() -> None:
         session_state=SimpleNamespace(groups={"stays": GroupState()}), state_change_counts=Counter(stays=1, gone=1)
     )
     sessions: Any = [session]
-    unused: Any = None
-    components = LazyDaemonComponents(sessions, {}, unused, unused)
+    unused: Any = SimpleNamespace(connections={}, loop=None)
+    components = LazyDaemonComponents(sessions, unused)
     components.message_router.delivered_count_by_group.update(stays=2, gone=2)
     components.message_router.failed_count_by_group.update(stays=3, gone=3)
     components.forget_counts_of_ended_groups()
